@@ -92,6 +92,17 @@ def _fill_default_namespace(context: Context, record: SourceRecord) -> SourceRec
     )
 
 
+def _drop_derived(records: list[SourceRecord]) -> list[SourceRecord]:
+    """Return the records that a row's id means, which are not constant objects or parents that the row also gives."""
+    records = [record for record in records if not record.entry.is_constant] or records
+    if len({record.entry.endpoint for record in records}) > 1:  # These are different rows.
+        return records
+    parents: set[str | None] = set()
+    for record in records:
+        parents.update(field.reference for field in record.entry.fields if field.reference != record.kind)
+    return [record for record in records if record.kind not in parents] or records
+
+
 class _PeerPendingError(Exception):
     """A peer in a record's identity may be identified in a later round."""
 
@@ -320,9 +331,8 @@ class _Resolver:
     def _find_row(self, record: SourceRecord, field: FieldMapping, reference: RowId) -> SourceRecord:
         declared = field.reference or ""
         records = self.rows.find_by_row_id(self._list_concrete_kinds(declared) or (declared,), reference)
-        # An entry with only static fields makes one object from many rows. Another entry's object for the row wins.
         if len(records) > 1:
-            records = [found for found in records if not found.entry.is_constant] or records
+            records = _drop_derived(records)
         if len(records) != 1:
             raise self._build_error(record, field, reference, [self.rows.describe(found) for found in records])
         return records[0]

@@ -23,6 +23,7 @@ class Vocabulary(_Data):
     """Names that mean the same. ``vocabulary.yml`` explains each part."""
 
     kinds: dict[str, list[str]]
+    keys: dict[str, list[str]]
     fields: list[list[str]]
     choices: dict[str, list[str]]
     near_choices: dict[str, list[str]]
@@ -113,6 +114,7 @@ class Catalog(_Data):
     """What is known about a source. The ignored names are patterns for what is not inventory, or only derived."""
 
     title: str = "the source"
+    foreign_endpoints: dict[str, str] = {}  # Endpoints that only another source lists, and its title.
     ignored_endpoints: tuple[str, ...] = ()
     ignored_columns: tuple[str, ...] = ("id",)
     tables: tuple[Table, ...] = ()

@@ -69,7 +69,8 @@ def _complete_entry(entry: Entry, attributes: AttributeMapper, links: LinkMapper
     derived = links.map_relationships(entry)
     key_fields = {path.field for key in get_candidate_keys(entry.kind) for path in key}
     for attribute in entry.kind.attributes.values():
-        is_needed = not attribute.optional or attribute.name in key_fields
+        would_collide = attribute.unique and attribute.name not in entry.fields  # To Infrahub, two nulls are equal.
+        is_needed = not attribute.optional or attribute.name in key_fields or would_collide
         if is_needed and not attribute.read_only and attribute.default is None:
             _fill_mandatory(entry, attribute, attributes, is_key=attribute.unique or attribute.name in key_fields)
     entry.identifiers = _choose_identifiers(entry)

@@ -1,15 +1,16 @@
-"""The schema extension: a home for tenants and custom fields, and the choices that dropdowns lack."""
+"""The schema extension: a home for tenants and custom fields, and the keys and choices that the schema lacks."""
 
 from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Container, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any
 
 from ledger.core.schema import Kind
-from producers.scaffold.catalog import Column, stem
+from producers.planner.extract.mapping import NAMESPACE_FIELD
+from producers.scaffold.catalog import Column, find_synonyms, load_vocabulary, stem
 from producers.scaffold.draft import Entry, Expression, has_data
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.kinds import Pair
@@ -62,7 +63,7 @@ class Addition:
 
 @dataclass(frozen=True, slots=True)
 class Extension:
-    """The new kinds and the additions to existing ones. It is false if it has neither."""
+    """The kinds that are new or get a key, and the additions to existing ones. It is false if it has neither."""
 
     nodes: Sequence[dict[str, Any]] = ()
     additions: Sequence[Addition] = ()
@@ -90,6 +91,25 @@ def propose_nodes(inventory: Inventory, pairs: Sequence[Pair], schema: Schema) -
     """Return the kind for tenants, if the source has some and the schema has no kind for them."""
     has_kind = TENANT_KIND in schema.parsed.kinds or any(pair.table.endpoint == TENANTS for pair in pairs)
     return [TENANT_NODE] if inventory.counts.get(TENANTS) and not has_kind else []
+
+
+def propose_keys(pairs: Sequence[Pair], schema: Schema, kinds: Container[str]) -> list[dict[str, Any]]:
+    """Return a definition with a uniqueness constraint for each of some kinds that has fields for its table's key."""
+    nodes = {}
+    for pair in pairs:
+        paths = [_find_key_path(pair.kind, name) for name in load_vocabulary().keys.get(pair.table.name, ())]
+        if pair.kind.kind in kinds and paths and all(paths):
+            nodes[pair.kind.kind] = schema.restate(pair.kind) | {"uniqueness_constraints": [paths]}
+    return list(nodes.values())
+
+
+def _find_key_path(kind: Kind, field: str) -> str | None:
+    """Return the path of a field or its synonym, if Infrahub allows it in a uniqueness constraint."""
+    paths = {name: f"{name}__value" for name in kind.attributes}
+    for name, relationship in kind.relationships.items():
+        if name == NAMESPACE_FIELD or (relationship.cardinality == "one" and not relationship.optional):
+            paths[name] = name
+    return next((path for name, path in paths.items() if stem(name) in find_synonyms(field)), None)
 
 
 def propose_fields(inventory: Inventory, pairs: Sequence[Pair], schema: Schema) -> list[Addition]:
@@ -191,7 +211,8 @@ def complete_extension(proposed: Extension, entries: Sequence[Entry], schema: Sc
         optional = schema.parsed.kinds[kind].attributes[name].optional
         definition = {"name": name, "kind": "Dropdown", "optional": optional, "choices": _define_choices(names)}
         additions.append(Addition(kind, definition, "Adds choices to the existing ones."))
-    return Extension(proposed.nodes, additions)
+    mapped = {entry.kind.kind for entry in entries}
+    return Extension([node for node in proposed.nodes if node["namespace"] + node["name"] in mapped], additions)
 
 
 def _define_choices(names: Iterable[str]) -> list[dict[str, str]]:

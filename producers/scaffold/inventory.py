@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
+from ledger.core.errors import ConfigurationError
 from producers.errors import SourceUnreadableError
 from producers.planner.extract.object_types import is_same_type, parse_url_type
 from producers.scaffold.catalog import Catalog, Column, Selection, Table
@@ -35,6 +36,12 @@ class Inventory:
         self._rows: dict[str, list[Row]] = {}
         list_endpoints = getattr(source, "list_endpoints", None)
         self._endpoints: list[str] = sorted(list_endpoints()) if list_endpoints else []
+        for endpoint, other in catalog.foreign_endpoints.items():
+            if endpoint in self._endpoints:
+                raise ConfigurationError(
+                    f"The source is a {other}, not a {catalog.title}.",
+                    next_action=f"set {other.upper()}_URL and {other.upper()}_TOKEN, and use --source {other.lower()}",
+                )
         for endpoint in filter(catalog.is_inventory, self._endpoints):
             try:
                 self.counts[endpoint] = source.count(endpoint) or 0

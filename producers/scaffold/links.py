@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from ledger.core.schema import Kind, Relationship
-from ledger.plan.validation.keying import get_candidate_keys
+from ledger.plan.validation.keying import get_candidate_keys, is_unique_by
 from producers.config.model import FilterTable
 from producers.scaffold.catalog import Column, find_synonyms
 from producers.scaffold.draft import Entry, Expression, Field, UnmappableError, has_data
@@ -151,7 +151,9 @@ class LinkMapper:
             return []
 
         key_fields = {path.field for key in get_candidate_keys(entry.kind) for path in key}
-        is_required = relationship.name in key_fields or (column is not None and column.required)
+        other_fields = entry.fields.keys() - {relationship.name}
+        is_identifying = relationship.name in key_fields and not is_unique_by(entry.kind, other_fields)
+        is_required = is_identifying or (column is not None and column.required)
         derived = [] if is_required else self._derive_placeholder(entry, relationship, links)
         if derived:
             _add_placeholder(entry, relationship, derived[-1])
@@ -189,10 +191,32 @@ class LinkMapper:
             if kind.kind not in names:
                 continue
             noun = kind.kind.removeprefix(self._schema.get_namespace(kind)).lower()
-            derived = self._derive(entry, kind, Field("", static=f"unassigned-{noun}"), comment, depth=depth)
+            name = Field("", static=f"unassigned-{noun}")
+            if site := self._find_site_above(entry, kind):  # One for each site, or a rack below it would lose its site.
+                name = Field("", Expression(f"{site}.name ~ '/unassigned-{noun}'"))
+            derived = self._derive(entry, kind, name, comment, depth=depth)
             if derived:
                 return derived
         return []
+
+    def _find_site_above(self, entry: Entry, kind: Kind) -> str | None:
+        """Return the column that gives each row a site among the mandatory ancestors of a kind."""
+        for _ in range(_MAX_PLACEHOLDER_DEPTH):
+            parent = kind.relationships.get("parent")
+            if parent is None or parent.optional:
+                return None
+            if site := self._find_site(entry, parent.peer):
+                return site
+            kind = self._schema.parsed.kinds[parent.peer]
+        return None
+
+    def _find_site(self, entry: Entry, kind: str) -> str | None:
+        for column in entry.table.columns:
+            if column.name in ("site", "location") and column.peers and not column.many:
+                urls = {str((row.get(column.name) or {}).get("url")) for row in entry.rows}
+                if all(kind in self._kinds_by_url[url] for url in urls):
+                    return column.name
+        return None
 
     def _derive(self, origin: Entry, kind: Kind, name: Field, comment: str, *, depth: int = 0) -> list[Entry]:
         """Return the entries that make objects of which only a name is known. The one for ``kind`` is the last."""
@@ -209,7 +233,10 @@ class LinkMapper:
 
         needed: list[Entry] = []
         for relationship in _list_writable(kind):
-            if not relationship.optional:
+            site = self._find_site(entry, relationship.peer)
+            if site and relationship.name == "parent" and not relationship.optional:
+                entry.fields["parent"] = Field("parent", Expression.parse(site), reference=relationship.peer)
+            elif not relationship.optional:
                 parents = self._derive_placeholder(entry, relationship, depth=depth + 1)
                 if not parents:
                     return []
@@ -260,11 +287,11 @@ def _select_peers(relationship: Relationship, link: _Link, field: Field) -> Expr
 
 
 def _add_placeholder(entry: Entry, relationship: Relationship, placeholder: Entry) -> None:
-    name = placeholder.fields[placeholder.identifiers[0]].static
+    name = placeholder.fields[placeholder.identifiers[0]]
     field = entry.fields.get(relationship.name)
     if field is None:
-        entry.fields[relationship.name] = Field(relationship.name, static=name, reference=placeholder.kind.kind)
+        entry.fields[relationship.name] = replace(name, name=relationship.name, reference=placeholder.kind.kind)
         return
-    field.value = Expression(f"{field.value} or {name!r}")
+    field.value = Expression(f"{field.value} or {name.value or repr(name.static)}")
     if field.reference != placeholder.kind.kind:
         field.reference = relationship.peer

@@ -21,11 +21,12 @@ from ledger.core.schema import DestinationSchema
 from ledger.infrahub.gateway import InfrahubGateway
 from ledger.infrahub.objects import FieldSelection, ObservedObject
 from ledger.infrahub.reader import InfrahubReader
+from ledger.plan.validation.keying import get_candidate_keys
 from producers.config.model import SyncConfiguration
 from producers.planner.extract.mapping import compile_mapping
 from producers.scaffold.catalog import Table
 from producers.scaffold.entries import Draft, draft_entries
-from producers.scaffold.extension import Extension, complete_extension, propose_fields, propose_nodes
+from producers.scaffold.extension import Extension, complete_extension, propose_fields, propose_keys, propose_nodes
 from producers.scaffold.inventory import Inventory, describe_columns, list_tables
 from producers.scaffold.kinds import Pair, pair_tables
 from producers.scaffold.render import render_configuration, render_extension
@@ -63,7 +64,11 @@ async def build_scaffold(
         ConfigurationError: Nothing in the source fits the schema.
         ApplyLedgerError: One of the two cannot be read.
     """
-    draft, extension = await asyncio.to_thread(_draft_mapping, inventory, schema, can_extend=can_extend)
+    # Only a kind without objects gets a key, because existing objects might violate it.
+    keyless = [kind.kind for kind in schema.kinds if not get_candidate_keys(kind)]
+    counts = await InfrahubReader(gateway, schema=schema.parsed).counts(keyless)
+    keyable = {kind for kind in keyless if not counts[kind]}
+    draft, extension = await asyncio.to_thread(_draft, inventory, schema, keyable, can_extend=can_extend)
     extended = _extend(schema, extension).parsed
 
     # Names do not decide which objects are read, so the draft serves before its twins are qualified.
@@ -89,12 +94,13 @@ def _list_made_up(config: SyncConfiguration) -> dict[str, Any]:
     return values
 
 
-def _draft_mapping(inventory: Inventory, schema: Schema, *, can_extend: bool) -> tuple[Draft, Extension]:
+def _draft(inventory: Inventory, schema: Schema, keyable: set[str], *, can_extend: bool) -> tuple[Draft, Extension]:
     tables = list_tables(inventory)
     proposed = Extension()
     if can_extend:
         # A new kind comes first, because it needs fields too, and can be the peer of others.
-        nodes = propose_nodes(inventory, pair_tables(tables, schema), schema)
+        pairs = pair_tables(tables, schema)
+        nodes = propose_nodes(inventory, pairs, schema) + propose_keys(pairs, schema, keyable)
         with_nodes = _extend(schema, Extension(nodes))
         proposed = Extension(nodes, propose_fields(inventory, _pair(inventory, tables, with_nodes), with_nodes))
 

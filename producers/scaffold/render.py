@@ -95,7 +95,11 @@ def render_extension(extension: Extension) -> str:
         'version: "1.0"',
     ]
     if extension.nodes:
-        lines += ["", "nodes:", textwrap.indent(yaml.safe_dump(list(extension.nodes), sort_keys=False), "  ").rstrip()]
+        lines += ["", "nodes:"]
+    for node in extension.nodes:
+        if "uniqueness_constraints" in node:
+            lines.append("  # Guess: a key, which this kind lacks. Without one, a sync cannot recognise its objects.")
+        lines.append(textwrap.indent(yaml.safe_dump([node], sort_keys=False), "  ").rstrip())
     if extension.additions:
         lines += ["", "extensions:", "  nodes:"]
     for kind, sections in extension.group_additions().items():

@@ -112,9 +112,9 @@ def build_report(
 
     left_out: dict[str, dict[str, int]] = defaultdict(dict)
     for endpoint, count in sorted(counts.items()):
-        unselected = "a filter excludes them" if endpoint in mapped.values() else "the mapping has no entry for them"
         if count > selected[endpoint]:
-            left_out[reasons.get(endpoint, unselected)][endpoint] = count - selected[endpoint]
+            reason = reasons.get(endpoint) or _explain_unselected(config, inventory, endpoint)
+            left_out[reason][endpoint] = count - selected[endpoint]
         if skipped[endpoint]:
             left_out["of the problems below"][endpoint] = skipped[endpoint]
 
@@ -129,6 +129,12 @@ def build_report(
         unreadable=inventory.unreadable,
         unmatched=_count_unmatched(computed),
     )
+
+
+def _explain_unselected(config: SyncConfiguration, inventory: Inventory, endpoint: str) -> str:
+    entries = [entry for entry in config.schema_mapping if inventory.find_name(entry.mapping or "") == endpoint]
+    columns = sorted({condition.field for entry in entries for condition in entry.filters})
+    return f"a filter on {' or '.join(columns)} excludes them" if columns else "the mapping has no entry for them"
 
 
 def _build_context(config: SyncConfiguration, mapping: CompiledMapping, destination: DestinationSide) -> Context:

@@ -14,6 +14,7 @@ Document = Mapping[str, Any]
 
 SYSTEM_RELATIONSHIPS = ("Group", "Profile", "Template")
 _SYSTEM_NAMESPACES = ("Core", "Internal", "Lineage")
+_RESTATED = ("name", "namespace", "inherit_from", "branch", "generate_profile", "generate_template")
 _BUILT_IN_KINDS = ("BuiltinTag", "IpamNamespace")
 
 
@@ -63,6 +64,11 @@ class Schema:
         texts = (name, definition.get("label") or "", definition.get("description") or "")
         return {unit for text in texts for unit in _find_units(text)}
 
+    def restate(self, kind: Kind) -> dict[str, Any]:
+        """Return a kind's name, and the settings that Infrahub resets if a file defines the kind without them."""
+        definition = self._definitions[kind.kind]
+        return {name: definition[name] for name in _RESTATED if name in definition}
+
     def find_definer(self, kind: Kind, attribute: str) -> str:
         """Return the generic from which a kind inherits an attribute, or else the kind."""
         if not kind.attributes[attribute].inherited:
@@ -97,9 +103,11 @@ def _get_kind(definition: Document) -> str:
 
 def apply_extension(document: Document, extension: Document) -> dict[str, Any]:
     """Return a response of ``GET /api/schema`` as it will be after loading an extension of ours."""
-    extended = {**document, "nodes": list(document["nodes"]), "generics": list(document["generics"])}
+    nodes = {_get_kind(node): node for node in document["nodes"]}
     for node in extension.get("nodes", ()):
-        extended["nodes"].append({"kind": _get_kind(node), "inherit_from": [], "relationships": [], **node})
+        kind = _get_kind(node)
+        nodes[kind] = nodes.get(kind, {"kind": kind, "inherit_from": [], "relationships": []}) | node
+    extended = {**document, "nodes": list(nodes.values()), "generics": list(document["generics"])}
     for change in extension.get("extensions", {}).get("nodes", ()):
         for definitions in (extended["nodes"], extended["generics"]):
             for index, definition in enumerate(definitions):

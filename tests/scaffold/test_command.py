@@ -43,6 +43,12 @@ def test_extension_of_an_earlier_run_may_stay_if_it_is_the_same(trial: Trial) ->
     assert trial.read("second.yml") == trial.read()
 
 
+def test_nautobot_behind_the_address_of_netbox_is_noticed(trial: Trial) -> None:
+    trial.serve_source({"extras.statuses": []})
+    trial.serve_kinds(kind("Site"))
+    assert "use --source nautobot" in " ".join(trial.run("init", code=1).split())
+
+
 def test_credential_is_not_written_to_the_file(trial: Trial) -> None:
     trial.serve_kinds(kind("Site"))
     output = trial.run("init", "--source-setting", "token=hunter2", code=64)

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from itertools import pairwise
 from typing import Any
 
 import pytest
+import yaml
 
 from tests.scaffold.conftest import Row, Trial, choice, dropdown, kind, row
-from tests.support.plans.lab_schema import attribute, relationship
+from tests.support.plans.lab_schema import attribute, node, relationship
 
 AMS, FRA = row("dcim.sites", 1, "AMS"), row("dcim.sites", 2, "FRA")
 SITES = {"dcim.sites": [AMS, FRA]}
@@ -166,6 +168,81 @@ def test_mandatory_peers_get_placeholders_up_the_hierarchy(trial: Trial) -> None
     assert trial.list_creates("AcmeSite") == {"AMS": expected}
     assert trial.list_creates("AcmeMetro") == {"unassigned-metro": {"parent": "unassigned-country"}}
     assert trial.list_creates("AcmeDevice") == {"sw1": {"location": "AMS"}}  # The placeholders come from its row too.
+
+
+def test_rack_below_placeholders_stays_in_its_site(trial: Trial) -> None:
+    racks = [row("dcim.racks", 1, "R1", site=AMS), row("dcim.racks", 2, "R2", site=FRA)]
+    trial.serve_source(SITES | {"dcim.racks": racks, "dcim.devices": [device(1, "sw1", rack=racks[0])]})
+    places = [kind("Site", inherit_from=["AcmePlace"])]
+    for parent, name in pairwise(["Site", "Wing", "Hall", "Rack"]):
+        places.append(kind(name, relationship("parent", f"Acme{parent}", optional=False), inherit_from=["AcmePlace"]))
+    trial.serve_kinds(*places, kind("Device", relationship("location", "AcmePlace")), generics=(kind("Place"),))
+    trial.run("init")
+
+    assert trial.list_creates("AcmeDevice") == {"sw1": {"location": "R1"}}
+    assert trial.list_creates("AcmeRack")["R2"] == {"parent": "FRA/unassigned-hall"}
+    assert trial.list_creates("AcmeHall")["FRA/unassigned-hall"] == {"parent": "FRA/unassigned-wing"}
+    assert trial.list_creates("AcmeWing")["FRA/unassigned-wing"] == {"parent": "FRA"}
+
+
+@pytest.mark.parametrize("is_name_unique", [True, False])
+def test_row_without_a_peer_of_its_key_arrives_only_if_it_has_another_key(trial: Trial, is_name_unique: bool) -> None:
+    trial.serve_source(
+        {"dcim.manufacturers": [], "dcim.platforms": [row("dcim.platforms", 1, "OS", manufacturer=None)]}
+    )
+    maker = relationship("manufacturer", "AcmeManufacturer", optional=False)
+    platform = kind("Platform", maker, key=("manufacturer__name__value", "name__value"))
+    platform["attributes"][0]["unique"] = is_name_unique
+    trial.serve_kinds(kind("Manufacturer"), platform)
+
+    expected = "1 of 1 object will arrive" if is_name_unique else "a filter on manufacturer excludes them"
+    assert expected in trial.run("init")
+
+
+def test_optional_unique_attribute_is_not_left_to_collide(trial: Trial) -> None:
+    trial.serve_source(SITES)
+    trial.serve_kinds(kind("Site", attribute("site_id", optional=True, unique=True)))
+    trial.run("init")
+
+    assert trial.list_creates("AcmeSite") == {"AMS": {"site_id": "AMS"}, "FRA": {"site_id": "FRA"}}
+    assert "Guess: the name, because the schema needs a value for site_id" in trial.read()
+
+
+def test_location_beats_a_synonym_in_another_namespace(trial: Trial) -> None:
+    trial.serve_source(SITES)
+    trial.serve_kinds(kind("DataCenter"), kind("Building", namespace="Location", kind="LocationBuilding"))
+    trial.run("init")
+
+    assert trial.list_creates("LocationBuilding").keys() == {"AMS", "FRA"}
+
+
+def test_lag_and_virtual_machine_take_the_nearest_kind(trial: Trial) -> None:
+    lag = row("dcim.interfaces", 1, "Po1", type=choice("lag"), enabled=True)
+    machine = row("virtualization.virtual-machines", 1, "vm1")
+    trial.serve_source({"dcim.interfaces": [lag], "virtualization.virtual-machines": [machine]})
+    trial.serve_kinds(kind("InterfaceL3"), kind("LagInterfaceL3"), kind("VirtualDevice"))
+    trial.run("init")
+
+    assert {operation.kind for operation in trial.plan()} == {"AcmeLagInterfaceL3", "AcmeVirtualDevice"}
+
+
+def test_kind_without_a_key_gets_one_unless_it_has_objects(trial: Trial) -> None:
+    devices = [device(1, "sw1"), device(2, "sw2")]
+    ports = [row("dcim.interfaces", item["id"], "eth0", device=item, enabled=True) for item in devices]
+    trial.serve_source(SITES | {"dcim.devices": devices, "dcim.interfaces": ports})
+    kinds = [kind("Site"), kind("Device"), kind("Interface", relationship("device", "AcmeDevice", optional=False))]
+    keyless = [item | {"human_friendly_id": None, "uniqueness_constraints": None} for item in kinds]
+    keyless[1]["inherit_from"] = ["AcmeAsset"]
+    sandbox = trial.serve_kinds(*keyless, generics=(node("Acme", "Asset", attributes=[]),))
+    sandbox.store.create("AcmeSite", {"name": "AMS"})
+    assert "AcmeSite has no key" in trial.run("init")
+
+    nodes = {item["name"]: item for item in yaml.safe_load(trial.read("schema-extension.yml"))["nodes"]}
+    keys = {name: item["uniqueness_constraints"] for name, item in nodes.items()}
+    assert keys == {"Device": [["name__value"]], "Interface": [["device", "name__value"]]}
+    assert nodes["Device"]["inherit_from"] == ["AcmeAsset"]  # Infrahub would clear it otherwise.
+    trial.load_extension()
+    assert len(trial.plan()) == 4
 
 
 def test_made_up_values_do_not_replace_real_ones(trial: Trial) -> None:

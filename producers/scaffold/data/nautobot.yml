@@ -95,7 +95,7 @@ tables:
   - name: lag interface
     endpoint: dcim.interfaces
     where: {column: type.value, values: [lag]}
-    guesses: [virtual interface]
+    guesses: [lag interface l3, virtual interface]
     shares_kind: true
     columns:
       <<: &interface

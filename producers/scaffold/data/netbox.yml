@@ -1,5 +1,6 @@
 # What scaffolding knows about NetBox 4. See Catalog in catalog.py. Other endpoints and columns are matched by name.
 title: NetBox
+foreign_endpoints: {extras.statuses: Nautobot}
 
 ignored_endpoints: [core.*, users.*, extras.*, dcim.connected-device, dcim.cable-terminations,
                     dcim.module-type-profiles]
@@ -127,7 +128,7 @@ tables:
   - name: lag interface
     endpoint: dcim.interfaces
     where: {column: type.value, values: [lag]}
-    guesses: [virtual interface]
+    guesses: [lag interface l3, virtual interface]
     shares_kind: true
     columns:
       <<: &interface
@@ -178,6 +179,7 @@ tables:
        group: {peers: [virtualization.cluster-groups], fields: [cluster_group]}}
   - name: virtual machine
     endpoint: virtualization.virtual-machines
+    guesses: [virtual device]
     qualified: ["$name ~ ' (' ~ (cluster.name if cluster else 'VM') ~ ')'"]
     columns:
       {name, description, platform, primary_ip, tenant, tags, vcpus: {fractional: true},

@@ -7,7 +7,8 @@ kinds:
   provider: [carrier, circuit provider, service provider]
   rir: [registry, regional internet registry]
   asn: [autonomous system, as number]
-  site: [data center, data centre, facility, campus, building, office, pop]
+  site: [location data center, location data centre, location facility, location campus, location building,
+         data center, data centre, facility, campus, building, office, pop]  # Outside Location, it may be a design.
   location: [room, row, suite, floor]
   rack: [cabinet]
   platform: [operating system, os]
@@ -29,6 +30,11 @@ kinds:
   cable: [physical link]
   cluster: [hosting cluster, virtualization cluster, compute cluster]
   virtual machine: [vm]
+
+# The fields that the extension makes unique together, by table, if its kind has no key.
+keys: {site: [name], rack: [name], device: [name], virtual machine: [name], vlan: [name], vrf: [name],
+       physical interface: &port [device, name], lag interface: *port, virtual interface: *port,
+       prefix: [prefix, ip namespace], ip address: [address, ip namespace]}
 
 # Groups of names for one column or field.
 fields:
