@@ -86,8 +86,9 @@ def plan_prune(context: Context, diff: Diff, prune: Prune, problems: Problems) -
             return "was adopted (see --prune-adopted)"
         return None
 
-    drafts = diff.list_planned_drafts(problems)
-    return plan_deletes(context, prune.graph, prune.candidates - skipped, explain_kept, drafts)
+    # A node that a write waits for stays a root, so that the plan reports its delete as blocked.
+    roots = (prune.candidates - skipped) | (prune.replaced & diff.matches.displaced)
+    return plan_deletes(context, prune.graph, roots, explain_kept, diff.list_planned_drafts(problems))
 
 
 def _is_own(context: Context, node_id: str) -> bool:

@@ -137,6 +137,14 @@ async def test_objects_that_met_under_one_name_can_be_separated_as_advised(lab: 
     assert lab.find("x").id != lab.find("x-old").id
 
 
+async def test_rename_that_waits_for_the_correction_of_a_nameless_row_is_a_problem(lab: Lab) -> None:
+    await lab.sync("a", {"Host": {"old": {"id": 1}, "spare": {"id": 2}}}, config=TRACKED)
+    inventory: Inventory = {"Host": {"old": {"id": 2}, "bad": {"id": 3, "name": None}}}
+    run = await lab.plan("a", inventory, config=TRACKED, continue_on_error=True, **PRUNE)
+    [problem] = [problem for problem in run.findings if problem.held_back]
+    assert (problem.examples, run.deletes_count) == (["LabHost 'old'"], 0)
+
+
 async def test_new_object_takes_the_name_of_a_renamed_one(lab: Lab) -> None:
     await lab.sync("a", numbered("x"), config=TRACKED)
     await lab.sync("b", {"Host": {"x": {"note": "old"}}, "Port": {"mgmt": {"host": "x"}}})

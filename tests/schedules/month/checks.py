@@ -74,8 +74,8 @@ class Checks:
         # By node id: the sources that have had a row for it, and the names that it has had.
         self._sources_by_node: dict[str, set[str]] = defaultdict(set)
         self._names: dict[str, set[str]] = defaultdict(set)
-        # By object: each source that has synced it, with the id of the node in which it did.
-        self._known_nodes: dict[Item, set[tuple[str, str]]] = defaultdict(set)
+        # By object: the ids of its nodes, each with the source that last synced it there.
+        self._known_nodes: dict[Item, dict[str | None, str]] = defaultdict(dict)
         # Each object that has had the key of another object's node while that had no row, with the node id.
         self._successors: set[tuple[Identity, str]] = set()
 
@@ -124,7 +124,7 @@ class Checks:
         takeover = f"{old} became {new}"
         # Row ids mean nothing to another source. Until that has seen an object in its node, it has only the key.
         owners = [item for item in self._model.export(writes.source) if item.identity == old.identity]
-        is_known = any((writes.source, old.id) in self._known_nodes[item] for item in owners)
+        is_known = any(self._known_nodes[item].get(old.id) == writes.source for item in owners)
         assert not is_known, f"{takeover}, although its own row is there."
         if (new.identity, old.id) in self._successors:  # It has taken the key earlier, but a conflict kept it waiting.
             return
@@ -163,9 +163,9 @@ class Checks:
     def _note_known_nodes(self, source: str, nodes: Nodes) -> None:
         for item in self._model.export(source):
             for node in nodes.values():
-                has_known_parent = item.parent is None or (source, node.parent_id) in self._known_nodes[item.parent]
+                has_known_parent = item.parent is None or self._known_nodes[item.parent].get(node.parent_id) == source
                 if (node.identity, node.name) == (item.identity, item.name) and has_known_parent and not item.typos:
-                    self._known_nodes[item].add((source, node.id))
+                    self._known_nodes[item][node.id] = source
 
     # Differences
 
@@ -196,8 +196,7 @@ class Checks:
             if _has_key(node, item, nodes):
                 return node
         for node in reversed(candidates):
-            sources = {source for source, node_id in self._known_nodes[item] if node_id == node.id}
-            if not sources or item.source in sources:
+            if self._known_nodes[item].get(node.id, item.source) == item.source:
                 return node
         return None
 
