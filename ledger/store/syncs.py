@@ -11,6 +11,7 @@ from typing import Any, Literal, NamedTuple, Self, get_args
 from pydantic import AwareDatetime, BaseModel, ConfigDict, Field, TypeAdapter, ValidationError
 
 from ledger.core.errors import SafeText, format_sentence
+from ledger.core.exit_codes import ExitCode
 from ledger.plan.problems import Problem
 from ledger.projections.plan_lines import parse_operation
 from ledger.projections.run import Run, RunState
@@ -140,7 +141,9 @@ class SyncQueries(RunQueries):
         rejected = await self._find_runs(replace(runs, states=("rejected",)), before=None, limit=_MAX_REJECTED_RUNS)
         facts["rejected_runs"] = [run.run_id for run in rejected if run.approval and run.approval.state == "rejected"]
 
-        is_stopped_on_purpose = status.paused and last_result == "stopped"
+        # A run that is stopped during admission ends as refused, with the same exit code.
+        was_stopped = last_result == "stopped" or latest.exit_code is ExitCode.INTERRUPTED
+        is_stopped_on_purpose = status.paused and was_stopped
         has_failed = last_result in _FAILURES and not is_stopped_on_purpose
         if has_failed and not status.error and not is_applying:
             facts["error"] = _describe_failure(latest)
