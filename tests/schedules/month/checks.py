@@ -278,6 +278,8 @@ def _has_run(change: HeldChange, writes: Writes) -> bool:
     if old is None or new is None:
         return False
     fields = set(ATTRIBUTES).intersection(change.observed or ())
+    if change.is_doubted_rename and change.approval.rejection is not None:
+        fields &= {"name", "serial"}  # The node's own row is matched by key now, and may have the same other values.
     return any(old.values[name] != new.values[name] == operation.field_values[name] for name in fields)
 
 
@@ -285,9 +287,11 @@ def _resolves(change: HeldChange, difference: Difference) -> bool:
     """Return whether a waiting or rejected change would remove a difference."""
     operation, item, node, field = change.operation, difference.item, difference.node, difference.field
     written = operation.field_values
-    if item is not None and node is None:
-        return (operation.kind, written.get("serial")) == item.identity
-    if node is None or node.id not in _list_targets(change):
+    # With reassigned ids, the change that has a row's values is one to another node.
+    is_from_row = item is not None and (operation.kind, written.get("serial")) == item.identity
+    if node is None:
+        return is_from_row
+    if not is_from_row and node.id not in _list_targets(change):
         return False
     if item is None or field is None:
         return operation.action == "delete" or "serial" in (change.observed or ())
