@@ -228,7 +228,19 @@ class _Explanations:
             return True
         if any(map(self._is_skipped_for_listed_reason, self._find_lines(difference))):
             return True
-        return difference.item is None and difference.node is not None and self._may_have_bad_row(difference.node)
+        item, node = difference.item, difference.node
+        if node is None:
+            return False
+        if item is None:
+            return self._may_have_bad_row(node)
+        is_about_parent = difference.field == PARENT_FIELDS.get(item.kind)
+        return is_about_parent and self._has_contested_parent(item, node)
+
+    def _has_contested_parent(self, item: Item, node: Node) -> bool:
+        """Return whether a node is under the node that its parent's row describes, in a listed conflict."""
+        lines = self._find_lines(Difference(item.parent, None))
+        contested = [line for line in lines if line.conflicts and line.destination_id == node.parent_id]
+        return any(map(self._is_skipped_for_listed_reason, contested))
 
     def _may_have_bad_row(self, node: Node) -> bool:
         """Return whether a row with a listed problem has the name of a node, or has none. The node then stays."""
