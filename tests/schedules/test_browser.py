@@ -15,6 +15,7 @@ pytestmark = pytest.mark.browser
 
 
 async def test_problem_appears_and_disappears(site: Installation, private_dsns: dict[str, str]) -> None:
+    expect.set_options(timeout=TIMEOUT)
     await site.sync()
     async with (
         served(private_dsns, commands=site.app) as server,
@@ -25,12 +26,12 @@ async def test_problem_appears_and_disappears(site: Installation, private_dsns: 
         await window.log_in(server.tokens[Role.OPERATOR], "/")
         page, state = window.page, window.page.locator("#syncs .chip")
         problem = page.locator("#attention li", has_text="has a problem, first seen")
-        await expect(state).to_have_text("in sync", timeout=TIMEOUT)
+        await expect(state).to_have_text("in sync")
 
         site.cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.INVALID_VALUE, contains="poison", count=None))
         site.write(description="poison")
         await site.sync()
-        await expect(problem).to_contain_text("The value is not valid", timeout=TIMEOUT)  # The page refreshes itself.
+        await expect(problem).to_contain_text("The value is not valid")  # The page refreshes itself.
         await expect(problem).to_contain_text("3 objects have this problem")
         await expect(state).to_have_text("problems")
         await window.require_accessible()
@@ -39,6 +40,6 @@ async def test_problem_appears_and_disappears(site: Installation, private_dsns: 
 
         site.write(description="corrected")
         await site.sync()
-        await expect(state).to_have_text("in sync", timeout=TIMEOUT)
+        await expect(state).to_have_text("in sync")
         await expect(problem).to_have_count(0)
         await window.require_clean()

@@ -109,6 +109,8 @@ async def test_approver_rejects_one_held_change_and_approves_the_other(
         await page.get_by_role("button", name="Approve and apply").click()
         await expect(page.locator("main")).to_contain_text("Approved by the approver")
         await site.app.wait(page.url.rpartition("/")[2])
+        # Leaving the page during a refresh would log an error in the console.
+        await expect(page.locator("[data-live]")).to_have_count(0)
 
         await window.open(f"/bindings/1/runs/{run}/review")
         await expect(page.get_by_role("row").filter(has_text="rejected")).to_have_count(1)
