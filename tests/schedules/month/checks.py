@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass
 from itertools import product
+from typing import Any
 
 from ledger.approvals import HeldChange
 from ledger.plan.coverage import CoverageLine
@@ -89,12 +90,13 @@ class Checks:
                 self._check_identity(writes, node, writes.after[node.id])
             else:
                 self._check_delete(writes, node)
-        self._note_known_nodes(writes.source, writes.after)
         self._check_edits(writes)
+        synced = {item.identity for item, nodes in self._known_nodes.items() if nodes}
         for change in writes.held:
             # A change without a hold waits only for another one, and is free once that is withdrawn.
             if change.hold is not None and not writes.is_approved(change.target):
-                assert not _has_run(change, writes), f"{describe_change(change)} ran without approval."
+                assert not _has_run(change, writes, synced), f"{describe_change(change)} ran without approval."
+        self._note_known_nodes(writes.source, writes.after)
 
     def check_pass(self, source: str, nodes: Nodes, report: PassReport, held: Sequence[HeldChange]) -> None:
         """Check that each remaining difference is held, a listed problem, or skipped by a decision or a setting."""
@@ -278,12 +280,14 @@ def _list_targets(change: HeldChange) -> set[str]:
     return {change.target, *(member.id for member in change.operation.cascade or ())}
 
 
-def _has_run(change: HeldChange, writes: Writes) -> bool:
+def _has_run(change: HeldChange, writes: Writes, synced: Set[Identity]) -> bool:
+    """Return whether writes include a change. ``synced`` has the objects that have had a node before."""
     operation = change.operation
     if operation.action == "create":
-        created = [node for node in writes.after.values() if node.id not in writes.before]
-        wanted = (operation.kind, operation.field_values["serial"], operation.field_values["name"])
-        return any((*node.identity, node.name) == wanted for node in created)
+        identity = Identity(operation.kind, operation.field_values["serial"])
+        created = [node for node in writes.after.values() if node.id not in writes.before and node.identity == identity]
+        # Under another key, an object that is really new is another change. One that comes back is the same.
+        return any(identity in synced or _has_planned_key(node, operation.identity, writes.after) for node in created)
     old, new = writes.before.get(change.target), writes.after.get(change.target)
     if operation.action == "delete":
         return old is not None and new is None
@@ -310,6 +314,11 @@ def _resolves(change: HeldChange, difference: Difference) -> bool:
     if field in ATTRIBUTES:
         return field in written and bool(written[field] == item.exported_values[field])
     return field in written
+
+
+def _has_planned_key(node: Node, identity: Mapping[str, Any], nodes: Nodes) -> bool:
+    has_parent = node.parent_id is None or repr(nodes[node.parent_id].name) in repr(identity)
+    return identity["name"] == node.name and has_parent
 
 
 def _has_key(node: Node, item: Item, nodes: Nodes) -> bool:
