@@ -10,11 +10,12 @@ from __future__ import annotations
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, replace
+from itertools import chain
 from typing import TypeVar
 
 from ledger.plan.claims import ClaimChange
 from ledger.plan.coverage import CoverageLine
-from ledger.plan.model import PlannedOperation
+from ledger.plan.model import PlannedOperation, RemovedObject, collect_removed
 
 _Item = TypeVar("_Item")
 
@@ -64,6 +65,7 @@ def split_plan(content: PlanContent, targets: Set[str]) -> tuple[PlanContent, Pl
     """
     kept_operations, moved_operations = _partition(content.operations, lambda item: item.target in targets)
     kept_lines, moved_lines = _partition(content.coverage, lambda line: line.target in targets)
+    moved_operations = _update_cascades(moved_operations, PlanContent(kept_operations, kept_lines))
     if content.claims is None:
         return PlanContent(kept_operations, kept_lines), PlanContent(moved_operations, moved_lines)
     kept_claims, moved_claims = _partition(content.claims, lambda claim: claim.node in targets)
@@ -88,6 +90,38 @@ def _partition(items: Iterable[_Item], is_moved: Callable[[_Item], bool]) -> tup
         else:
             kept.append(item)
     return kept, moved
+
+
+def _update_cascades(operations: Sequence[PlannedOperation], earlier: PlanContent) -> list[PlannedOperation]:
+    """Return operations whose deletes describe their objects without the links that an earlier plan removes.
+
+    Otherwise a site whose devices have moved away would count as changed since planning.
+    """
+    if not collect_removed(operations):
+        return list(operations)
+    deleted = collect_removed(earlier.operations).keys()
+    unlinked: dict[str, set[str]] = defaultdict(set)  # The objects that let go of each node.
+    for line in earlier.coverage:
+        for peer_id in chain.from_iterable(line.peer_ids.values()):
+            unlinked[peer_id].add(line.target or "")
+
+    updated = []
+    for operation in operations:
+        if operation.cascade is None:
+            updated.append(operation)
+            continue
+        cascade = [_without_peers(_without_peers(item, deleted), unlinked[item.id]) for item in operation.cascade]
+        updated.append(operation.model_copy(update={"cascade": cascade}))
+    return updated
+
+
+def _without_peers(item: RemovedObject, peer_ids: Set[str]) -> RemovedObject:
+    links = {}
+    for name, peers in item.links.items():
+        remaining = {peer_id: kind for peer_id, kind in peers.items() if peer_id not in peer_ids}
+        if remaining:
+            links[name] = remaining
+    return item.model_copy(update={"links": links})
 
 
 def _drop_links(content: PlanContent, created: Set[str]) -> PlanContent:

@@ -79,6 +79,16 @@ async def test_plan_records_what_each_change_needs(
     assert [label for label in found if label != "a claim"] == dependants
 
 
+async def test_held_delete_is_still_fresh_after_the_safe_plan_has_moved_its_referrer(lab: DocumentLab) -> None:
+    await lab.run(*BASE)
+    run = await lab.run(reconcile("Site", "t"), update("Host", "a", site="#t"), prune=False)
+    assert run.held is not None
+    assert await lab.apply(run.held) is ExitCode.APPROVAL_MISSING
+    await lab.pipeline.decide("plan.approved", run.held.run_id)
+    assert (await lab.pipeline.drain(run.held.run_id)).exit_code is ExitCode.DONE
+    assert lab.list_names("Site") == ["t"]
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 async def test_any_changes_of_a_document_can_be_applied_later(lab: DocumentLab, seed: int) -> None:

@@ -92,7 +92,7 @@ async def test_infrahub_source_copies_a_branch(app: Application, sandbox: Runnin
     mapping = [entry("LocationSite", "LocationSite", ["name"], mapped("name")), racks]
     source = {"name": "infrahub", "settings": {"branch": "staging", "page_size": 2}}
     config = write_config(tmp_path, {}, mapping, source=source).path
-    assert await check_source(app, config) == "ok"
+    assert await check_source(app, config) == "warning"  # The report says that a filter leaves out two racks.
     await assert_converges(app, config, 4)
 
 
