@@ -61,10 +61,12 @@ _UNFINISHED = (os.EX_TEMPFAIL, -signal.SIGALRM, -signal.SIGTERM)
 async def list_syncs(context: Context) -> Sequence[SyncStatus]:
     """Return the status of every source, scheduled or not, sorted by name."""
     ledger = await context.get_ledger()
-    statuses = {status.name: status for status in await ledger.list_syncs()}
+    statuses = await ledger.list_syncs()  # A source that feeds several destinations has a status for each.
+    known_names = {status.name for status in statuses}
     for entry in context.settings.sync:
-        statuses.setdefault(entry.name, SyncStatus(name=entry.name, source=entry.name, schedule=entry.schedule))
-    return sorted(statuses.values(), key=lambda status: status.name)
+        if entry.name not in known_names:
+            statuses.append(SyncStatus(name=entry.name, source=entry.name, schedule=entry.schedule))
+    return sorted(statuses, key=lambda status: status.name)
 
 
 async def trigger_sync(context: Context, name: str, *, retry: bool = True) -> SyncStatus:
