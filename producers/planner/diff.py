@@ -17,6 +17,7 @@ from diffsync.enum import DiffSyncActions, DiffSyncFlags
 from ledger.core.schema import TEMPLATE_FIELD, DestinationSchema
 from ledger.plan.canonical import canonical_json_text, canonical_operation_id
 from ledger.plan.model import DECODED, PlannedOperation, RelationshipReference
+from producers.errors import PlanningError
 from producers.planner.extract.records import Node, SourceRecord
 from producers.planner.model import (
     Context,
@@ -81,14 +82,15 @@ def compute_diff(context: Context, resolution: Resolution, problems: Problems) -
                 unchanged.append(item)
             else:
                 desired[item.id], observed[item.id] = wanted, current
-        elif reason := _explain_not_created(context, matches, unmatched, item):
+        elif namesake := _find_namesake(context, matches, unmatched, item):
+            _report_namesake(item, namesake, _find_new_parent(resolution, item), problems)
+        elif context.flags & DiffSyncFlags.SKIP_UNMATCHED_SRC:  # diffsync would drop the row without a trace.
+            reason = "not at the destination, and diffsync_flags has SKIP_UNMATCHED_SRC"
             problems.skip(item.record, reason, because=_find_new_parent(resolution, item))
         else:
             desired[item.id] = {}
-    for node in matches.unmatched:
-        # A recorded delete has only a name to go by, so there is none if that name now means another object.
-        if node.ref not in matches.refs and is_removable(context, matches, node) and not is_ignored(context, node):
-            observed[node.id] = {}
+    for node in _iter_dropped_nodes(context, matches):
+        observed[node.id] = {}
 
     drafts, deletes = [], []
     for element in _compare(context, desired, observed):
@@ -104,6 +106,13 @@ def compute_diff(context: Context, resolution: Resolution, problems: Problems) -
     return Diff(matches, objects, drafts, unchanged, deletes)
 
 
+def _iter_dropped_nodes(context: Context, matches: Matches) -> Iterator[Node]:
+    for node in matches.unmatched:
+        # A recorded delete has only a name to go by, so there is none if that name now means another object.
+        if node.ref not in matches.refs and is_removable(context, matches, node) and not is_ignored(context, node):
+            yield node
+
+
 def is_removable(context: Context, matches: Matches, node: Node) -> bool:
     """Return whether a node without a row can be a delete: it has a name of its own, and no row refers to it."""
     has_unique_name = node.ref is not None and len(context.destination.find(node.ref)) == 1
@@ -117,18 +126,28 @@ def is_ignored(context: Context, node: Node) -> bool:
     return context.ignore_unclaimed and context.claims.get_last_claimant(node.id) != context.source
 
 
-def _explain_not_created(context: Context, matches: Matches, unmatched: Set[Node], item: DesiredObject) -> str | None:
-    """Return why a row without a node must not be created, if there is a reason."""
+def _find_namesake(context: Context, matches: Matches, unmatched: Set[Node], item: DesiredObject) -> Node | None:
+    """Return the node because of which a row without a node must not be created, if there is one."""
     # A create is an upsert, so it would overwrite a node that has the row's name and keeps it. Matching leaves such a
     # node without a row when it cannot choose between namesakes, of the object itself or of a parent.
     for node in context.destination.find(item.row.ref):
         is_renamed = matches.get_row(node.id) is not None  # It belongs to another row, and takes that row's name.
         loses_name = node in unmatched  # A node whose name a row has is listed there only if the name passes on.
         if not is_renamed and not loses_name:
-            return "it or a peer in its identity matches several objects at the destination"
-    if context.flags & DiffSyncFlags.SKIP_UNMATCHED_SRC:  # diffsync would drop the row without a trace in the review.
-        return "not at the destination, and diffsync_flags has SKIP_UNMATCHED_SRC"
+            return node
     return None
+
+
+def _report_namesake(item: DesiredObject, namesake: Node, parent: SourceRecord | None, problems: Problems) -> None:
+    if parent is not None and problems.is_skipped(parent):
+        reason = "it or a peer in its identity matches several objects at the destination"
+        problems.skip(item.record, reason, because=parent)
+        return
+    error = PlanningError(
+        f"{item.row.label} has the name of {namesake.label}, but it or its parent matches several objects.",
+        next_action="rename or delete the wrong object in Infrahub",
+    )
+    problems.block(item.record, error, "namesake")
 
 
 def _find_new_parent(resolution: Resolution, item: DesiredObject) -> SourceRecord | None:
