@@ -139,6 +139,8 @@ def _find_namesake(context: Context, matches: Matches, unmatched: Set[Node], ite
 
 
 def _report_namesake(item: DesiredObject, namesake: Node, parent: SourceRecord | None, problems: Problems) -> None:
+    if problems.is_skipped(item.record):  # An earlier stage has found the cause.
+        return
     if parent is not None and problems.is_skipped(parent):
         reason = "it or a peer in its identity matches several objects at the destination"
         problems.skip(item.record, reason, because=parent)
