@@ -24,7 +24,8 @@ from producers.planner.request import LedgerState
 def find_holds(context: Context, content: PlanContent) -> list[tuple[str, Hold]]:
     """Return the target of each change that a guard doubts, with the hold. A target can have several."""
     holds = []
-    if deletes := [operation for operation in content.operations if operation.is_executed_delete]:
+    deletes = [operation for operation in content.operations if operation.is_executed_delete]
+    if deletes:
         holds += _find_mass_deletes(context, content, deletes)
         for hold in _doubt_all_deletes(context):
             holds += [(delete.target, hold) for delete in deletes]
