@@ -225,6 +225,8 @@ insert into ledger.event_kind (kind, by_writer, by_control) values
     ('run.applied',           true,  false),
     ('run.failed',            true,  false),
     ('run.interrupted',       true,  false),
+    ('branch.opened',         true,  false),
+    ('branch.closed',         true,  false),
     ('ownership.transferred', false, true),
     ('checkpoint.published',  false, true);
 
@@ -656,6 +658,7 @@ begin
             'allow_stale', 'true|false',
             'allow_deletes', 'true|false',
             'freshness', 'null|"(objects|none)"',
+            'deliver', '"(direct|proposed_change)"',
             'require_approval', 'null|"always"']);
     end if;
     if p_kind is distinct from 'commit' then

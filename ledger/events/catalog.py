@@ -16,7 +16,7 @@ from pydantic import BaseModel, ConfigDict, Field
 
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import Finding, Remedy
-from ledger.events.commit import NAMESPACE, FreshnessMode, PlanCommit, Policy, SourceName
+from ledger.events.commit import NAMESPACE, Delivery, FreshnessMode, PlanCommit, Policy, SourceName
 from ledger.events.policy import ApprovalPolicy, ApprovalRules, Precedence
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.holds import Hold
@@ -83,12 +83,18 @@ class PlanRefused(Body):
 
 
 class RunStarted(Body):
-    """A run passed admission. ``actor`` and ``reason`` are set if a resume command started a previously refused run."""
+    """A run passed admission.
+
+    Attributes:
+        base_position: On a branch, the position in the default branch's log whose ownership the run builds on.
+        actor, reason: Set if a resume command started a previously refused run.
+    """
 
     plan_checksum: str
     operations_count: int
     policy: Policy
     source: str
+    base_position: int | None = None
     actor: str | None = None
     reason: str | None = None
     freshness: Freshness | None = None
@@ -202,6 +208,7 @@ class PolicyChanged(Body):
     precedence: Precedence
     max_deletes: int = DEFAULT_MAX_DELETES
     require_approval: ApprovalPolicy = "never"
+    deliver: Delivery = "direct"
     approve_deletes: list[str] = Field(
         default_factory=list, description="The sources whose schedule makes their deletes wait for approval."
     )
@@ -300,6 +307,39 @@ class OwnershipTransferred(Body):
     reason: str
 
 
+class BranchOpened(Body):
+    """A run is about to write to a branch for the first time. Earlier events are about other branches of that name.
+
+    Attributes:
+        branch_id: Infrahub's id of the branch.
+        base: The name of the default branch.
+    """
+
+    branch_id: str
+    base: str
+
+
+class BranchClosed(Body):
+    """A branch was merged or deleted. This event is in the log of the default branch.
+
+    Attributes:
+        opened_position: The position of ``branch.opened`` in the branch's log.
+        head_position, head_hash: The last event of that log about this branch.
+        merged_at, merged_by: The time in UTC and the name of the account, if Infrahub tells.
+        proposal_id: The id of the Proposed Change through which it was merged, if any.
+    """
+
+    branch: str
+    branch_id: str
+    opened_position: int
+    head_position: int
+    head_hash: str
+    merged: bool
+    merged_at: str | None = None
+    merged_by: str | None = None
+    proposal_id: str | None = None
+
+
 BODIES: Mapping[str, type[Body]] = {
     "writer.opened": WriterOpened,
     "plan.committed": PlanCommitted,
@@ -325,6 +365,8 @@ BODIES: Mapping[str, type[Body]] = {
     "plan.superseded": PlanSuperseded,
     "rejection.lifted": PlanDecided,
     "rejection.withdrawn": RejectionWithdrawn,
+    "branch.opened": BranchOpened,
+    "branch.closed": BranchClosed,
 }
 
 OUTCOME_KINDS = frozenset({"operation.applied", "operation.skipped", "operation.failed", "operation.unknown"})

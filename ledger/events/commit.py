@@ -26,6 +26,9 @@ LedgerPosition = Annotated[int, Field(ge=0, lt=2**63)]
 
 FreshnessMode = Literal["objects", "none"]
 
+Delivery = Literal["direct", "proposed_change"]
+"""How a plan reaches the default branch: by writing to it, or through a new branch and a Proposed Change."""
+
 
 class Policy(BaseModel):
     """How the writer handles situations that would otherwise need a decision by a person."""
@@ -41,6 +44,7 @@ class Policy(BaseModel):
         default=None,
         description="How to check that the plan is up to date. By default `objects`, if the plan has observed values.",
     )
+    deliver: Delivery = Field(default="direct", description="The destination can require `proposed_change`.")
     require_approval: Literal["always"] | None = Field(
         default=None, description="Wait for approval of any change, even if the destination does not require it."
     )
