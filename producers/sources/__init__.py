@@ -10,6 +10,9 @@ A plug-in is a class or function that takes ``settings`` and ``base_directory`` 
 - ``YIELDS_TEXT = True`` has text converted to the types of the mapped fields, as for CSV.
 - ``incomplete_read`` on the source says, after the last read, why rows may be missing. Deletes are then held.
 - ``list_endpoints()`` returns the names of all endpoints, so that ``doctor`` can report those that are not mapped.
+- ``read_revision(endpoints)`` returns a text that changes whenever the rows of those endpoints may have changed, or
+  None if it cannot tell. It lets a pass without changes skip the read, so it must be cheap. It is called on an
+  instance of its own, before the rows are read, and not at all by ``plan``.
 - ``close()`` is called after the last read.
 
 The adapters of infrahub-sync are not plug-ins. :mod:`producers.sources.bridge` runs them.
@@ -19,7 +22,7 @@ from __future__ import annotations
 
 import inspect
 import traceback
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
 from importlib.metadata import EntryPoint, entry_points
@@ -170,6 +173,10 @@ class _PluginSource:
                     raise TypeError(f"a row must be a mapping, not {type(row).__name__}")
                 yield row
 
+    def read_revision(self, endpoints: Sequence[str]) -> str | None:
+        with self._guard("read its revision"):
+            return read_source_revision(self._source, endpoints)
+
     def close(self) -> None:
         with self._guard("close"):
             close_source(self._source)
@@ -188,6 +195,13 @@ def _translate_exceptions(source: str, action: str, secrets: Collection[str] = (
             f"The source {source!r} failed to {action}: {reason}.",
             next_action="check the plug-in and its settings; `apply-ledger --verbose` shows the traceback",
         ) from exc
+
+
+def read_source_revision(source: Source, endpoints: Sequence[str]) -> str | None:
+    """Return the result of the source's ``read_revision``, or None if it has no such method. This may block."""
+    read_revision = getattr(source, "read_revision", None)
+    revision = None if read_revision is None else read_revision(endpoints)
+    return revision if isinstance(revision, str) else None
 
 
 def close_source(source: Source | None) -> None:
