@@ -39,6 +39,7 @@ async def record_policy(ledger: Ledger, keeper: LeaseKeeper, schema: Destination
         "precedence": None if settings.precedence is None else resolve_precedence(settings.precedence, schema),
         "max_deletes": settings.max_deletes,
         "require_approval": settings.require_approval,
+        "deliver": settings.deliver,
         "approve_deletes": await ledger.list_approve_deletes(lease.binding_id),
     }
     position, recorded = await ledger.get_last_policy(lease.binding_id)

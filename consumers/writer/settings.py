@@ -8,6 +8,7 @@ from typing import Self
 from pydantic import BaseModel, ConfigDict, Field, model_validator
 
 from ledger.core.binding import DestinationBinding
+from ledger.events.commit import Delivery
 from ledger.events.policy import ApprovalPolicy, Precedence
 from ledger.plan.remote import ObjectStore
 
@@ -50,7 +51,7 @@ class WriterTimeouts(BaseModel):
 class WriterSettings(WriterTimeouts):
     """All parameters of one destination's writer.
 
-    ``precedence``, ``max_deletes`` and ``require_approval`` are recorded in the log. None keeps the recorded value.
+    The attributes from ``precedence`` to ``deliver`` are recorded in the log. None keeps the recorded value.
 
     Attributes:
         artifact_root: The directory or object store that contains the run directories. The writer only reads it.
@@ -58,6 +59,7 @@ class WriterSettings(WriterTimeouts):
         precedence: The precedence of sources, as declared.
         max_deletes: The number of objects that one plan may delete, cascades included.
         require_approval: The plans that wait for an approver.
+        deliver: Whether every plan must go through a Proposed Change.
         max_converge_attempts: Attempts per operation with ``on_unknown: converge``.
         converge_wait: Delay before ``on_unknown: converge`` retries an unsent operation. It doubles each time.
         poll_interval: How often a waiting writer checks for commands.
@@ -73,6 +75,7 @@ class WriterSettings(WriterTimeouts):
     precedence: Precedence | None = None
     max_deletes: int | None = None
     require_approval: ApprovalPolicy | None = None
+    deliver: Delivery | None = None
 
     # The settings file has no keys for these.
     max_converge_attempts: int = 3

@@ -31,8 +31,9 @@ async def predict_policy(context: Context, binding: DestinationBinding) -> Polic
     declared = recorded.model_copy(update=overrides)
     if not await ledger.is_served(row):
         return declared
-    if declared.require_approval != recorded.require_approval:
-        context.reporter.warning("The running writer has another require_approval. Restart it to use these settings.")
+    for name in ("require_approval", "deliver"):
+        if getattr(declared, name) != getattr(recorded, name):
+            context.reporter.warning(f"The running writer has another {name}. Restart it to use these settings.")
     return recorded
 
 

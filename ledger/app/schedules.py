@@ -186,7 +186,7 @@ async def run_pass(context: Context, entry: SyncSettings, wait: WaitOptions = Wa
         PlanOptions(prune=entry.prune, continue_on_error=entry.continue_on_error),
         committer=context.on_behalf_of(ACTOR, authenticated=True),
         reason=f"Scheduled sync '{entry.name}'",
-        policy=Policy(on_unknown="converge"),
+        policy=Policy(on_unknown="converge", deliver=entry.deliver),
         wait=wait,
         may_commit=may_commit,
     )

@@ -35,7 +35,7 @@ from ledger.core.logs import LogLevel
 from ledger.core.secret_files import read_secret_file
 from ledger.core.text import with_close_match
 from ledger.events.catalog import DEFAULT_MAX_DELETES
-from ledger.events.commit import SourceName
+from ledger.events.commit import Delivery, SourceName
 from ledger.events.policy import ApprovalPolicy, ApprovalRules, Precedence
 from ledger.kafka.settings import KafkaSettings
 from ledger.plan.remote import ObjectStore
@@ -65,6 +65,7 @@ class SyncSettings(BaseModel):
     prune: bool = False
     approve_deletes: bool = True
     continue_on_error: bool = True
+    deliver: Delivery = "direct"
     timeout: float = Field(default=3600.0, gt=0, allow_inf_nan=False)
 
     @field_validator("schedule")
@@ -133,6 +134,7 @@ class DestinationSettings(BaseModel):
     verify_tls: bool = True
     max_deletes: int = Field(default=DEFAULT_MAX_DELETES, ge=0, lt=2**31, strict=True)
     require_approval: ApprovalPolicy = "never"
+    deliver: Delivery = "direct"
     aliases: tuple[str, ...] = ()
     precedence: Precedence = Precedence()
     tenant_relationship: str | None = Field(default=None, min_length=1)
@@ -327,7 +329,7 @@ class Settings(BaseSettings):
         declared = self.find_destination(binding)
         if declared is None or isinstance(declared, ImplicitDestination):
             return {}
-        names = {"precedence"} | (declared.model_fields_set & {"max_deletes", "require_approval"})
+        names = {"precedence"} | (declared.model_fields_set & {"max_deletes", "require_approval", "deliver"})
         return {name: getattr(declared, name) for name in names}
 
     def get_destination(self, binding: DestinationBinding) -> DestinationSettings:

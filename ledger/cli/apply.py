@@ -69,9 +69,13 @@ AllowDeletesOption = Annotated[
     bool,
     typer.Option("--allow-deletes", help="Accept a plan that deletes objects. Recorded deletes are still skipped."),
 ]
+ProposeOption = Annotated[
+    bool, typer.Option("--propose", help="Write to a new branch and open a Proposed Change, for a person to merge.")
+]
 
 
 def _build_policy(
+    propose: ProposeOption = False,
     on_unknown: OnUnknownOption = "stop",
     on_crash: OnCrashOption = "resume",
     freshness: FreshnessOption = None,
@@ -85,6 +89,7 @@ def _build_policy(
     ] = False,
 ) -> Policy:
     return Policy(
+        deliver="proposed_change" if propose else "direct",
         on_unknown=on_unknown,
         on_crash=on_crash,
         freshness=freshness,

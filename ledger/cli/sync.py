@@ -13,7 +13,7 @@ from ledger.app.lookup import get_replan_command
 from ledger.app.plans import Plan, Review
 from ledger.app.runs import WaitOptions
 from ledger.app.settings import Settings
-from ledger.cli.apply import FreshnessOption, OnCrashOption, OnUnknownOption
+from ledger.cli.apply import FreshnessOption, OnCrashOption, OnUnknownOption, ProposeOption
 from ledger.cli.invocation import call_app, get_settings
 from ledger.cli.options import (
     ActorOption,
@@ -36,7 +36,7 @@ from ledger.cli.output import (
 )
 from ledger.cli.plan import DetailOption, PlanningOptions, SourceOptions, print_summary
 from ledger.cli.runs import print_run, show_result
-from ledger.events.commit import Policy
+from ledger.events.commit import Delivery, Policy
 from ledger.projections.run import Run
 
 if TYPE_CHECKING:
@@ -57,6 +57,7 @@ def sync(
     selection: SourceOptions,
     flags: PlanningOptions,
     yes: YesOption = False,
+    propose: ProposeOption = False,
     detail: DetailOption = False,
     reason: ReasonOption = "",
     actor: ActorOption = None,
@@ -75,7 +76,8 @@ def sync(
     if not yes:
         require_terminal("the plan", "add --yes to apply without asking, or review first with `apply-ledger plan`")
     source = selection.to_source()
-    policy = Policy(on_unknown=on_unknown, on_crash=on_crash, freshness=freshness)
+    deliver: Delivery = "proposed_change" if propose else "direct"
+    policy = Policy(on_unknown=on_unknown, on_crash=on_crash, freshness=freshness, deliver=deliver)
     dialogue = _Dialogue(get_settings(context), output, detail=detail, is_attended=not yes)
     prompts = Prompts(dialogue.preview) if yes else Prompts(dialogue.preview, dialogue.confirm, dialogue.release)
     wait = WaitOptions(wait_timeout, dialogue.stop, dialogue.detach)
