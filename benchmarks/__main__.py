@@ -24,7 +24,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
     results = []
     for case in selected:
         print(f"{case.name} …", file=sys.stderr, flush=True)
-        results.append(run_case(case, options.state, rounds=options.rounds, smoke=options.smoke))
+        results.append(
+            run_case(case, options.state, rounds=options.rounds, smoke=options.smoke, baseline=options.baseline)
+        )
     report_results(results, options.state, smoke=options.smoke, output=options.output)
     return 0
 
@@ -39,7 +41,7 @@ def report_results(results: Sequence[CaseResult], state: Path, *, smoke: bool, o
     print(f"Saved {paths[0]} and {paths[1]}", file=sys.stderr)
 
 
-def run_case(case: Case, state: Path, *, rounds: int, smoke: bool) -> CaseResult:
+def run_case(case: Case, state: Path, *, rounds: int, smoke: bool, baseline: Path | None = None) -> CaseResult:
     """Run one case in a temporary folder, and measure the machine's noise before and after it."""
     scratch = state.absolute() / "scratch" / case.name
     shutil.rmtree(scratch, ignore_errors=True)
@@ -47,7 +49,7 @@ def run_case(case: Case, state: Path, *, rounds: int, smoke: bool) -> CaseResult
     started = time.perf_counter()
     try:
         before = measure_noise(scratch)
-        figures = case.measure(RunOptions(rounds=rounds, smoke=smoke, scratch=scratch))
+        figures = case.measure(RunOptions(rounds=rounds, smoke=smoke, scratch=scratch, baseline=baseline))
         noise = before + measure_noise(scratch)
     finally:
         shutil.rmtree(scratch, ignore_errors=True)
@@ -58,6 +60,7 @@ def _build_parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(prog="python -m benchmarks", description=__doc__)
     names = [case.name for case in CASES]
     parser.add_argument("--only", action="append", choices=names, metavar="NAME", help=f"one of: {', '.join(names)}")
+    parser.add_argument("--baseline", type=Path, metavar="EXECUTABLE", help="another apply-ledger to compare with")
     parser.add_argument("--output", choices=("table", "json"), default="table")
     parser.add_argument("--rounds", type=int, default=5, help="rounds per variant (default 5)")
     parser.add_argument("--smoke", action="store_true", help="use tiny inputs, only to check that the cases run")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import multiprocessing
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from multiprocessing.connection import Connection
 
@@ -15,6 +15,7 @@ from ledger.infrahub.settings import InfrahubSettings
 from ledger.plan.model import PlannedOperation
 from scripts.servers.sandbox.faults import FaultRule
 from scripts.servers.sandbox.server import serve
+from scripts.servers.sandbox.store.store import SandboxStore
 from tests.support.harness.real_writer import REAL_SCHEMA, TOKEN
 from tests.support.plans.committed import in_order
 from tests.support.plans.inventory_operations import device_type, interface_template, manufacturer
@@ -26,11 +27,11 @@ _PORTS = 25
 
 
 @contextmanager
-def run_sandbox(*, write_delay: float = 0.0) -> Iterator[str]:
-    """Run a sandbox in a subprocess and yield its URL. ``write_delay`` is in seconds."""
+def run_sandbox(*, write_delay: float = 0.0, fill: Callable[[SandboxStore], None] | None = None) -> Iterator[str]:
+    """Run a sandbox in a subprocess and yield its URL. ``write_delay`` is in seconds, and ``fill`` creates objects."""
     context = multiprocessing.get_context("spawn")
     receiver, sender = context.Pipe(duplex=False)
-    process = context.Process(target=_serve, args=(sender,))
+    process = context.Process(target=_serve, args=(sender, fill))
     process.start()
     sender.close()
     try:
@@ -66,5 +67,5 @@ def build_operations(name: str, count: int) -> list[PlannedOperation]:
     return in_order(operations[:count])
 
 
-def _serve(started: Connection) -> None:
-    serve("127.0.0.1", 0, REAL_SCHEMA, TOKEN, started=started.send)
+def _serve(started: Connection, fill: Callable[[SandboxStore], None] | None) -> None:
+    serve("127.0.0.1", 0, REAL_SCHEMA, TOKEN, fill=fill, started=started.send)

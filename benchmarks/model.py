@@ -14,11 +14,15 @@ Limit = Literal["at least", "at most"]
 
 @dataclass(frozen=True, slots=True)
 class RunOptions:
-    """Options for one case. ``scratch`` is its private folder on disk, and ``smoke`` selects tiny inputs."""
+    """Options for one case. ``scratch`` is its private folder on disk, and ``smoke`` selects tiny inputs.
+
+    ``baseline`` is the executable of another version, for the cases that compare with one.
+    """
 
     rounds: int
     scratch: Path
     smoke: bool = False
+    baseline: Path | None = None
 
     def choose_size(self, full: int, smoke: int) -> int:
         """Return the input size for this mode."""

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from benchmarks.cases import apply, million, plan_rows, storage
+from benchmarks.cases import apply, million, passes, plan_rows, storage
 from benchmarks.model import Case
 
 CASES: tuple[Case, ...] = (
     apply.CASE,
     million.CASE,
+    passes.CASE,
     plan_rows.CASE,
     storage.CASE,
 )

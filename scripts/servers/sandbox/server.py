@@ -18,6 +18,7 @@ from ledger.core.http_server import get_listener_url, open_listener
 from producers.config.loader import read_yaml_document
 from producers.scaffold.schema import apply_extension
 from scripts.servers.sandbox.app import create_app
+from scripts.servers.sandbox.store.store import SandboxStore
 
 _KEEP_ALIVE_SECONDS = 5
 
@@ -47,9 +48,12 @@ def serve(
     *,
     seed: str | None = None,
     extension: Path | None = None,
+    fill: Callable[[SandboxStore], None] | None = None,
     started: Callable[[str], None] = lambda _url: None,
 ) -> None:
     """Serve a sandbox until SIGINT or SIGTERM, calling ``started`` with its URL once it accepts requests.
+
+    ``fill`` can create objects before that.
 
     Raises:
         ConfigurationError: The schema document is invalid, or the address is not available.
@@ -58,6 +62,8 @@ def serve(
     if extension is not None:
         document = apply_extension(document, read_yaml_document(extension))
     sandbox = create_app(document, token=token, seed=seed)
+    if fill is not None:
+        fill(sandbox.store)
     listener = open_listener(host, port)
     _ForegroundServer(sandbox, lambda: started(get_listener_url(listener))).run(sockets=[listener])
 

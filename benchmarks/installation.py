@@ -1,0 +1,156 @@
+"""An installation of apply-ledger that keeps an inventory of any size in sync with a sandbox.
+
+Creating 100,000 objects one request at a time would take very long. So the sandbox starts with the objects, and the
+first sync only claims them. The inventory has manufacturers, their device types, and 24 ports for each of those.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+import tempfile
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from functools import partial
+from itertools import count, islice
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+from benchmarks.destination import run_sandbox
+from scripts.servers.sandbox.store.store import SandboxStore
+from tests.support.harness.real_writer import TOKEN
+
+THIS_EXECUTABLE = Path(sys.executable).with_name("apply-ledger")
+
+_MAKER, _TYPE, _PORT = "OrganizationManufacturer", "DcimDeviceType", "DcimInterfaceTemplate"
+_TYPES_PER_MAKER, _PORTS_PER_TYPE = 40, 24
+_FIRST_PORT = 3
+_PEER_KINDS = {"manufacturer": _MAKER, "device_type": _TYPE}
+_IDENTIFIERS = {_MAKER: ["name"], _TYPE: ["manufacturer", "name"], _PORT: ["device_type", "name"]}
+_MAXRSS_PER_MIB = 1024 * 1024 if sys.platform == "darwin" else 1024
+
+
+@dataclass(frozen=True)
+class Cost:
+    """The processor time in seconds and the peak memory in MiB of one command, without those of the servers."""
+
+    seconds: float
+    peak_mib: float
+
+
+@dataclass
+class Installation:
+    """One executable, with its source of ``size`` rows, its sandbox and its embedded ledger."""
+
+    executable: Path
+    folder: Path
+    url: str
+    size: int
+    edits: int = 0
+
+    @property
+    def environment(self) -> dict[str, str]:
+        """The variables with which the executable runs in ``folder``."""
+        return {
+            "PATH": os.environ["PATH"],
+            "HOME": str(self.folder),
+            "INFRAHUB_ADDRESS": self.url,
+            "INFRAHUB_API_TOKEN": TOKEN,
+            "APPLY_LEDGER_DATA_DIR": str(self.folder / "ledger"),
+        }
+
+    def sync(self) -> Cost:
+        """Run one pass, without touching the source."""
+        return self.run("sync", "--config-file", "config.yml", "--yes")
+
+    def sync_one_change(self) -> Cost:
+        """Edit one row, and run a pass."""
+        self.edits += 1
+        self.write_rows()
+        return self.sync()
+
+    def write_rows(self) -> None:
+        """Write the source. The description of its first port depends on ``edits``."""
+        with ExitStack() as stack:
+            files = {kind: stack.enter_context((self.folder / f"{kind}.jsonl").open("w")) for kind in _IDENTIFIERS}
+            for kind, row_id, fields in islice(_iter_objects(), self.size):
+                row = {"id": row_id, **fields}
+                if self.edits and row_id == _FIRST_PORT:
+                    row["description"] = f"edit {self.edits}"
+                files[kind].write(json.dumps(row) + "\n")
+
+    def run(self, *arguments: str) -> Cost:
+        """Run a command.
+
+        Raises:
+            RuntimeError: Its exit status was not zero.
+        """
+        log = self.folder / "output.txt"
+        with log.open("w") as output:
+            command = [str(self.executable), *arguments]
+            process = subprocess.Popen(command, cwd=self.folder, env=self.environment, stdout=output, stderr=output)
+        _, status, usage = os.wait4(process.pid, 0)
+        process.returncode = os.waitstatus_to_exitcode(status)
+        if process.returncode:
+            raise RuntimeError(f"{' '.join(command)} ended with status {process.returncode}:\n{log.read_text()}")
+        return Cost(usage.ru_utime + usage.ru_stime, usage.ru_maxrss / _MAXRSS_PER_MIB)
+
+
+@contextmanager
+def open_installation(size: int, executable: Path = THIS_EXECUTABLE) -> Iterator[Installation]:
+    """Yield an installation whose source claims ``size`` objects, at least 3. Its caches are filled."""
+    with tempfile.TemporaryDirectory() as name, run_sandbox(fill=partial(_fill_sandbox, size)) as url:
+        folder = Path(name)
+        folder.chmod(0o755)  # For root, PostgreSQL runs under another account.
+        (folder / "config.yml").write_text(yaml.safe_dump(_build_configuration()))
+        installation = Installation(executable.absolute(), folder, url, size)
+        installation.write_rows()
+        try:
+            installation.sync()
+            yield installation
+        finally:
+            installation.run("down")
+
+
+def _iter_objects() -> Iterator[tuple[str, int, dict[str, Any]]]:
+    """Yield the kind, row id and fields of an endless inventory. Ids start at 1."""
+    ids = count(1)
+    while True:
+        maker = next(ids)
+        yield _MAKER, maker, {"name": f"Maker {maker}", "description": "A manufacturer"}
+        for _ in range(_TYPES_PER_MAKER):
+            model = next(ids)
+            fields = {"name": f"Model {model}", "part_number": f"P-{model}", "height": 1, "comments": "A switch"}
+            yield _TYPE, model, {"manufacturer": {"id": maker}, **fields}
+            for port in range(_PORTS_PER_TYPE):
+                fields = {"name": f"Ethernet{port}", "label": str(port), "mgmt_only": False, "description": "A port"}
+                yield _PORT, next(ids), {"device_type": {"id": model}, **fields}
+
+
+def _fill_sandbox(size: int, store: SandboxStore) -> None:
+    node_ids: dict[int, str] = {}
+    for kind, row_id, fields in islice(_iter_objects(), size):
+        peers = {name: node_ids[fields[name]["id"]] for name in fields.keys() & _PEER_KINDS.keys()}
+        node_ids[row_id] = store.create(kind, fields | peers)
+
+
+def _build_configuration() -> dict[str, Any]:
+    entries = []
+    for kind, _, example in islice(_iter_objects(), len(_IDENTIFIERS)):
+        fields = [{"name": name, "mapping": name} for name in example]
+        for field in fields:
+            if field["name"] in _PEER_KINDS:
+                field["reference"] = _PEER_KINDS[field["name"]]
+        entries.append({"name": kind, "mapping": kind, "identifiers": _IDENTIFIERS[kind], "fields": fields})
+    return {
+        "name": "inventory",
+        "source": {"name": "jsonl", "settings": {"directory": "."}},
+        "destination": {"name": "infrahub"},
+        "incremental": {"full_resync_every": 0},  # Otherwise some rounds would measure a full read.
+        "schema_mapping": entries,
+    }
