@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any, Literal
+from typing import Any
 
 import structlog
 
@@ -22,10 +22,11 @@ from ledger.plan.model import collect_removed
 from ledger.plan.problems import Problem, list_occurrences
 from ledger.plan.table import write_plan_table
 from ledger.plan.write import write_plan_artifact
+from producers.cache import CachePolicy, FullReadRequiredError, ReadMode
 from producers.config.model import FULL_RESYNC_EVERY
 from producers.planner.claim_index import ClaimIndex
 from producers.planner.decisions import group_by_run
-from producers.planner.extract.cache import CACHE_FILE, CachePolicy, CachingReader, FullReadRequiredError
+from producers.planner.extract.cache import CachingReader
 from producers.planner.extract.destination import DestinationSide
 from producers.planner.extract.mapping import CompiledMapping, compute_schema_hash
 from producers.planner.lineage import mark_protected
@@ -101,7 +102,7 @@ class PlannedRun:
     warnings: tuple[str, ...]
     filtered_rows: Mapping[str, int]
     source_rows: Mapping[str, EndpointRows]
-    destination_read: Literal["full", "incremental"]
+    destination_read: ReadMode
     needs_second_pass: bool = False
     held: PlannedRun | None = None
     is_repeatable: bool = True
@@ -134,7 +135,7 @@ class Run:
         """Call ``plan`` with the source's cache, and once more if the plan turns out to need a full read."""
         reader, options = self.request.reader, self.request.options
         policy = CachePolicy(
-            path=self.directory.parent / CACHE_FILE,
+            directory=self.directory.parent,
             now=self.request.clock(),
             full_resync_every=full_resync_every,
             full_reason="requested" if options.full_extract else None,

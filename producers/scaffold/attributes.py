@@ -14,11 +14,11 @@ from ledger.plan.validation.attribute_values import check_value
 from ledger.plan.validation.normal_form import normal_form
 from producers.planner.extract.cells import convert_value
 from producers.planner.extract.mapping import FieldMapping
-from producers.planner.extract.object_types import is_same_type
 from producers.scaffold.catalog import Column, load_vocabulary, stem
 from producers.scaffold.draft import Entry, Expression, Field, UnmappableError, has_data
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.schema import Schema, is_built_in
+from producers.sources.object_types import is_same_type
 
 _TEXT_KINDS = ("Text", "TextArea")
 _PEER_NAMES = ("name", "model", "address", "cid", "display")

@@ -7,10 +7,10 @@ from typing import Any
 
 from ledger.core.errors import ConfigurationError
 from producers.errors import SourceUnreadableError
-from producers.planner.extract.object_types import is_same_type, parse_url_type
 from producers.scaffold.catalog import Catalog, Column, Selection, Table
 from producers.scaffold.draft import Row, has_data
 from producers.sources import Source
+from producers.sources.object_types import is_same_type, parse_url_type
 
 _LINK_TYPES = ("object", "multiobject")
 _LIST_TYPES = ("multiobject", "multiselect", "multi-select")

@@ -82,7 +82,7 @@ async def test_damaged_cache_is_replaced(lab: DocumentLab, damage: Callable[[byt
 
 async def test_full_read_recurs_by_count_and_by_age(lab: DocumentLab, monkeypatch: pytest.MonkeyPatch) -> None:
     runs = [await lab.plan("s", HOSTS, config={"incremental": {"full_resync_every": 2}}) for _ in range(5)]
-    monkeypatch.setattr("producers.planner.extract.cache._MAX_AGE", timedelta(0))
+    monkeypatch.setattr("producers.cache.MAX_AGE", timedelta(0))
     runs.append(await lab.plan("s", HOSTS))
 
     assert list(map(describe, runs[1:])) == [IDLE, IDLE, "full (periodic)", IDLE, "full (periodic)"]

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from producers.errors import PlanRefusedError
-from producers.planner.extract.object_types import is_same_type
+from producers.sources.object_types import is_same_type
 from tests.support.fakes.reader import FakeDestination
 from tests.support.plans.planning import entry, mapped, operations, plan, write_config
 from tests.support.servers.rest_source import load_recording

@@ -12,76 +12,45 @@ every delete.
 from __future__ import annotations
 
 import asyncio
-import gzip
 import json
-import zlib
 from collections import defaultdict
 from collections.abc import AsyncIterator, Collection, Mapping, Sequence
-from dataclasses import dataclass
-from datetime import datetime, timedelta
-from pathlib import Path
 from sys import intern
-from typing import Literal
 
-from pydantic import AwareDatetime, BaseModel
+from pydantic import Field
 
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.schema import DestinationSchema, Kind
 from ledger.infrahub.errors import DestinationUnavailableError
 from ledger.infrahub.objects import FieldSelection, ObservedObject, PeerPointer
 from ledger.infrahub.reader import InfrahubReader
-from ledger.plan.files import write_durably
+from producers.cache import CacheFile, CachePolicy, FullReadRequiredError, ReadMode
 from producers.planner.extract.mapping import CompiledMapping, compute_schema_hash
 
 CACHE_FILE = "destination-cache.json.gz"
-_MAX_AGE = timedelta(days=1)
 _OBJECTS_PER_REQUEST = 200
 _IDS_PER_LINK_REQUEST = 1000
 
 
-class FullReadRequiredError(Exception):
-    """An incremental read does not suffice, so planning must start again with a full one."""
-
-    def __init__(self, reason: str) -> None:
-        super().__init__(reason)
-        self.reason = reason
-
-
-@dataclass(frozen=True, slots=True)
-class CachePolicy:
-    """Where the cache of a source is, and when to read in full.
-
-    Attributes:
-        full_resync_every: The number of incremental reads between two full ones. Zero means no limit.
-        full_reason: Why this read must be a full one, if it must. It still fills the cache.
-    """
-
-    path: Path
-    now: datetime
-    full_resync_every: int
-    full_reason: str | None = None
-
-
-class _Cache(BaseModel):
+class _Cache(CacheFile):
     """What one read saw. The next read can use it if the destination, its revision and both hashes are unchanged.
 
     Attributes:
         revision: Changes when the branch is rebased or replaced.
-        incremental_reads: The number of reads since the full one.
         timestamps: Update times by kind and id. This includes the kinds that are only watched for new peers.
         selections: The fields that were read, by kind.
         objects: The objects by kind and id. They stay encoded until they are needed, to save memory.
     """
 
+    FILE_NAME = CACHE_FILE
+
     destination: str
     revision: str
     schema_hash: str | None
     mapping_hash: str
-    full_read_at: AwareDatetime
-    incremental_reads: int = 0
-    timestamps: dict[str, dict[str, str | None]] = {}
-    selections: dict[str, str] = {}
-    objects: dict[str, dict[str, str]] = {}
+    timestamps: dict[str, dict[str, str | None]] = Field(default_factory=dict)
+    selections: dict[str, str] = Field(default_factory=dict)
+    objects: dict[str, dict[str, str]] = Field(default_factory=dict)
 
 
 class CachingReader:
@@ -95,7 +64,7 @@ class CachingReader:
     """
 
     def __init__(self, reader: InfrahubReader, policy: CachePolicy | None = None) -> None:
-        self.mode: Literal["full", "incremental"] = "full"
+        self.mode: ReadMode = "full"
         self.cursors: dict[str, str | None] = {}
         self._reader = reader
         self._policy = policy
@@ -128,8 +97,7 @@ class CachingReader:
             self._full_reason = exc.reason
             return
         self.mode = "incremental"
-        self._current.full_read_at = self._previous.full_read_at
-        self._current.incremental_reads = self._previous.incremental_reads + 1
+        self._current.continue_from(self._previous)
 
     async def counts(self, kinds: Sequence[str]) -> Mapping[str, int]:
         """Return the number of objects of each kind. Each kind is counted only once."""
@@ -155,7 +123,7 @@ class CachingReader:
             ApplyLedgerError: The file cannot be written.
         """
         if self._policy is not None and self._current is not None:
-            await asyncio.to_thread(_write_cache, self._policy.path, self._current)
+            await asyncio.to_thread(self._current.save, self._policy)
         self._previous = self._current = None  # Planning needs the memory.
 
     def describe(self) -> str:
@@ -320,9 +288,7 @@ def _get_links(item: ObservedObject) -> dict[str, Sequence[PeerPointer]]:
 
 def _load_usable_cache(policy: CachePolicy, current: _Cache) -> _Cache:
     """Return the cache in the file, or raise ``FullReadRequiredError`` with the reason not to use it."""
-    if policy.full_reason:
-        raise FullReadRequiredError(policy.full_reason)
-    previous = _read_cache(policy.path)
+    previous = _Cache.load(policy)
     if previous.destination != current.destination:
         raise FullReadRequiredError("the last plan was for another destination")
     if previous.revision != current.revision:
@@ -331,24 +297,7 @@ def _load_usable_cache(policy: CachePolicy, current: _Cache) -> _Cache:
         raise FullReadRequiredError("the schema has changed")
     if previous.mapping_hash != current.mapping_hash:
         raise FullReadRequiredError("the mapped fields have changed")
-    is_used_up = 0 < policy.full_resync_every <= previous.incremental_reads
-    is_too_old = abs(policy.now - previous.full_read_at) >= _MAX_AGE  # The clock may have been set back.
-    if is_used_up or is_too_old:
-        raise FullReadRequiredError("periodic")
     return previous
-
-
-def _read_cache(path: Path) -> _Cache:
-    try:
-        return _Cache.model_validate_json(gzip.decompress(path.read_bytes()))
-    except FileNotFoundError:
-        raise FullReadRequiredError("no cache yet") from None
-    except (OSError, EOFError, ValueError, zlib.error):  # This includes a file in another version's format.
-        raise FullReadRequiredError("the cache is unreadable") from None
-
-
-def _write_cache(path: Path, cache: _Cache) -> None:
-    write_durably(path, gzip.compress(cache.model_dump_json().encode(), compresslevel=1))
 
 
 def _encode(item: ObservedObject) -> str:

@@ -7,8 +7,9 @@ from collections.abc import Callable
 
 from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.infrahub.errors import IncompleteExtractionError
+from producers.cache import FullReadRequiredError
 from producers.errors import PlanRefusedError
-from producers.planner.extract.cache import CachingReader, FullReadRequiredError
+from producers.planner.extract.cache import CachingReader
 from producers.planner.extract.destination import DestinationSide, load_destination
 from producers.planner.extract.mapping import CompiledMapping
 from producers.planner.extract.snapshots import SnapshotSet

@@ -8,7 +8,7 @@ from typing import Any
 
 from ledger.core.text import escape_text
 from producers.errors import InvalidRowError
-from producers.planner.extract.object_types import is_same_type, parse_type_name, parse_url_type
+from producers.sources.object_types import is_same_type, parse_type_name, parse_url_type
 
 
 @dataclass(frozen=True, slots=True)

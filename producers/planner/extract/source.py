@@ -21,7 +21,6 @@ from producers.config.transforms import apply_transforms
 from producers.errors import InvalidRowError
 from producers.planner.extract.cells import convert_for_filter, convert_value
 from producers.planner.extract.mapping import CompiledMapping, EntryMapping, FieldMapping
-from producers.planner.extract.object_types import parse_type_name, parse_url_type
 from producers.planner.extract.records import ExcludedRow, ExcludedRows, SourceRecord, describe_typed_value
 from producers.planner.extract.references import (
     Reference,
@@ -34,6 +33,7 @@ from producers.planner.extract.references import (
 from producers.planner.extract.snapshots import SnapshotSet
 from producers.run_directory import EndpointRows
 from producers.sources import Source
+from producers.sources.object_types import parse_type_name, parse_url_type
 
 
 class _Absent:

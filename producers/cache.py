@@ -1,0 +1,85 @@
+"""What the caches of the source and the destination share: their files, and when to read in full (ADR 0034)."""
+
+from __future__ import annotations
+
+import gzip
+import zlib
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from pathlib import Path
+from typing import ClassVar, Literal, Self
+
+from pydantic import AwareDatetime, BaseModel
+
+from ledger.plan.files import write_durably
+
+ReadMode = Literal["full", "incremental"]
+
+MAX_AGE = timedelta(days=1)
+
+
+class FullReadRequiredError(Exception):
+    """An incremental read does not suffice."""
+
+    def __init__(self, reason: str) -> None:
+        super().__init__(reason)
+        self.reason = reason
+
+
+@dataclass(frozen=True, slots=True)
+class CachePolicy:
+    """Where the caches of a sync are, and when to read in full.
+
+    Attributes:
+        full_resync_every: The number of incremental reads between two full ones. Zero means no limit.
+        full_reason: Why this read must be a full one, if it must. It still fills the caches.
+    """
+
+    directory: Path
+    now: datetime
+    full_resync_every: int
+    full_reason: str | None = None
+
+
+class CacheFile(BaseModel):
+    """Base class for what one read leaves to the next.
+
+    Attributes:
+        incremental_reads: The number of reads since the full one.
+    """
+
+    FILE_NAME: ClassVar[str]
+
+    full_read_at: AwareDatetime
+    incremental_reads: int = 0
+
+    @classmethod
+    def load(cls, policy: CachePolicy) -> Self:
+        """Return the saved cache.
+
+        Raises:
+            FullReadRequiredError: There is none, or the policy does not allow its use.
+        """
+        if policy.full_reason:
+            raise FullReadRequiredError(policy.full_reason)
+        try:
+            cache = cls.model_validate_json(gzip.decompress((policy.directory / cls.FILE_NAME).read_bytes()))
+        except FileNotFoundError:
+            raise FullReadRequiredError("no cache yet") from None
+        except (OSError, EOFError, ValueError, zlib.error):  # This includes a file in another version's format.
+            raise FullReadRequiredError("the cache is unreadable") from None
+        is_used_up = 0 < policy.full_resync_every <= cache.incremental_reads
+        is_too_old = abs(policy.now - cache.full_read_at) >= MAX_AGE  # The clock may have been set back.
+        if is_used_up or is_too_old:
+            raise FullReadRequiredError("periodic")
+        return cache
+
+    def continue_from(self, previous: CacheFile) -> None:
+        """Count this read as an incremental one that builds on ``previous``."""
+        self.full_read_at = previous.full_read_at
+        self.incremental_reads = previous.incremental_reads + 1
+
+    def save(self, policy: CachePolicy) -> None:
+        """Replace the file atomically, or raise ``ApplyLedgerError``."""
+        content = gzip.compress(self.model_dump_json().encode(), compresslevel=1)
+        write_durably(policy.directory / self.FILE_NAME, content)
