@@ -26,10 +26,10 @@ from ledger.events.catalog import (
     PlanDecided,
     PlanNarrowed,
     PlanSuperseded,
+    ProposalEnded,
     RejectionWithdrawn,
     StoredEvent,
 )
-from ledger.events.commit import Policy
 from ledger.events.policy import ApprovalPolicy, ApprovalRules
 from ledger.plan.canonical import canonical_json_bytes, same_bytes
 from ledger.plan.claims import ClaimChange
@@ -48,6 +48,7 @@ APPROVAL_KINDS = frozenset(
         "plan.superseded",
         "rejection.lifted",
         "rejection.withdrawn",
+        "proposal.ended",
     }
 )
 
@@ -62,20 +63,18 @@ def list_approval_reasons(
     plan: PlanArtifact | PlanContent,
     schema: DestinationSchema | None,
     required: ApprovalPolicy,
-    policy: Policy | None = None,
 ) -> list[str]:
     """Return why a verified plan needs an approval, as clauses such as "it deletes 2 objects". Empty if it needs none.
 
     The arguments are those of :func:`match_approval_rules`.
     """
-    return list(match_approval_rules(plan, schema, required, policy))
+    return list(match_approval_rules(plan, schema, required))
 
 
 def match_approval_rules(
     plan: PlanArtifact | PlanContent,
     schema: DestinationSchema | None,
     required: ApprovalPolicy,
-    policy: Policy | None = None,
 ) -> dict[str, set[str]]:
     """Return each reason why a verified plan needs an approval, with the targets of the changes that it covers.
 
@@ -83,13 +82,10 @@ def match_approval_rules(
         plan: The plan.
         schema: The destination's schema. Without it, ``kinds`` matches neither generics nor the far ends of links.
         required: The destination's setting.
-        policy: The commit's policy, which can only add reasons.
     """
     matches = {}
     if required == "always" and has_changes(plan):
         matches["the destination requires it for every change"] = collect_targets(plan)
-    elif policy is not None and policy.require_approval == "always" and has_changes(plan):
-        matches["its commit asks for it"] = collect_targets(plan)
     if isinstance(required, ApprovalRules):
         matches.update(_match_rules(plan, schema, required))
     return matches
@@ -409,17 +405,26 @@ def _parse_person(actor: str) -> bytes:
 def advance_approval(approval: Approval | None, event: StoredEvent) -> Approval | None:
     """Return a run's approval after its next event. An unreadable event changes nothing, and ``verify`` reports it."""
     with suppress(ValidationError):
+        request = _parse_request(event)
         # A run asks again if a rule has come to apply since its committer released it.
-        if event.kind == "approval.requested" and (approval is None or approval.state == "approved"):
+        if request is not None and (approval is None or approval.state == "approved"):
             return Approval(
                 run_id=str(event.run_id),
-                request=ApprovalRequested.model_validate_json(event.body),
+                request=request,
                 requested_at=event.recorded_at,
                 requested_position=event.position,
             )
         if approval is not None:
             return approval.model_copy(update=_get_updates(approval, event))
     return approval
+
+
+def _parse_request(event: StoredEvent) -> ApprovalRequested | None:
+    if event.kind == "approval.requested":
+        return ApprovalRequested.model_validate_json(event.body)
+    if event.kind == "proposal.ended":  # A closed Proposed Change is a request that was rejected.
+        return ProposalEnded.model_validate_json(event.body).request
+    return None
 
 
 def fold_approval(events: Iterable[StoredEvent]) -> Approval | None:
@@ -445,7 +450,7 @@ def _get_updates(approval: Approval, event: StoredEvent) -> dict[str, object]:
         case "waiting" | "approved", "plan.superseded":
             successor = PlanSuperseded.model_validate_json(event.body).superseded_by
             return {"state": "superseded", "superseded_by": successor}
-        case "approved", "run.started" | "run.resumed":
+        case "approved", "run.started" | "run.resumed" | "delivery.started":
             return {"admission": "passed"}
         case "approved", "plan.refused":
             return {"admission": approval.admission or "refused"}

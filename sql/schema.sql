@@ -210,7 +210,7 @@ insert into ledger.event_kind (kind, by_writer, by_control) values
     ('plan.refused',          true,  true),
     ('approval.requested',    true,  false),
     ('plan.approved',         false, false),
-    ('plan.rejected',         false, false),
+    ('plan.rejected',         true,  false),
     ('plan.narrowed',         false, false),
     ('plan.superseded',       true,  false),
     ('rejection.lifted',      false, false),
@@ -227,6 +227,12 @@ insert into ledger.event_kind (kind, by_writer, by_control) values
     ('run.interrupted',       true,  false),
     ('branch.opened',         true,  false),
     ('branch.closed',         true,  false),
+    ('delivery.started',      true,  false),
+    ('delivery.failed',       true,  false),
+    ('run.proposed',          true,  false),
+    ('proposal.withdrawn',    true,  false),
+    ('proposal.ended',        true,  false),
+    ('branch.removed',        true,  false),
     ('ownership.transferred', false, true),
     ('checkpoint.published',  false, true);
 
@@ -478,14 +484,15 @@ return (
     where binding_id = p_binding_id and run_id = p_run_id
       and kind in ('plan.committed', 'plan.refused', 'run.started', 'run.resumed', 'run.stopped', 'run.applied',
                    'run.failed', 'run.interrupted', 'approval.requested', 'plan.approved', 'plan.rejected',
-                   'plan.superseded')
+                   'plan.superseded', 'delivery.started', 'delivery.failed', 'run.proposed')
     order by position desc limit 1);
 
 -- Return whether a run is queued or in progress. A run that a crash interrupted has ended in the log, but its command
 -- stays open so that the next writer continues it.
 create function ledger.run_is_open(p_binding_id bigint, p_run_id text) returns boolean
 language sql stable
-return (ledger.last_lifecycle_event(p_binding_id, p_run_id) in ('plan.committed', 'run.started', 'run.resumed')) is true
+return (ledger.last_lifecycle_event(p_binding_id, p_run_id)
+        in ('plan.committed', 'run.started', 'run.resumed', 'delivery.started')) is true
     or exists (select from ledger.inbox
                where binding_id = p_binding_id and run_id = p_run_id and kind <> 'stop' and state = 'open');
 
@@ -555,7 +562,7 @@ begin
 end
 $$;
 
--- A run can be stopped while it is open, and resumed if it has ended without being applied.
+-- A run can be stopped while it is open, and resumed if it has ended without being applied or proposed.
 create function ledger.check_run_accepts(p_binding_id bigint, p_run_id text, p_kind text) returns void
 language plpgsql as $$
 declare
@@ -569,7 +576,7 @@ begin
         raise exception 'the run is waiting for approval' using errcode = 'LG040';
     elsif v_last_event in ('plan.rejected', 'plan.superseded') then
         raise exception 'the plan was rejected or superseded' using errcode = 'LG041';
-    elsif v_last_event = 'run.applied' or (p_kind = 'stop' and not v_is_open) then
+    elsif v_last_event in ('run.applied', 'run.proposed') or (p_kind = 'stop' and not v_is_open) then
         raise exception 'this run has ended' using errcode = 'LG016';
     elsif p_kind = 'resume' and v_is_open then
         raise exception 'the run is still open' using errcode = 'LG017';
@@ -658,8 +665,7 @@ begin
             'allow_stale', 'true|false',
             'allow_deletes', 'true|false',
             'freshness', 'null|"(objects|none)"',
-            'deliver', '"(direct|proposed_change)"',
-            'require_approval', 'null|"always"']);
+            'deliver', '"(direct|proposed_change)"']);
     end if;
     if p_kind is distinct from 'commit' then
         perform ledger.check_fields(v_body, array[
@@ -1130,8 +1136,8 @@ $$;
 -- =====================================================================================================================
 -- Approvals
 --
--- Only decide_plan() appends a decision. If the request needs an approver, it does so only in exchange for the secret
--- of an approver's token.
+-- Only decide_plan() appends an approval or lifts a rejection. If the request needs an approver, it does so only in
+-- exchange for the secret of an approver's token. The writer appends one decision: the closing of a Proposed Change.
 
 -- Return the person in an actor such as "Ada (token 0123456789abcdef)", normalized for comparison.
 create function ledger.parse_person(p_actor text) returns text
@@ -1217,8 +1223,8 @@ begin
         raise exception 'its plan has a different checksum' using errcode = 'LG034';
     end if;
 
-    select body::jsonb into v_request from ledger.event
-    where binding_id = p_binding_id and run_id = p_run_id and kind = 'approval.requested'
+    select coalesce(body::jsonb -> 'request', body::jsonb) into v_request from ledger.event
+    where binding_id = p_binding_id and run_id = p_run_id and kind in ('approval.requested', 'proposal.ended')
     order by position desc limit 1;
     if p_token is null and v_last.body::jsonb ->> 'token_id' is not null then
         raise exception 'an approver rejected it, so only an approver can lift that' using errcode = 'LG035';
@@ -1454,8 +1460,8 @@ create table ledger.run (
     source text not null,
     actor text not null,
     reason text not null,
-    -- How the run last ended: applied, stopped, failed, interrupted, refused, waiting, rejected or superseded. It is
-    -- `open` before its first ending, and after an approval.
+    -- How the run last ended: applied, proposed, stopped, failed, interrupted, refused, waiting, rejected or superseded.
+    -- It is `open` before its first ending, and after an approval.
     state text not null,
     -- Whether it has started or resumed since then.
     running boolean not null,

@@ -43,9 +43,8 @@ async def check_approval(admission: Admission, artifact: PlanArtifact, required:
     if approved is not None and approved.needs_approver:
         return GateResult()
 
-    # Use the commit's own policy, because a resume command could leave its request out.
     schema = admission.destination.schema
-    reasons = await asyncio.to_thread(list_approval_reasons, artifact, schema, required, commit.policy)
+    reasons = await asyncio.to_thread(list_approval_reasons, artifact, schema, required)
     if approved is not None and not reasons:  # It was only released, which is enough unless a rule applies by now.
         return GateResult()
     is_new = approved is None and not admission.history.started

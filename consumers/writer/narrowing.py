@@ -86,7 +86,7 @@ async def _narrow(ledger: Ledger, binding_id: int, approval: Approval, targets: 
 
     _, policy = await ledger.get_last_policy(binding_id)
     required = policy.get_approval_policy(original_commit.source)
-    holds = _select_holds(approval, content, list_approval_reasons(content, None, required, original_commit.policy))
+    holds = _select_holds(approval, content, list_approval_reasons(content, None, required))
     remainder = await asyncio.to_thread(_build_plan, original.manifest, content, holds)
     request = approval.request.model_copy(
         update={

@@ -86,7 +86,7 @@ async def dry_run(
         try:
             admitted = await admission.admit(read_committed_plan(settings.cache_dir, commit))
             reasons = list_approval_reasons(
-                admitted.artifact, opened.schema, enforced.get_approval_policy(commit.source), policy
+                admitted.artifact, opened.schema, enforced.get_approval_policy(commit.source)
             )
         except ErrorGroup as refusal:
             findings = list(refusal.findings)

@@ -68,6 +68,8 @@ _COUNTED_EVENTS = {
     "operation.failed": ("operations_total", "failed"),
     "operation.unknown": ("operations_total", "unknown"),
     "run.applied": ("runs_total", "applied"),
+    "run.proposed": ("runs_total", "proposed"),
+    "delivery.failed": ("runs_total", "failed"),
     "run.failed": ("runs_total", "failed"),
     "run.interrupted": ("runs_total", "interrupted"),
     "run.stopped": ("runs_total", "stopped"),

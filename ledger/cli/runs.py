@@ -34,6 +34,7 @@ OPTIONAL_COLUMNS = ("committed_at", "skipped", "destination", "planned", "applie
 
 STATUS_STYLES = {
     "applied": "green",
+    "proposed": "green",
     "open": "yellow",
     "running": "cyan",
     "stalled": "yellow",

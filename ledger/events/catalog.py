@@ -340,6 +340,66 @@ class BranchClosed(Body):
     proposal_id: str | None = None
 
 
+class DeliveryStarted(Body):
+    """A run passed admission on the default branch, and is about to start or resume on a branch of its own.
+
+    Attributes:
+        policy: The policy for the run on that branch.
+        reverts: As in the manifest.
+        actor, reason: Set if a resume command asked for this attempt.
+    """
+
+    plan_checksum: str
+    source: str
+    branch: str
+    policy: Policy
+    reverts: str | None = None
+    actor: str | None = None
+    reason: str | None = None
+    freshness: Freshness | None = None
+
+
+class DeliveryFailed(Body):
+    """An operation ended the run on its branch. The log of that branch has the outcome that these fields repeat."""
+
+    error: str
+    message: str | None
+    next_action: str | None
+    remedy: Remedy = Field(strict=False)
+    http_status: int | None
+    server_code: str | None
+
+
+class RunProposed(Body):
+    """The run is complete on its branch, and the Proposed Change with this id is open."""
+
+    proposal_id: str
+
+
+class ProposalWithdrawn(Body):
+    """The writer is about to close a Proposed Change, because the run ``withdrawn_by`` withdraws changes of it."""
+
+    withdrawn_by: str
+    reason: str
+
+
+class ProposalEnded(Body):
+    """A Proposed Change is no longer open. Unless it was merged, ``plan.rejected`` or ``plan.superseded`` follows.
+
+    Attributes:
+        request: For a rejection, what was rejected. From here on, it is the run's request.
+    """
+
+    state: Literal["merged", "rejected", "withdrawn"]
+    request: ApprovalRequested | None = None
+
+
+class BranchRemoved(Body):
+    """The branch that the writer made for this run no longer exists."""
+
+    branch: str
+
+
 BODIES: Mapping[str, type[Body]] = {
     "writer.opened": WriterOpened,
     "plan.committed": PlanCommitted,
@@ -367,13 +427,29 @@ BODIES: Mapping[str, type[Body]] = {
     "rejection.withdrawn": RejectionWithdrawn,
     "branch.opened": BranchOpened,
     "branch.closed": BranchClosed,
+    "delivery.started": DeliveryStarted,
+    "delivery.failed": DeliveryFailed,
+    "run.proposed": RunProposed,
+    "proposal.withdrawn": ProposalWithdrawn,
+    "proposal.ended": ProposalEnded,
+    "branch.removed": BranchRemoved,
 }
 
 OUTCOME_KINDS = frozenset({"operation.applied", "operation.skipped", "operation.failed", "operation.unknown"})
 _OUTCOME_KIND_BY_BODY = {BODIES[kind]: kind for kind in OUTCOME_KINDS}
 UNAPPROVED_KINDS = frozenset({"approval.requested", "plan.rejected", "plan.superseded"})
 """The terminal events after which a resume command cannot start a run."""
-TERMINAL_KINDS = UNAPPROVED_KINDS | {"run.stopped", "run.applied", "run.failed", "run.interrupted", "plan.refused"}
+TERMINAL_KINDS = UNAPPROVED_KINDS | {
+    "run.stopped",
+    "run.applied",
+    "run.failed",
+    "run.interrupted",
+    "run.proposed",
+    "delivery.failed",
+    "plan.refused",
+}
+START_KINDS = frozenset({"run.started", "run.resumed", "delivery.started"})
+"""The events after which a run is in progress."""
 
 WRITER_ACTOR = "writer"
 """The actor recorded when the writer stops or resumes a run without a command."""

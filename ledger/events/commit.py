@@ -45,9 +45,6 @@ class Policy(BaseModel):
         description="How to check that the plan is up to date. By default `objects`, if the plan has observed values.",
     )
     deliver: Delivery = Field(default="direct", description="The destination can require `proposed_change`.")
-    require_approval: Literal["always"] | None = Field(
-        default=None, description="Wait for approval of any change, even if the destination does not require it."
-    )
 
 
 class PolicyChanges(BaseModel):

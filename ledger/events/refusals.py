@@ -28,6 +28,10 @@ class StoppedBeforeStartError(RefusalError):
     exit_code = ExitCode.INTERRUPTED
 
 
+class ProposalOpenError(RefusalError):
+    """The plan would be proposed while another proposal of its source is open."""
+
+
 def get_refusal_exit_code(findings: Sequence[Finding]) -> ExitCode:
     """Return the exit code of a refused run. A specific code is used only if it describes every finding."""
     codes = {finding.code for finding in findings}

@@ -19,10 +19,11 @@ from ledger.core.text import format_count
 from ledger.events.catalog import Freshness, Truncation
 from ledger.events.commit import PlanCommit, Policy, format_utc
 from ledger.events.refusals import get_refusal_exit_code
+from ledger.proposals import Proposal
 from ledger.store.inbox import describe_request
 
 RunState = Literal[
-    "open", "applied", "stopped", "failed", "interrupted", "refused", "waiting", "rejected", "superseded"
+    "open", "applied", "proposed", "stopped", "failed", "interrupted", "refused", "waiting", "rejected", "superseded"
 ]
 RunStatus = Literal[RunState, "running", "stalled"]
 OutcomeName = Literal["applied", "skipped", "failed", "unknown", "not_attempted"]
@@ -32,6 +33,7 @@ Timestamp = Annotated[
 
 _EXIT_CODES = {
     "applied": ExitCode.DONE,
+    "proposed": ExitCode.DONE,
     "failed": ExitCode.STOPPED_UNWRITTEN,
     "interrupted": ExitCode.STOPPED_MAYBE_WRITTEN,
     "stopped": ExitCode.INTERRUPTED,
@@ -193,6 +195,7 @@ class Run(View):
     ending: Ending | None = None
     freshness: Freshness | None = Field(default=None, description="The mode and result of the latest freshness check.")
     approval: Approval | None = None
+    proposal: Proposal | None = Field(default=None, description="Set if its writes go to a branch of its own.")
     failure: Failure | None = None
     attempts: list[OperationAttempts] = Field(default=[], description="The operations whose first attempt failed.")
     timeline: list[RunStep] = Field(default=[], description="The lifecycle events, oldest first.")
@@ -270,7 +273,7 @@ class Run(View):
     def is_pending(self) -> bool:
         """Whether a writer will start or continue the run without a further command."""
         has_work = any(command.kind != "stop" for command in self.open_commands)
-        return self.running or (has_work and self.state not in ("applied", "superseded"))
+        return self.running or (has_work and self.state not in ("applied", "proposed", "superseded"))
 
     @property
     def is_resumable(self) -> bool:

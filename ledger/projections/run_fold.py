@@ -7,8 +7,12 @@ from typing import Any
 from ledger.approvals import advance_approval
 from ledger.core.text import format_count
 from ledger.events.catalog import (
+    START_KINDS,
     ApprovalRequested,
     Body,
+    BranchRemoved,
+    DeliveryFailed,
+    DeliveryStarted,
     OperationApplied,
     OperationFailed,
     OperationSkipped,
@@ -18,6 +22,7 @@ from ledger.events.catalog import (
     PlanNarrowed,
     PlanRefused,
     PlanSuperseded,
+    ProposalEnded,
     RejectionWithdrawn,
     RunEnded,
     RunResumed,
@@ -27,6 +32,7 @@ from ledger.events.catalog import (
 )
 from ledger.projections.page import LoadedEvent
 from ledger.projections.run import Attempt, Ending, Failure, OperationAttempts, Run, RunState, RunStep, format_policy
+from ledger.proposals import advance_proposal
 
 OutcomeBody = OperationApplied | OperationSkipped | OperationFailed | OperationUnknown
 Changes = dict[str, Any]
@@ -34,6 +40,8 @@ Changes = dict[str, Any]
 
 _STATE_AFTER: dict[str, RunState] = {
     "run.applied": "applied",
+    "run.proposed": "proposed",
+    "delivery.failed": "failed",
     "run.stopped": "stopped",
     "run.failed": "failed",
     "run.interrupted": "interrupted",
@@ -68,6 +76,7 @@ def apply_event(run: Run, entry: LoadedEvent) -> Run:
     else:
         changes["timeline"] = [*run.timeline, _build_step(event, body)]
         changes["approval"] = advance_approval(run.approval, event)
+        changes["proposal"] = advance_proposal(run.proposal, event, body)
         changes |= _read_facts(run, entry)
         changes |= _change_state(run, event, body)
     return run.model_copy(update=changes)
@@ -150,13 +159,17 @@ def _read_facts(run: Run, entry: LoadedEvent) -> Changes:
             return {"freshness": refusal.freshness or run.freshness}
         case ApprovalRequested() as request:
             return {"reverts": request.reverts}
+        case DeliveryStarted() as delivery:
+            return {"failure": None, "reverts": delivery.reverts, "freshness": delivery.freshness or run.freshness}
+        case DeliveryFailed() as failure:
+            return {"failure": Failure.model_validate(failure)}
     return {}
 
 
 def _change_state(run: Run, event: StoredEvent, body: Body) -> Changes:
     if run.state in ("rejected", "superseded"):  # These are final, so of two events that race, the first one decides.
         return {}
-    if event.kind in ("run.started", "run.resumed"):
+    if event.kind in START_KINDS:
         return {"running": True}
     if event.kind == "plan.approved" and run.state == "waiting":
         return {"state": "open", "ending": None}
@@ -179,7 +192,7 @@ def _build_step(event: StoredEvent, body: Body) -> RunStep:
         actor=getattr(request, "actor", None) or None,
         reason=getattr(request, "reason", None) or None,
         policy=format_policy(policy) if policy else None,
-        detail=_describe_decision(body) or _describe_progress(body),
+        detail=_describe_decision(body) or _describe_delivery(body) or _describe_progress(body),
         writer_epoch=event.writer_epoch,
     )
 
@@ -197,6 +210,17 @@ def _describe_decision(body: Body) -> str | None:
             return f"the rest waits as run {body.remainder}" if body.remainder else "no other change remains"
         case RejectionWithdrawn():
             return f"by run {body.withdrawn_by}, with {format_count(body.remaining, 'change')} still rejected"
+    return None
+
+
+def _describe_delivery(body: Body) -> str | None:
+    match body:
+        case DeliveryStarted():
+            return f"on branch {body.branch}"
+        case ProposalEnded():
+            return f"the Proposed Change was {body.state}"
+        case BranchRemoved():
+            return f"branch {body.branch}"
     return None
 
 

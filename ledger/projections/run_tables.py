@@ -27,7 +27,7 @@ _COLUMNS = {
     "committed_position", "started_position", "ended_position", "position",
 }
 _DETAILS = {
-    "commit", "approval", "freshness", "ending", "failure", "attempts", "timeline",
+    "commit", "approval", "proposal", "freshness", "ending", "failure", "attempts", "timeline",
     "resumed_from", "events", "unrecognised_events",
 }
 """The fields of a run that are stored together, in the column ``details``."""

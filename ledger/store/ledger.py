@@ -13,6 +13,7 @@ from ledger.store.inbox import InboxQueries
 from ledger.store.intake import IntakeQueries
 from ledger.store.metrics import MetricQueries
 from ledger.store.ownership import OwnershipQueries
+from ledger.store.proposals import ProposalQueries
 from ledger.store.relay import RelayQueries
 from ledger.store.sources import SourceQueries
 from ledger.store.syncs import SyncQueries
@@ -31,6 +32,7 @@ class Ledger(
     InboxQueries,
     SyncQueries,
     ApprovalQueries,
+    ProposalQueries,
     SourceQueries,
     HistoryQueries,
     CheckpointQueries,

@@ -6,7 +6,8 @@ select array(
       and ($2::text is null or r.body::jsonb ->> 'source' = $2)
       and (select e.position from ledger.event e
            where e.binding_id = $1 and e.run_id = r.run_id
-             and e.kind in ('approval.requested', 'plan.rejected', 'plan.superseded', 'run.started', 'run.resumed')
+             and e.kind in ('approval.requested', 'plan.rejected', 'plan.superseded', 'run.started', 'run.resumed',
+                            'delivery.started')
            order by e.position desc limit 1) = r.position
     order by r.position);
 
@@ -26,7 +27,8 @@ select b.url, b.branch, e.position, e.event_id, e.kind, e.schema_version, e.run_
 from ledger.event e join ledger.binding b on b.id = e.binding_id
 where binding_id = $1 and run_id = any($2::text[])
   and kind in ('approval.requested', 'plan.approved', 'plan.rejected', 'plan.narrowed', 'plan.superseded',
-               'rejection.lifted', 'rejection.withdrawn', 'plan.refused', 'run.started', 'run.resumed')
+               'rejection.lifted', 'rejection.withdrawn', 'plan.refused', 'run.started', 'run.resumed',
+               'delivery.started', 'proposal.ended')
 order by array_position($2, run_id), position;
 
 -- name: decide_plan

@@ -148,7 +148,7 @@ join ledger.binding b on b.id = $1;
 -- name: final_runs
 -- Whether each committed run among $1 has ended for good on all its destinations. The inbox says what is committed,
 -- because the projections may be behind. Nobody needs to resume a scheduled run, because the next pass replaces it.
-select i.run_id, bool_and((r.state in ('applied', 'rejected', 'superseded')
+select i.run_id, bool_and((r.state in ('applied', 'proposed', 'rejected', 'superseded')
                            or r.actor = 'scheduler' and r.state in ('refused', 'failed', 'interrupted')
                               and not r.running) is true)
 from ledger.binding b

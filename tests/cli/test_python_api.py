@@ -10,7 +10,7 @@ from unittest import mock
 import pytest
 from pydantic import SecretStr
 
-from ledger.app import Application, ConfigSource, PlanOptions, Policy
+from ledger.app import Application, ConfigSource, PlanOptions
 from scripts.paths import ROOT
 from tests.support.harness.cli import (
     CommandLine,
@@ -36,10 +36,9 @@ async def test_example_plans_and_applies(capsys: pytest.CaptureFixture[str]) -> 
 
 async def test_application_syncs_approves_audits_and_reverts(cli: CommandLine) -> None:
     token = cli.read(0, "token", "create", cli.branch, "--role", "approver")["token"]
+    cli.declare('require_approval = "always"')
     async with Application.open(actor="ada") as app:
-        result = await app.sync(
-            ConfigSource("config.yml"), PlanOptions(prune=True), policy=Policy(require_approval="always")
-        )
+        result = await app.sync(ConfigSource("config.yml"), PlanOptions(prune=True))
         assert result.run is not None
         assert (result.run.state, result.run.actor) == ("waiting", "ada")
 

@@ -8,7 +8,6 @@ from typing import Any
 import pytest
 
 from ledger.core.exit_codes import ExitCode
-from ledger.events.commit import Policy
 from ledger.events.policy import Precedence
 from producers.errors import PlanRefusedError
 from producers.planner.run import PlannedRun
@@ -147,7 +146,7 @@ async def test_forced_request_lasts_until_the_source_gives_the_link_up(lab: Lab,
         lab.edit("h", place=lab.find("south").id)
     wanted: Inventory = {"Campus": {"north": {"hosts": []}, "south": {"hosts": ["h"]}}}
     request = await lab.plan("b", wanted, force_conflicts=True)
-    await lab.pipeline.apply(request, policy=Policy(require_approval="always"), ledger_position=len(lab.pipeline.log))
+    await lab.pipeline.request_approval(request, ledger_position=len(lab.pipeline.log))
     async with lab.pipeline.open_ledger() as ledger:
         state: dict[str, Any] = {
             "waiting": await ledger.list_waiting_changes(lab.pipeline.binding_id, "b"),

@@ -42,8 +42,8 @@ def extend(**rows: dict[str, dict[str, Any]]) -> Inventory:
 
 async def reject(lab: DocumentLab, run: PlannedRun) -> list[HeldChange]:
     """Reject a plan, and return all rejected changes."""
-    policy = Policy(allow_deletes=True, require_approval="always")
-    outcome = await lab.pipeline.apply(run, policy=policy, ledger_position=len(lab.pipeline.log))
+    policy = Policy(allow_deletes=True)
+    outcome = await lab.pipeline.request_approval(run, policy=policy, ledger_position=len(lab.pipeline.log))
     assert outcome.exit_code is ExitCode.APPROVAL_MISSING
     await lab.pipeline.decide("plan.rejected", run.run_id)
     async with lab.pipeline.open_ledger() as ledger:
@@ -103,7 +103,7 @@ async def test_rejected_repair_does_not_hold_other_fields(lab: DocumentLab) -> N
 async def test_waiting_update_outlasts_a_conflict_only_if_it_is_forced(lab: DocumentLab) -> None:
     async def request(**options: Any) -> list[HeldChange]:
         run = await lab.plan("git", ours, **options)
-        await lab.pipeline.apply(run, policy=Policy(require_approval="always"), ledger_position=len(lab.pipeline.log))
+        await lab.pipeline.request_approval(run, ledger_position=len(lab.pipeline.log))
         async with lab.pipeline.open_ledger() as ledger:
             return await ledger.list_waiting_changes(lab.pipeline.binding_id, "git")
 

@@ -63,9 +63,11 @@ async def _record_runs(lab: Lab) -> None:
     await sync("CHG-1001", "netbox", "ada", netbox)
 
     netbox["sw1"]["mtu"] = 9000
-    waiting = await sync("CHG-1002", "netbox", "ada", netbox, require_approval="always")
+    pipeline.require_approval = "always"
+    waiting = await sync("CHG-1002", "netbox", "ada", netbox)
     await pipeline.decide("plan.approved", waiting)
     await pipeline.drain(waiting)
+    pipeline.require_approval = "never"
 
     cmdb = {"sw1": {"note": "spare"}}
     await sync("CHG-1003", "cmdb", "bob", cmdb)

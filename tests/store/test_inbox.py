@@ -38,7 +38,7 @@ SUBMIT_CHECKED = "select ledger.submit_checked($1, gen_random_uuid(), $2, $3, $4
 @pytest.fixture
 def commit(binding: DestinationBinding) -> PlanCommit:
     reason = 'é\U0001f600"\\/\u2028\x7f' + "".join(map(chr, range(1, 32)))
-    policy = Policy(on_crash="stop", allow_deletes=True, freshness="none", require_approval="always")
+    policy = Policy(on_crash="stop", allow_deletes=True, freshness="none", deliver="proposed_change")
     return make_commit(binding=binding, reason=reason, policy=policy)
 
 

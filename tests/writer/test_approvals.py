@@ -140,10 +140,9 @@ async def test_only_an_explicit_setting_lifts_the_policy(lab: Lab) -> None:
     ]
 
 
-async def test_resume_keeps_the_request_of_a_stopped_commit(lab: Lab) -> None:
-    lab.pipeline.require_approval = "never"
+async def test_resume_of_a_stopped_commit_still_needs_approval(lab: Lab) -> None:
     plan = await lab.plan("netbox", hosts(a="1"), **PRUNE)
-    run = await commit(lab, plan, Policy(allow_deletes=True, require_approval="always"))
+    run = await commit(lab, plan, Policy(allow_deletes=True))
     await lab.pipeline.stop(run)
     assert (await drain(lab, run), await resume(lab, run)) == (ExitCode.INTERRUPTED, WAITING)
 

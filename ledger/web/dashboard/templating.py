@@ -34,6 +34,7 @@ STATES: Mapping[str, State] = {
     "running": State("busy", "running", "A writer is applying the run"),
     "stalled": State("warn", "stalled", "The run has started, but no writer holds the lease"),
     "applied": State("good", "applied", "Applied successfully"),
+    "proposed": State("good", "proposed", "Applied to a branch of its own, for a person to merge"),
     "stopped": State("warn", "stopped", "Stopped between two operations; every outcome is known"),
     "failed": State("bad", "failed", "An operation failed and is proven to have written nothing"),
     "interrupted": State("bad", "interrupted", "Stopped at an operation that may have written"),

@@ -9,6 +9,7 @@ Simulated:
 * Create, Update, Upsert and Delete for each kind.
 * List queries with ids, human-friendly ids, filters, pagination and counts.
 * Creating, deleting, merging and rebasing branches, including conflicts.
+* Opening, closing and merging Proposed Changes, without their checks.
 * A token with all permissions, a token without a role, and anonymous reads.
 * Validation, normalization, defaults, uniqueness, cascading deletes and the IP prefix tree.
 * Races between writes, if a fault holds one ``amid-write``. Otherwise writes run one at a time.

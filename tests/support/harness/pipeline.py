@@ -167,6 +167,14 @@ class Pipeline:
             await ledger.submit_commit(self.binding_id, commit)
             return await self.writer().drain(commit.run_id, actor="ada")
 
+    async def request_approval(self, run: PlannedRun | Path, **options: Any) -> RunOutcome:
+        """Commit a plan while the destination requires an approval of every change."""
+        usual, self.require_approval = self.require_approval or "never", "always"
+        try:
+            return await self.apply(run, **options)
+        finally:
+            self.require_approval = usual
+
     async def drain(self, run_id: str) -> RunOutcome:
         """Execute commands until the run has ended."""
         async with self.open_ledger():

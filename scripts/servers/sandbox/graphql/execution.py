@@ -10,6 +10,7 @@ from graphql import GraphQLObjectType
 from graphql.execution.values import get_argument_values, get_variable_values
 
 from ledger.core.schema import list_nodes
+from scripts.servers.sandbox.graphql import proposed_changes
 from scripts.servers.sandbox.graphql.branches import resolve_branches, run_branch_mutation
 from scripts.servers.sandbox.graphql.documents import InvalidRequestError, OperationPlan, RootField, get_compiler
 from scripts.servers.sandbox.graphql.projection import ReadContext
@@ -143,6 +144,11 @@ class Engine:
                 400,
                 {"branch_name": info.name},
             )
+        if mutation.name.startswith(proposed_changes.KIND):
+            changes = self.store.proposed_changes
+            result = proposed_changes.run_proposed_change_mutation(changes, mutation.name, mutation.data)
+            on_write(mutation, None)
+            return dict(proposed_changes.select_fields(result, mutation.root.selected, request.plan.selector))
         if mutation.kind is None or mutation.action is None:
             resolve = run_branch_mutation(self.store, mutation.name, mutation.data)
             on_write(mutation, None)
@@ -174,6 +180,10 @@ class Engine:
             definition = _get_root_fields(self.schema.query_type)["Branch"]
             arguments = context.get_arguments(definition, root.selected.node)
             return resolve_branches(self.store, root.selected, arguments, plan.selector)
+        if name == proposed_changes.KIND:
+            filters = context.get_arguments(_get_root_fields(self.schema.query_type)[name], root.selected.node)
+            result = proposed_changes.list_proposed_changes(self.store.proposed_changes, filters)
+            return proposed_changes.select_fields(result, root.selected, plan.selector)
         return "Query"
 
     def _parse_mutation(self, root: RootField, variables: dict[str, Any]) -> MutationField:

@@ -27,6 +27,7 @@ from graphql import (
 
 from ledger.core.schema import Attribute
 from scripts.servers.sandbox.graphql.branches import build_branch_mutations, build_branch_queries
+from scripts.servers.sandbox.graphql.proposed_changes import add_proposed_changes
 from scripts.servers.sandbox.model.attribute_types import (
     ACCOUNT,
     DATE_TIME,
@@ -50,7 +51,7 @@ _BUILTIN_TYPES = {interface.name: interface for interface in (ACCOUNT, LINEAGE_O
 
 def build_schema(model: SchemaModel) -> GraphQLSchema:
     """Build a schema with queries for every kind and generic, and mutations for every node kind."""
-    return _SchemaBuilder(model).build()
+    return add_proposed_changes(_SchemaBuilder(model).build())
 
 
 def _build_string_list() -> GraphQLArgument:

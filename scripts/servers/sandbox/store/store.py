@@ -23,6 +23,7 @@ from scripts.servers.sandbox.model.merge_checks import (
 from scripts.servers.sandbox.model.model import SchemaModel, read_model
 from scripts.servers.sandbox.model.overlap import ReadSnapshot
 from scripts.servers.sandbox.model.records import Node
+from scripts.servers.sandbox.store.proposed_changes import ProposedChanges
 from scripts.servers.sandbox.store.writes import BranchWriter
 
 DEFAULT_BRANCH = "main"
@@ -62,6 +63,7 @@ class SandboxStore:
         self.lock = threading.RLock()
         self.used_ids: set[str] = set()
         self.granted: set[str] = set()
+        self.proposed_changes = ProposedChanges(self)
         self.sequence = 0
         self._seed = seed if seed is not None else uuid.uuid4().hex
         self._counter = 0
@@ -127,6 +129,7 @@ class SandboxStore:
             if name not in self.branches:
                 raise ResolverError(f"Branch: {name} not found.", "BRANCH_NOT_FOUND", 400, {"branch_name": name})
             del self.branches[name]
+            self.proposed_changes.cancel(name)
 
     def merge_branch(self, name: str) -> None:
         """Merge a branch into the default branch and make it read-only.
@@ -147,6 +150,7 @@ class SandboxStore:
                 raise build_validation_error(",\n".join(messages))
             copy_changes(branch, self.default_branch, self.now())
             branch.info = replace(branch.info, status=MERGED)
+            self.proposed_changes.cancel(name)
 
     def rebase_branch(self, name: str) -> None:
         """Reapply the changes of a branch to a new fork of the default branch.
