@@ -3,6 +3,9 @@
 Claims name fields, but Infrahub identifies them by an id that survives a rename. Before a run starts, the writer
 appends ``schema.recorded`` for each of its kinds whose fields are not on record as they are now. The projection then
 renames the fields in all claims. Until that happens, whoever has the schema applies the renames while reading.
+
+Only the default branch renames claims. A branch's record adds the fields that are new, and leaves the names of the others
+as they are, so claims have the same names on all branches and can be inherited and merged.
 """
 
 from __future__ import annotations
@@ -20,15 +23,13 @@ class FieldHistory:
         count: The number of events.
     """
 
-    def __init__(self, records: Iterable[SchemaRecorded] = ()) -> None:
+    def __init__(self) -> None:
         self.count = 0
         self._kind_ids: dict[str, str] = {}  # By name.
         # The others are by the id of a kind.
         self._fields: dict[str, dict[str, str]] = {}  # The present name of each field, by field id.
         self._field_ids: dict[str, dict[str, str]] = {}  # The field that had each name last, by name.
         self._former_names: dict[str, dict[str, str | None]] = {}
-        for record in records:
-            self._add(record)
 
     def get_former_names(self, kind: str) -> Mapping[str, str | None]:
         """Return the names that no field of a kind has any more, each with the field's name now, or None if removed."""
@@ -57,11 +58,15 @@ class FieldHistory:
             changes.append(SchemaRecorded(kind=name, kind_id=kind.id, fields=dict(kind.field_names), renamed=renamed))
         return changes
 
-    def _add(self, record: SchemaRecorded) -> None:
+    def add(self, record: SchemaRecorded, *, is_from_branch: bool = False) -> None:
+        """Take account of the next event."""
         self.count += 1
         self._kind_ids[record.kind] = record.kind_id
-        self._fields[record.kind_id] = record.fields
+        fields = dict(record.fields)
+        if is_from_branch:
+            fields.update(self._fields.get(record.kind_id, {}))
+        self._fields[record.kind_id] = fields
         field_ids = self._field_ids.setdefault(record.kind_id, {})
         field_ids.update({name: field_id for field_id, name in record.fields.items()})
-        former_names = sorted(field_ids.keys() - record.fields.values())
-        self._former_names[record.kind_id] = {name: record.fields.get(field_ids[name]) for name in former_names}
+        former_names = sorted(field_ids.keys() - fields.values())
+        self._former_names[record.kind_id] = {name: fields.get(field_ids[name]) for name in former_names}

@@ -299,12 +299,17 @@ class ObjectOwnership(BaseModel):
 
 @dataclass(frozen=True, slots=True)
 class Ownership:
-    """The ownership of a destination's objects, by node id, at a position of its log."""
+    """The ownership of a destination's objects, by node id, at a position of its log.
+
+    Attributes:
+        inherited: On a branch, the nodes whose ownership is that of the default branch. It may not have them all.
+    """
 
     objects: Mapping[str, ObjectOwnership]
     precedence: Precedence
     position: int
     field_history: FieldHistory = dataclasses.field(default_factory=FieldHistory)
+    inherited: Collection[str] = ()
 
     def follow_renames(self, schema: DestinationSchema) -> Ownership:
         """Return this ownership with the field names of a schema that may be newer than the log's last record."""
@@ -318,7 +323,7 @@ class Ownership:
         for owned in objects.values():
             owned.rename_fields(renames.get(owned.kind, {}))
         # The result has no field history, so a second call cannot rename the fields again.
-        return Ownership(objects, self.precedence, self.position)
+        return Ownership(objects, self.precedence, self.position, inherited=self.inherited)
 
 
 def _remove_peers(claim: Claim, removed: Collection[str]) -> Claim:

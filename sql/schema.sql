@@ -274,6 +274,30 @@ create index event_run_lifecycle on ledger.event (binding_id, run_id, position)
     where kind not in ('operation.applied', 'operation.skipped', 'operation.failed', 'operation.unknown');
 create index event_refusal_by_time on ledger.event (recorded_at, binding_id, position) where kind = 'plan.refused';
 
+-- The branches that were merged into a binding. `position` is that of branch.closed in its log, and the two others are
+-- in the branch's log. If Infrahub did not tell the time of the merge, `merged_at` is when it was recorded.
+create view ledger.merge as
+select e.binding_id, e.position, branch.id as branch_binding_id, closed.branch, closed.opened_position,
+       closed.head_position, coalesce(closed.merged_at, e.recorded_at) as merged_at, closed.merged_by,
+       closed.proposal_id
+from ledger.event e
+cross join json_to_record(e.body::json) as closed (
+    branch text, opened_position bigint, head_position bigint, merged boolean, merged_at timestamptz, merged_by text,
+    proposal_id text)
+join ledger.binding b on b.id = e.binding_id
+join ledger.binding branch on (branch.url, branch.branch) = (b.url, closed.branch)
+where e.kind = 'branch.closed' and closed.merged;
+
+-- The events that have had an effect on a binding: its own, whose `branch_position` is 0, and those of merged branches.
+-- An event is in the log of `log_binding_id`, and took effect at `position`.
+create view ledger.effective_event as
+select binding_id, position, 0::bigint as branch_position, binding_id as log_binding_id, kind, run_id, body
+from ledger.event
+union all
+select m.binding_id, m.position, e.position, e.binding_id, e.kind, e.run_id, e.body
+from ledger.merge m
+join ledger.event e on e.binding_id = m.branch_binding_id and e.position between m.opened_position and m.head_position;
+
 -- The full content of lists that were truncated in an event.
 create table ledger.detail (
     sha256 bytea primary key,
@@ -1589,13 +1613,16 @@ create table ledger.field_write (
     confirmed boolean not null,
     -- The number of consecutive runs of the source that had to write this same value.
     repeats integer not null,
-    primary key (binding_id, node_id, field, position)
+    -- For a write on a merged branch, its position in that branch's log. `position` is then the merge's. Otherwise 0.
+    branch_position bigint not null,
+    primary key (binding_id, node_id, field, position, branch_position)
 );
 create index field_write_by_peer on ledger.field_write using gin (peer_ids) where peer_ids is not null;
 create index field_write_repeated on ledger.field_write (binding_id, source, position) where repeats > 1;
 
 -- The claims on a node and the owners of its fields, from one position until just before another. The views below show
 -- the present. Values are json and not jsonb, which would rewrite numbers such as 1e+22 and so invent conflicts.
+-- A branch has rows only for the nodes whose ownership it has changed, and inherits the others.
 create table ledger.ownership (
     binding_id bigint not null,
     node_id text collate "C" not null,
@@ -1617,6 +1644,8 @@ create table ledger.ownership (
     peer_ids text[] not null,
     -- Whether sources disagree about a field, even if precedence decides between them.
     has_conflict boolean not null,
+    -- Only a branch has empty rows. They hide the inherited one, as after a delete.
+    is_empty boolean not null,
     primary key (binding_id, node_id, from_position)
 );
 create unique index ownership_present on ledger.ownership (binding_id, node_id) where to_position is null;

@@ -58,5 +58,6 @@ async def record_schema(ledger: Ledger, keeper: LeaseKeeper, schema: Destination
     kinds = {operation.kind for operation in plan.operations} | {change.kind for change in plan.claims or ()}
     history = await ledger.read_field_history(lease.binding_id)
     for number, change in enumerate(history.find_changes(schema, kinds), start=history.count):
-        event = new_event("schema.recorded", change, url=lease.url, branch=lease.branch, key=number)
+        key = f"{plan.manifest.run_id}/{number}"  # The count starts again with each new branch of the same name.
+        event = new_event("schema.recorded", change, url=lease.url, branch=lease.branch, key=key)
         await run_to_completion(keeper.append([event]))

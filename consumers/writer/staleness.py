@@ -72,6 +72,8 @@ def _describe_revision(revision: SourceRevision) -> str:
     applied = "no applied plan"
     if revision.last_plan is not None:
         applied = f"plan {revision.last_plan} applied last (progress {revision.progress:,})"
+    if revision.merges:
+        applied += f", {format_count(revision.merges, 'merge')}"
     return f"{applied} and {format_count(revision.transfers, 'transfer')} of claims"
 
 

@@ -15,7 +15,7 @@ from typing import Any
 from pydantic import Field
 
 from ledger.core.errors import Finding
-from ledger.plan.canonical import canonical_json_bytes
+from ledger.plan.canonical import canonical_json_bytes, same_bytes
 from ledger.plan.describe import escape_name
 from ledger.plan.errors import build_finding
 from ledger.plan.files import CLAIMS_FILE
@@ -78,6 +78,46 @@ def rename_keys(values: Mapping[str, Any], names: Mapping[str, str]) -> dict[str
     """Return a copy with new names for some keys. Whatever had one of the new names before is dropped."""
     kept = {key: value for key, value in values.items() if key not in names and key not in names.values()}
     return kept | {names[key]: value for key, value in values.items() if key in names}
+
+
+def merge_claims(*, base: Claim, preferred: Claim, other: Claim) -> Claim:
+    """Return a claim with the changes that two others have made to ``base``. If both changed a field, one is preferred."""
+    values = _merge_fields(base.values, preferred.values, other.values)
+    identity = preferred.identity
+    # An object stays mapped while it has values.
+    if preferred.identity == base.identity and (other.identity or not values):
+        identity = other.identity
+    return Claim(
+        identity=identity,
+        rows=_merge_fields(base.rows, preferred.rows, other.rows),
+        issuer=other.issuer if preferred.issuer == base.issuer else preferred.issuer,
+        values=values,
+        links=_merge_fields(base.links, preferred.links, other.links),
+        peers=_merge_peers(base.peers, preferred.peers, other.peers),
+    )
+
+
+def _merge_fields(base: dict[str, Any], preferred: dict[str, Any], other: dict[str, Any]) -> dict[str, Any]:
+    merged = {}
+    for key in other | preferred:
+        is_unchanged = same_bytes(preferred.get(key), base.get(key))
+        value = other.get(key) if is_unchanged else preferred.get(key)
+        if value is not None:
+            merged[key] = value
+    return merged
+
+
+def _merge_peers(
+    base: dict[str, list[str]], preferred: dict[str, list[str]], other: dict[str, list[str]]
+) -> dict[str, list[str]]:
+    merged = {}
+    for name in sorted(other.keys() | preferred.keys()):
+        old, new = set(base.get(name, ())), set(other.get(name, ()))
+        added, dropped = new - old, old - new
+        peers = (set(preferred.get(name, ())) - dropped) | added
+        if peers:
+            merged[name] = sorted(peers)
+    return merged
 
 
 class OwnedValue(StrictModel):

@@ -92,11 +92,13 @@ class SourceRevision(StrictModel):
         progress: The operations of that plan that were applied, plus one if it also changed claims and has finished.
             It adds up all runs of the plan, so a revision never recurs, even if the same plan is applied again.
         transfers: The number of times that claims were released or transferred from or to the source.
+        merges: The number of merged branches on which the source had a run.
     """
 
     last_plan: Sha256Hex | None = None
     progress: int = Field(default=0, ge=0)
     transfers: int = Field(default=0, ge=0)
+    merges: int = Field(default=0, ge=0)
 
 
 def _require_utc(value: str) -> str:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from itertools import chain
 from typing import Any, NamedTuple
 
@@ -22,24 +23,32 @@ from ledger.ownership import ObjectOwnership
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.claims import Claim, ClaimChange
 from ledger.plan.model import PlannedOperation
+from ledger.projections.branches import Base, BaseBehindError, Merge, read_base
 from ledger.projections.names import Name, NodeIndex, list_peer_names
 from ledger.projections.page import Transaction
 from ledger.projections.plan_lines import iter_claim_changes, iter_operations, split_batches
 from ledger.projections.progress import RUN_END_KINDS, RunProgress, read_progress
 from ledger.store.database import Session
 
-OWNERSHIP_KINDS = RUN_END_KINDS | {"ownership.transferred", "schema.recorded"}
+OWNERSHIP_KINDS = RUN_END_KINDS | {"ownership.transferred", "schema.recorded", "branch.opened", "branch.closed"}
 """The events that can change claims and owners."""
+_NO_BASE = Base(None, None)
 
 
 class StoredOwnership(Mapping[str, ObjectOwnership]):
     """Rows of the table, sorted by node id.
 
     They are kept as text and parsed on each access, because the objects would take more memory than the inventory.
+
+    Attributes:
+        inherited: On a branch, the nodes whose rows are those of the default branch.
     """
 
-    def __init__(self, rows: Iterable[Any]) -> None:
-        self._documents: dict[str, str] = dict(sorted((row["node_id"], row["document"]) for row in rows))
+    def __init__(self, rows: Sequence[Any], base_rows: Sequence[Any] = ()) -> None:
+        self.inherited = {row["node_id"] for row in base_rows} - {row["node_id"] for row in rows}
+        visible = [row for row in rows if not row["is_empty"]]
+        visible += [row for row in base_rows if row["node_id"] in self.inherited]
+        self._documents: dict[str, str] = dict(sorted((row["node_id"], row["document"]) for row in visible))
 
     def __getitem__(self, node_id: str) -> ObjectOwnership:
         try:
@@ -60,6 +69,17 @@ class StoredOwnership(Mapping[str, ObjectOwnership]):
         return len(self._documents)
 
 
+async def read_nodes(
+    session: Session, binding_id: int, node_ids: Collection[str], position: int | None, base: Base | None
+) -> StoredOwnership:
+    """Return the ownership of some nodes after the event at a position, or else at present."""
+    wanted = list(set(node_ids))
+    rows = await session.fetch_all("ownership_of_nodes", binding_id, wanted, position)
+    if base is None:
+        return StoredOwnership(rows)
+    return StoredOwnership(rows, await session.fetch_all("ownership_of_nodes", base.binding_id, wanted, base.position))
+
+
 async def read_precedence(session: Session, binding_id: int, position: int | None = None) -> Precedence:
     """Return the precedence that was in force at a position, or else the last recorded one."""
     row = await session.fetch_one("policy_at", binding_id, position)
@@ -69,17 +89,22 @@ async def read_precedence(session: Session, binding_id: int, position: int | Non
 async def read_field_history(session: Session, binding_id: int, position: int | None = None) -> FieldHistory:
     """Return what the log has recorded about the schema, up to a position or else up to its end."""
     rows = await session.fetch_all("schema_records", binding_id, position)
-    return FieldHistory(SchemaRecorded.model_validate_json(row["body"]) for row in rows)
+    base = await read_base(session, binding_id, position)
+    base_rows = await session.fetch_all("schema_records", *base) if base else []
+    history = FieldHistory()
+    for row in (*base_rows, *rows):
+        history.add(SchemaRecorded.model_validate_json(row["body"]), is_from_branch=row["is_from_branch"])
+    return history
 
 
 async def fold_renames(tx: Transaction, record: SchemaRecorded, position: int) -> None:
-    """Give the claims and owners of a kind's renamed fields their new names."""
-    if not record.renamed:
+    """Give the claims and owners of a kind's renamed fields their new names, unless this is a branch."""
+    if not record.renamed or await read_base(tx.session, tx.binding_id, position):
         return
     history = await read_field_history(tx.session, tx.binding_id, position)
     rows = await tx.session.fetch_all("fold_nodes_of_kinds", tx.binding_id, history.list_kind_names(record.kind_id))
     for node_ids in split_batches(row["node_id"] for row in rows):
-        batch = await _Batch.load(tx, position, node_ids)
+        batch = await _Batch.load(tx, position, None, node_ids)
         for owned in batch.objects.values():
             owned.rename_fields(record.renamed)
         await batch.save()
@@ -89,9 +114,10 @@ async def fold_transfer(tx: Transaction, transfer: OwnershipTransferred, positio
     """Pass the claims of a source to another one, or release them."""
     precedence = await read_precedence(tx.session, tx.binding_id, position)
     issuers = {row["issuer"] for row in await tx.session.fetch_all("fold_issuers", tx.binding_id, transfer.to)}
-    rows = await tx.session.fetch_all("fold_nodes_of_source", tx.binding_id, transfer.source)
+    base = await _require_base(tx, position)
+    rows = await tx.session.fetch_all("fold_nodes_of_source", tx.binding_id, transfer.source, *(base or _NO_BASE))
     for node_ids in split_batches(row["node_id"] for row in rows):
-        batch = await _Batch.load(tx, position, node_ids)
+        batch = await _Batch.load(tx, position, base, node_ids)
         for owned in batch.objects.values():
             if transfer.to is None:
                 owned.set_claim(transfer.source, None, precedence)
@@ -100,22 +126,39 @@ async def fold_transfer(tx: Transaction, transfer: OwnershipTransferred, positio
         await batch.save()
 
 
-async def fold_run_end(tx: Transaction, run_id: str, position: int) -> None:
-    """Put in force what a run has achieved in the attempt that ends at a position."""
-    run = await read_progress(tx, run_id, position)
-    if run is not None:
-        precedence = await read_precedence(tx.session, tx.binding_id, position)
-        await _RunEnd(tx, position, run, precedence).fold()
+async def fold_run_end(tx: Transaction, run_id: str, position: int, merge: Merge | None) -> None:
+    """Put in force what a run has achieved in the attempt that ends at a position of its log."""
+    run = await read_progress(tx, merge.binding_id if merge else tx.binding_id, run_id, position)
+    if run is None:
+        return
+    if merge is not None:
+        base = await read_base(tx.session, merge.binding_id, position)
+        merge.base_position = base.position if base else 0
+        position = merge.position
+    precedence = await read_precedence(tx.session, tx.binding_id, position)
+    await _RunEnd(tx, position, run, precedence, await _require_base(tx, position), merge).fold()
 
 
+async def _require_base(tx: Transaction, position: int) -> Base | None:
+    """Return what a branch builds on. Raise ``BaseBehindError`` if the tables do not include that yet."""
+    base = await read_base(tx.session, tx.binding_id, position)
+    if base is not None and base.binding_id and base.position:
+        projected = await tx.session.fetch_value("projected_position", base.binding_id) or 0
+        if projected < base.position:
+            raise BaseBehindError(base.binding_id, base.position)
+    return base
+
+
+@dataclass
 class _RunEnd:
-    """The end of one attempt of a run."""
+    """The end of one attempt of a run. It has a ``_base`` on a branch, and a ``_merge`` when that is replayed."""
 
-    def __init__(self, tx: Transaction, position: int, run: RunProgress, precedence: Precedence) -> None:
-        self._tx = tx
-        self._position = position
-        self._run = run
-        self._precedence = precedence
+    _tx: Transaction
+    _position: int
+    _run: RunProgress
+    _precedence: Precedence
+    _base: Base | None
+    _merge: Merge | None
 
     async def fold(self) -> None:
         if self._run.has_claims:
@@ -127,8 +170,13 @@ class _RunEnd:
         if self._run.removed:
             await self._fold_deletes()
 
+    async def _load(self, node_ids: Collection[str], names: Iterable[Name] = ()) -> _Batch:
+        return await _Batch.load(self._tx, self._position, self._base, node_ids, names)
+
     def _get_or_add_object(self, batch: _Batch, node_id: str, kind: str) -> ObjectOwnership:
         if node_id not in batch.objects:
+            if self._merge is not None and batch.index.is_deleted(node_id):
+                return ObjectOwnership(kind=kind)  # It was deleted after the fork, so changes to it are not saved.
             # A create is an upsert, so it counts as the creation only if the object has no ownership yet.
             creator = self._run.source if node_id in self._run.created else None
             batch.objects[node_id] = ObjectOwnership(kind=kind, created_by=creator)
@@ -151,28 +199,46 @@ class _RunEnd:
                 if change.claim and change.claim.identity:
                     names[node_id] = Name.build(change.kind, change.claim.identity)
 
-            batch = await _Batch.load(self._tx, self._position, due, names.values())
-            await asyncio.to_thread(self._apply_claims, batch, due, names)
+            batch = await self._load(due, names.values())
+            if self._merge is not None:
+                await self._merge_claims(self._merge, batch, due)
+            else:
+                await asyncio.to_thread(self._apply_claims, batch, due)
+            for node_id, name in names.items():
+                if batch.index.find_last_holder(name) != node_id:
+                    batch.index.add_lookup_name(node_id, name, self._position)
             await batch.save()
             claimed.update(due)
         return claimed
 
-    def _apply_claims(self, batch: _Batch, due: Mapping[str, ClaimChange], names: Mapping[str, Name]) -> None:
-        source = self._run.source
+    def _apply_claims(self, batch: _Batch, due: Mapping[str, ClaimChange]) -> None:
         for node_id, change in due.items():
             owned = self._get_or_add_object(batch, node_id, change.kind)
-            claim, forced = self._run.build_claim(change, previous=owned.claims.get(source, Claim()))
-            owned.set_claim(source, claim, self._precedence, forced)
-            if change.restore is not None:
-                owned.restore(source, change.restore, is_new=node_id in self._run.created)
-        for node_id, name in names.items():
-            if batch.index.find_last_holder(name) != node_id:
-                batch.index.add_lookup_name(node_id, name, self._position)
+            claim, forced = self._run.build_claim(change, previous=owned.claims.get(self._run.source, Claim()))
+            self._set_claim(node_id, owned, change, claim, forced)
+
+    async def _merge_claims(self, merge: Merge, batch: _Batch, due: Mapping[str, ClaimChange]) -> None:
+        """Apply only what each claim changed on the branch, because the default branch may have changed the rest."""
+        tx, source = self._tx, self._run.source
+        inherited = await read_nodes(tx.session, tx.binding_id, due, merge.base_position, None)
+        for node_id, change in due.items():
+            owned = self._get_or_add_object(batch, node_id, change.kind)
+            before = merge.get_claim(node_id, source, inherited)
+            after, forced = self._run.build_claim(change, previous=before or Claim())
+            claim = merge.change_claim(node_id, source, before=before, after=after, on_default=owned.claims.get(source))
+            self._set_claim(node_id, owned, change, claim, forced)
+
+    def _set_claim(
+        self, node_id: str, owned: ObjectOwnership, change: ClaimChange, claim: Claim | None, forced: list[str]
+    ) -> None:
+        owned.set_claim(self._run.source, claim, self._precedence, forced)
+        if change.restore is not None:
+            owned.restore(self._run.source, change.restore, is_new=node_id in self._run.created)
 
     async def _fold_unclaimed_writes(self, written: Collection[str]) -> None:
         """Settle the creator and the name of the nodes that were written without a change to their claim."""
         for node_ids in split_batches(sorted(written)):
-            batch = await _Batch.load(self._tx, self._position, node_ids)
+            batch = await self._load(node_ids)
             for node_id in node_ids:
                 self._get_or_add_object(batch, node_id, self._run.new_writes[node_id])
             await batch.save()
@@ -189,7 +255,7 @@ class _RunEnd:
                 writes.append((success.node_id, operation))
                 peers += chain.from_iterable(list_peer_names(operation).values())
 
-        batch = await _Batch.load(self._tx, self._position, {node_id for node_id, _ in writes}, peers)
+        batch = await self._load({node_id for node_id, _ in writes}, peers)
         await asyncio.to_thread(self._apply_writes, batch, writes)
         await batch.save()
 
@@ -204,11 +270,16 @@ class _RunEnd:
     async def _fold_deletes(self) -> None:
         """End the ownership of the deleted nodes, and drop every claim on a link to them."""
         tx, removed = self._tx, self._run.removed
-        await tx.session.fetch_all("fold_end_ownership", tx.binding_id, list(removed), self._position)
+        for node_ids in split_batches(sorted(removed)):
+            batch = await self._load(node_ids)
+            batch.objects = {node_id: ObjectOwnership(kind=owned.kind) for node_id, owned in batch.objects.items()}
+            await batch.save()
         # Search the claims instead of the cascades: a link that lost a conflict is claimed, but was never written.
-        rows = await tx.session.fetch_all("fold_nodes_linking_to", tx.binding_id, list(removed))
+        rows = await tx.session.fetch_all(
+            "fold_nodes_linking_to", tx.binding_id, list(removed), *(self._base or _NO_BASE)
+        )
         for node_ids in split_batches(row["node_id"] for row in rows):
-            batch = await _Batch.load(tx, self._position, node_ids)
+            batch = await self._load(node_ids)
             for owned in batch.objects.values():
                 owned.unlink(removed, self._precedence)
             await batch.save()
@@ -257,6 +328,7 @@ class _Row(NamedTuple):
     former_ids: list[str]
     peer_ids: list[str]
     has_conflict: bool
+    is_empty: bool
 
 
 class _Batch:
@@ -267,30 +339,34 @@ class _Batch:
         index: The names of these nodes.
     """
 
-    def __init__(self, tx: Transaction, position: int, stored: StoredOwnership, index: NodeIndex) -> None:
+    def __init__(
+        self, tx: Transaction, position: int, base: Base | None, stored: StoredOwnership, index: NodeIndex
+    ) -> None:
         self.objects = dict(stored)
         self.index = index
         self._tx = tx
         self._position = position
+        self._is_branch = base is not None
         self._stored_rows = {node_id: self._build_row(node_id, owned) for node_id, owned in self.objects.items()}
 
     @classmethod
     async def load(
-        cls, tx: Transaction, position: int, node_ids: Collection[str], names: Iterable[Name] = ()
+        cls, tx: Transaction, position: int, base: Base | None, node_ids: Collection[str], names: Iterable[Name] = ()
     ) -> _Batch:
         """Read the present ownership of some nodes. ``names`` are those that will be looked up in ``index``."""
-        rows = await tx.session.fetch_all("ownership_of_nodes", tx.binding_id, list(node_ids), None, None)
+        stored = await read_nodes(tx.session, tx.binding_id, node_ids, None, base)
         index = await NodeIndex.load(tx, node_ids, names)
-        return await asyncio.to_thread(_Batch, tx, position, StoredOwnership(rows), index)
+        return await asyncio.to_thread(_Batch, tx, position, base, stored, index)
 
     async def save(self) -> None:
         """Write a new version of each object that has changed."""
         tx = self._tx
         changed = await asyncio.to_thread(self._find_changes)
-        replaced = [node_id for node_id in changed if node_id in self._stored_rows]
+        # A branch keeps an empty row, which hides the inherited one and is not among the stored rows.
+        replaced = [node_id for node_id in changed if self._is_branch or node_id in self._stored_rows]
         if replaced:
             await tx.session.fetch_all("fold_end_ownership", tx.binding_id, replaced, self._position)
-        await tx.insert("ownership", [row for node_id, row in changed.items() if not self.objects[node_id].is_empty])
+        await tx.insert("ownership", [row for row in changed.values() if self._is_branch or not row.is_empty])
 
         await asyncio.to_thread(self._choose_names)
         await self.index.save()
@@ -325,6 +401,7 @@ class _Batch:
             former_ids=list(owned.former_ids),
             peer_ids=sorted(peer_ids),
             has_conflict=any(owned.iter_conflicts()),
+            is_empty=owned.is_empty,
         )
 
 

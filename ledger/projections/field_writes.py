@@ -20,6 +20,7 @@ from ledger.events.catalog import OperationApplied, StoredEvent
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.model import PlannedOperation, RemovedObject, get_node_id
 from ledger.plan.records import get_removed_fields, observed_values
+from ledger.projections.branches import Merge
 from ledger.projections.names import Name, NodeIndex, list_peer_names
 from ledger.projections.page import LoadedEvent, Transaction
 from ledger.projections.plan_lines import parse_operation
@@ -32,7 +33,7 @@ class FieldWrite(NamedTuple):
     """A row of the table: one write to one field of a node.
 
     Attributes:
-        position: The position of the outcome's event in the ledger.
+        position: The position of the outcome's event or, if that is in a branch's log, of the merge.
         action: The operation's action, or ``unlink`` if a delete removed a peer from this relationship.
         old: The value before the write, as JSON text. ``"null"`` means that the field was empty, and None that its
             value is not known.
@@ -41,6 +42,7 @@ class FieldWrite(NamedTuple):
             not know. It is None instead of a list for an attribute, and for every field of a deleted object.
         confirmed: Whether the destination confirmed the write. If not, it may or may not have happened.
         repeats: How many runs of the source in a row, including this one, have had to write this value.
+        branch_position: The position of the outcome's event in the log of a merged branch, or 0.
     """
 
     binding_id: int
@@ -56,6 +58,7 @@ class FieldWrite(NamedTuple):
     peer_ids: list[str | None] | None
     confirmed: bool
     repeats: int
+    branch_position: int
 
     @property
     def is_relationship(self) -> bool:
@@ -68,17 +71,24 @@ class _Result:
     """The outcome of one attempt at an operation.
 
     Attributes:
+        merge: The merge that brought it to this binding, if any.
         applied: The body of the event, if the destination confirmed the write.
         coverage: The coverage line with the values that the plan observed, if there is one.
     """
 
     binding_id: int
     event: StoredEvent
+    merge: Merge | None
     source: str
     checksum: str
     operation: PlannedOperation
     applied: OperationApplied | None
     coverage: dict[str, Any] | None
+
+    @property
+    def position(self) -> int:
+        """The position at which it takes effect."""
+        return self.merge.position if self.merge else self.event.position
 
     @property
     def may_have_written(self) -> bool:
@@ -118,7 +128,7 @@ class _Result:
             binding_id=self.binding_id,
             node_id=node_id,
             field=field,
-            position=self.event.position,
+            position=self.position,
             run_id=str(self.event.run_id),
             source=self.source,
             recorded_at=self.event.recorded_at,
@@ -128,12 +138,13 @@ class _Result:
             peer_ids=peer_ids,
             confirmed=self.applied is not None,
             repeats=repeats,
+            branch_position=self.event.position if self.merge else 0,
         )
 
 
-async def fold_outcomes(tx: Transaction, entries: Sequence[LoadedEvent]) -> None:
+async def fold_outcomes(tx: Transaction, entries: Sequence[LoadedEvent], merge: Merge | None) -> None:
     """Record consecutive outcomes, with the nodes and names that they are about."""
-    results = await asyncio.to_thread(_parse_results, tx.binding_id, entries)
+    results = await asyncio.to_thread(_parse_results, tx.binding_id, entries, merge)
     batches = groupby(results, lambda result: (result.event.run_id, result.operation.is_executed_delete))
     for (_run_id, are_deletes), batch in batches:
         if are_deletes:
@@ -143,7 +154,7 @@ async def fold_outcomes(tx: Transaction, entries: Sequence[LoadedEvent]) -> None
             await _fold_writes(tx, list(batch))
 
 
-def _parse_results(binding_id: int, entries: Iterable[LoadedEvent]) -> list[_Result]:
+def _parse_results(binding_id: int, entries: Iterable[LoadedEvent], merge: Merge | None) -> list[_Result]:
     results = []
     for entry in entries:
         outcome = entry.outcome
@@ -153,7 +164,8 @@ def _parse_results(binding_id: int, entries: Iterable[LoadedEvent]) -> list[_Res
         with suppress(ValueError):  # The line was edited, which ``verify`` reports.
             operation = parse_operation(outcome.operation)
             source, checksum = outcome.source, outcome.plan_checksum
-            results.append(_Result(binding_id, entry.event, source, checksum, operation, applied, outcome.coverage))
+            result = _Result(binding_id, entry.event, merge, source, checksum, operation, applied, outcome.coverage)
+            results.append(result)
     return results
 
 
@@ -165,9 +177,7 @@ async def _fold_writes(tx: Transaction, results: Sequence[_Result]) -> None:
     first = results[0]
     results = await _add_coverage_to_steps(tx, results)
     index = await _load_index(tx, results)
-    previous_start = await tx.session.fetch_value(
-        "last_applied_start", tx.binding_id, first.source, first.event.position
-    )
+    previous_start = await tx.session.fetch_value("last_applied_start", tx.binding_id, first.source, first.position)
     builder = _RowBuilder(
         index=index,
         last_writes=await _load_last_writes(tx, results, index),
@@ -262,7 +272,7 @@ class _RowBuilder:
         return rows
 
     def _record_node(self, result: _Result, node_id: str) -> None:
-        is_new, position = node_id not in self.index, result.event.position
+        is_new, position = node_id not in self.index, result.position
         if result.applied:
             self.index.set_display_name(node_id, result.name, position)
             if is_new and result.operation.action == "create":
@@ -359,7 +369,7 @@ async def _delete_unsent_nulls(tx: Transaction, results: Iterable[_Result]) -> N
     for result in results:
         if result.applied:
             for field in result.applied.omitted_fields:
-                unsent.append((result.applied.node_id, field, result.event.position))
+                unsent.append((result.applied.node_id, field, result.position))
     if unsent:
         columns = zip(*unsent, strict=True)
         await tx.session.fetch_all("fold_delete_unsent_nulls", tx.binding_id, *columns)
@@ -381,7 +391,7 @@ async def _fold_delete(tx: Transaction, result: _Result) -> None:
 
 
 async def _record_removed_nodes(tx: Transaction, result: _Result, cascade: Mapping[str, RemovedObject]) -> None:
-    position = result.event.position
+    position = result.position
     index = await NodeIndex.load(tx, cascade)
     for item in cascade.values():
         # A cascade names an object by its id if it has no key. That should not become a name of a known node.

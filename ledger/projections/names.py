@@ -129,13 +129,18 @@ class NodeIndex:
         """Return whether a node is shown under this name."""
         return node_id in self._nodes and self._nodes[node_id].object_key == name.key
 
+    def is_deleted(self, node_id: str) -> bool:
+        """Return whether a run has deleted a node."""
+        return node_id in self._nodes and self._nodes[node_id].deleted_position is not None
+
     def mark_created(self, node_id: str, position: int) -> None:
         """Record the outcome that created a node."""
         self._put(self._nodes[node_id]._replace(created_position=position))
 
     def mark_deleted(self, node_id: str, position: int) -> None:
         """Record the outcome that deleted a node. From the next batch on, its names are free for other objects."""
-        self._put(self._nodes[node_id]._replace(deleted_position=position))
+        if not self.is_deleted(node_id):  # A merged branch may have deleted it too.
+            self._put(self._nodes[node_id]._replace(deleted_position=position))
 
     def _put(self, node: _NodeRow) -> None:
         self._nodes[node.node_id] = self._changed_nodes[node.node_id] = node

@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 
 from ledger.core.errors import TamperingError
 from ledger.events.catalog import BODIES, SCHEMA_VERSION, Body, StoredEvent
+from ledger.events.chain import GENESIS
 from ledger.store.database import PinnedSession, Session
 from ledger.store.log import BindingQueries, parse_event
 from ledger.store.plans import PlanQueries
@@ -51,8 +52,17 @@ class LoadedEvent:
     manifest: dict[str, Any] | None = None
 
 
+PAGE_SIZE = 2000
+
 Page = Sequence[LoadedEvent]
 """Consecutive events of one binding. The rows that a fold writes must not depend on where a page ends (G9)."""
+
+
+class Cursor(NamedTuple):
+    """The position and hash of the last event that the tables include."""
+
+    position: int = 0
+    hash: bytes = GENESIS
 
 
 class Transaction(BindingQueries, PlanQueries):
@@ -115,4 +125,23 @@ def _malformed_error(event: StoredEvent, part: str) -> TamperingError:
     return TamperingError(
         f"Event {event.position} of {event.url} [{event.branch}] has an invalid {event.kind} {part}.",
         next_action="run `apply-ledger verify`",
+    )
+
+
+def follow_chain(binding_id: int, cursor: Cursor, page: Page) -> Cursor:
+    """Return the cursor after a page. Raise ``TamperingError`` unless the page continues the chain without a gap."""
+    if not page:
+        raise build_mismatch_error(binding_id, cursor.position + 1)
+    for entry in page:
+        if entry.event.position != cursor.position + 1 or entry.event.prev_hash != cursor.hash:
+            raise build_mismatch_error(binding_id, cursor.position + 1)
+        cursor = Cursor(entry.event.position, entry.event.hash)
+    return cursor
+
+
+def build_mismatch_error(binding_id: int, position: int) -> TamperingError:
+    """Return the error for a log that is not what the tables, or a merge, say it is."""
+    return TamperingError(
+        f"The projections of binding {binding_id} do not match the log at position {position}.",
+        next_action="run `apply-ledger verify` and, if the log is intact, `apply-ledger rebuild`",
     )

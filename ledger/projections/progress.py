@@ -196,17 +196,17 @@ async def list_attempt_ends(session: Session, binding_id: int, run_id: str) -> l
     return ends
 
 
-async def read_progress(tx: Transaction, run_id: str, position: int) -> RunProgress | None:
+async def read_progress(tx: Transaction, binding_id: int, run_id: str, position: int) -> RunProgress | None:
     """Return the progress of a run at an event, or None if that ends no attempt or the plan is not stored."""
-    ends = await list_attempt_ends(tx.session, tx.binding_id, run_id)
+    ends = await list_attempt_ends(tx.session, binding_id, run_id)
     if position not in ends:
         return None
-    artifact = await tx.get_artifact(tx.binding_id, run_id)
+    artifact = await tx.get_artifact(binding_id, run_id)
     plan = await tx.get_plan(artifact.checksum) if artifact else None
     if artifact is None or plan is None:
         return None
 
-    rows = await tx.session.fetch_all("fold_read_successes", tx.binding_id, run_id, position)
+    rows = await tx.session.fetch_all("fold_read_successes", binding_id, run_id, position)
     progress = RunProgress(
         source=artifact.source,
         checksum=plan.checksum,

@@ -13,22 +13,14 @@ from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
 from ledger.core.errors import TamperingError
-from ledger.events.chain import GENESIS
+from ledger.projections.branches import BaseBehindError
 from ledger.projections.nodes import fold_nodes
-from ledger.projections.page import Page, Transaction, read_page
+from ledger.projections.page import PAGE_SIZE, Cursor, Transaction, build_mismatch_error, follow_chain, read_page
 from ledger.projections.run_tables import fold_runs
 from ledger.store.database import Session, transaction
 
 T = TypeVar("T")
-PAGE_SIZE = 2000
 _LOCK_POLL_SECONDS = 0.05
-
-
-class Cursor(NamedTuple):
-    """The position and hash of the last event that the tables include."""
-
-    position: int = 0
-    hash: bytes = GENESIS
 
 
 class Rebuild(NamedTuple):
@@ -123,7 +115,7 @@ class Projector:
         if row["position"] is None:  # Locking the cursor needs its row.
             await self._session.fetch_all("create_cursor", binding_id)
         if row["position"] and row["hash"] != row["logged_hash"]:
-            raise _mismatch_error(binding_id, row["position"])
+            raise build_mismatch_error(binding_id, row["position"])
         return row["head_position"], row["position"] or 0
 
     async def _run_locked(self, binding_id: int, func: Callable[[Transaction, Cursor], Awaitable[T]]) -> T:
@@ -135,7 +127,12 @@ class Projector:
                     raise _CursorLockedError
                 return await func(tx, Cursor(*row))
 
-        return await self._session.run(run, action="update the projections")
+        while True:
+            try:
+                return await self._session.run(run, action="update the projections")
+            except BaseBehindError as behind:
+                if await self.update_projections(behind.binding_id, wait=False) < behind.position:
+                    raise _CursorLockedError from behind
 
 
 async def _advance(tx: Transaction, cursor: Cursor, *, head: int, page_size: int) -> int:
@@ -172,25 +169,7 @@ async def _fold_until(tx: Transaction, cursor: Cursor, end: int, page_size: int)
 
 async def _fold_page(tx: Transaction, cursor: Cursor, limit: int) -> Cursor:
     page = await read_page(tx.session, tx.binding_id, cursor.position, limit)
-    reached = _follow_chain(tx.binding_id, cursor, page)
+    reached = follow_chain(tx.binding_id, cursor, page)
     await fold_runs(tx, page)
     await fold_nodes(tx, page)
     return reached
-
-
-def _follow_chain(binding_id: int, cursor: Cursor, page: Page) -> Cursor:
-    """Return the cursor after a page. Raise ``TamperingError`` unless the page continues the chain without a gap."""
-    if not page:
-        raise _mismatch_error(binding_id, cursor.position + 1)
-    for entry in page:
-        if entry.event.position != cursor.position + 1 or entry.event.prev_hash != cursor.hash:
-            raise _mismatch_error(binding_id, cursor.position + 1)
-        cursor = Cursor(entry.event.position, entry.event.hash)
-    return cursor
-
-
-def _mismatch_error(binding_id: int, position: int) -> TamperingError:
-    return TamperingError(
-        f"The projections of binding {binding_id} do not match the log at position {position}.",
-        next_action="run `apply-ledger verify` and, if the log is intact, `apply-ledger rebuild`",
-    )

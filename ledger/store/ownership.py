@@ -12,7 +12,8 @@ from ledger.core.errors import UnavailableError
 from ledger.field_history import FieldHistory
 from ledger.ownership import ObjectOwnership, Ownership
 from ledger.plan.canonical import same_bytes
-from ledger.projections.claims import OWNERSHIP_KINDS, StoredOwnership, read_field_history, read_precedence
+from ledger.projections.branches import Base, read_base
+from ledger.projections.claims import OWNERSHIP_KINDS, StoredOwnership, read_field_history, read_nodes, read_precedence
 from ledger.projections.progress import list_attempt_ends
 from ledger.projections.projector import Projector
 from ledger.store.log import BindingQueries
@@ -35,14 +36,18 @@ class OwnershipQueries(Projector, BindingQueries):
 
     They read the tables as far as they have been projected. Call :meth:`wait_for_ownership` first if a plan or a
     refusal depends on the result. The returned mappings are by node id, and give a new copy on each access.
+    On a branch, they include what it inherits from the default branch.
     """
 
     async def wait_for_ownership(self, binding_id: int) -> None:
-        """Return once the tables include every run that has ended and every transfer.
+        """Return once the tables include every run that has ended, every transfer and every merge.
 
         Raises:
             UnavailableError: This login cannot update the tables, and no other process has done so in time.
         """
+        base = await read_base(self._session, binding_id)
+        if base is not None and base.binding_id is not None:
+            await self.wait_for_ownership(base.binding_id)
         if self.is_projector:
             await self.update_projections(binding_id)
             return
@@ -55,18 +60,31 @@ class OwnershipQueries(Projector, BindingQueries):
                 )
             await asyncio.sleep(_POLL_SECONDS)
 
-    async def read_ownership(
-        self, binding_id: int, node_ids: Collection[str] | None = None, kinds: Collection[str] | None = None
-    ) -> Ownership:
-        """Return the ownership of all objects, or of those that match both filters."""
-        kind_list = None if kinds is None else list(kinds)
+    async def read_ownership(self, binding_id: int, node_ids: Collection[str] | None = None) -> Ownership:
+        """Return the ownership of all objects, or of some."""
+        base = await self._catch_up_with_base(binding_id)
+        position = await self._read_position(binding_id)
         if node_ids is None:
-            return await self._read_present("present_ownership", binding_id, kind_list)
-        return await self._read_present("ownership_of_nodes", binding_id, list(set(node_ids)), None, kind_list)
+            rows = await self._session.fetch_all("present_ownership", binding_id)
+            base_rows = await self._session.fetch_all("present_ownership", base.binding_id) if base else []
+            objects = StoredOwnership(rows, base_rows)
+        else:
+            objects = await read_nodes(self._session, binding_id, node_ids, None, base)
+        precedence = await read_precedence(self._session, binding_id)
+        # The rows that a branch inherits have the present names. Its own records rename nothing.
+        field_history = await self.read_field_history(binding_id, None if base else position)
+        return Ownership(objects, precedence, position, field_history, objects.inherited)
 
     async def read_conflicts(self, binding_id: int) -> Ownership:
-        """Return the ownership of the objects on which sources disagree, even if precedence decides between them."""
-        return await self._read_present("conflicting_ownership", binding_id)
+        """Return the ownership of the objects on which sources disagree, even if precedence decides between them.
+
+        The conflicts that a branch inherits are left out, so that each is reported once.
+        """
+        await self.catch_up(binding_id)
+        position = await self._read_position(binding_id)
+        objects = StoredOwnership(await self._session.fetch_all("conflicting_ownership", binding_id))
+        precedence = await read_precedence(self._session, binding_id)
+        return Ownership(objects, precedence, position, await self.read_field_history(binding_id, position))
 
     async def count_open_conflicts(self) -> dict[DestinationBinding, int]:
         """Return the number of conflicts that precedence does not decide, for each binding."""
@@ -84,8 +102,8 @@ class OwnershipQueries(Projector, BindingQueries):
         self, binding_id: int, position: int, node_ids: Collection[str]
     ) -> Mapping[str, ObjectOwnership]:
         """Return the ownership that some nodes had after the event at a position."""
-        rows = await self._session.fetch_all("ownership_of_nodes", binding_id, list(set(node_ids)), position, None)
-        return StoredOwnership(rows)
+        base = await read_base(self._session, binding_id, position)
+        return await read_nodes(self._session, binding_id, node_ids, position, base)
 
     async def read_run_ownership(self, binding_id: int, run_id: str, node_ids: Collection[str] = ()) -> RunOwnership:
         """Return the ownership around a run, of the nodes whose ownership changed and of ``node_ids``.
@@ -111,21 +129,29 @@ class OwnershipQueries(Projector, BindingQueries):
 
     async def find_nodes_by_key(self, binding_id: int, object_keys: Collection[bytes]) -> dict[bytes, list[str]]:
         """Return the existing nodes that have had each name, the most recent last. Unknown names are left out."""
-        await self.catch_up(binding_id)
+        base = await self._catch_up_with_base(binding_id)
+        keys = list(set(object_keys))
+        rows = await self._session.fetch_all("name_holders", binding_id, keys)
+        if base is not None:
+            inherited = await self._session.fetch_all("name_holders", base.binding_id, keys)
+            known = await self._session.fetch_all("fold_read_nodes", binding_id, [row["node_id"] for row in inherited])
+            deleted = {node["node_id"] for node in known if node["deleted_position"]}
+            rows = [row for row in inherited if row["node_id"] not in deleted] + rows
         nodes: dict[bytes, list[str]] = {}
-        for row in await self._session.fetch_all("name_holders", binding_id, list(set(object_keys))):
+        for row in rows:
             nodes.setdefault(row["object_key"], []).append(row["node_id"])
         return nodes
 
-    async def _read_present(self, query: str, binding_id: int, *arguments: object) -> Ownership:
+    async def _catch_up_with_base(self, binding_id: int) -> Base | None:
+        base = await read_base(self._session, binding_id)
+        if base is not None and base.binding_id is not None:
+            await self.catch_up(base.binding_id)
         await self.catch_up(binding_id)
-        # Read the position first, so that the rows are at least as new as it says.
-        progress = await self._session.fetch_one("projection_progress", binding_id)
-        position = progress["position"] if progress else None
-        rows = await self._session.fetch_all(query, binding_id, *arguments)
-        precedence = await read_precedence(self._session, binding_id)
-        field_history = await self.read_field_history(binding_id, position or 0)
-        return Ownership(StoredOwnership(rows), precedence, position or 0, field_history)
+        return base
+
+    async def _read_position(self, binding_id: int) -> int:
+        """Return the position of the tables. Read it before the rows, so that they are at least as new as it says."""
+        return await self._session.fetch_value("projected_position", binding_id) or 0
 
 
 def _dump(objects: Mapping[str, ObjectOwnership], node_id: str) -> dict[str, Any] | None:

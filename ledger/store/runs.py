@@ -17,8 +17,8 @@ from pydantic import Field
 from ledger.plan.describe import format_name
 from ledger.plan.model import RemovedObject
 from ledger.plan.records import observed_values, parse_cascade
-from ledger.projections.page import read_page
-from ledger.projections.projector import PAGE_SIZE, Projector
+from ledger.projections.page import PAGE_SIZE, read_page
+from ledger.projections.projector import Projector
 from ledger.projections.run import (
     ActiveWriter,
     InFlightView,

@@ -32,6 +32,7 @@ class ClaimIndex:
         own: The nodes on which this source has a claim.
         shared: The nodes on which another source has a claim.
         dropped: The nodes that this source no longer maps, but whose row ids are remembered.
+        inherited: On a branch, the nodes whose claims are those of the default branch.
         issuers: The issuer of the row id, for each existing node that has one from this source, even if dropped.
     """
 
@@ -48,6 +49,7 @@ class ClaimIndex:
         self.shared: set[str] = set()
         self.issuers: dict[str, str] = {}
         self.dropped: set[str] = set()
+        self.inherited = ownership.inherited
         self._mapping = mapping
         self._destination = destination
         # Claims are decoded on each look-up, because together they would take as much memory as the inventory.

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple, Self
 from ledger.infrahub.objects import PeerPointer
 from ledger.ownership import ObjectOwnership, Ownership
 from ledger.plan.canonical import same_bytes
-from ledger.plan.claims import Claim, ClaimChange, Restoration
+from ledger.plan.claims import Claim, ClaimChange, Restoration, merge_claims
 from ledger.store.ledger import Ledger
 from ledger.store.ownership import RunOwnership
 
@@ -105,7 +105,7 @@ class OwnershipHistory:
             restore = restore.model_copy(update=origin)
         else:
             claim_after, claim_now = self._translate_claim(after, get_name), self._translate_claim(now, get_name)
-            restored_claim = _merge_claims(restored_claim, claim_after, claim_now)
+            restored_claim = merge_claims(base=claim_after, preferred=claim_now, other=restored_claim)
             if not owners and same_bytes(dict(restored_claim), dict(now.claims.get(self.source, Claim()))):
                 return None
 
@@ -157,45 +157,3 @@ class OwnershipHistory:
             names = [get_name(self.get_current_id(peer_id)) for peer_id in peer_ids]
             peers[field] = sorted(name for name in names if name)
         return claim.model_copy(update={"links": links, "peers": peers})
-
-
-def _merge_claims(before: Claim, after: Claim, now: Claim) -> Claim:
-    """Return ``now`` without the changes from ``before`` to ``after``, apart from those that were changed again."""
-    values = _merge(before.values, after.values, now.values)
-    identity = now.identity
-    # A source that began to map the object with this run keeps mapping it if later runs have added values.
-    if now.identity == after.identity and (before.identity or not values):
-        identity = before.identity
-    return Claim(
-        identity=identity,
-        rows=_merge(before.rows, after.rows, now.rows),
-        issuer=before.issuer if now.issuer == after.issuer else now.issuer,
-        values=values,
-        links=_merge(before.links, after.links, now.links),
-        peers=_merge_peers(before.peers, after.peers, now.peers),
-    )
-
-
-def _merge(before: dict[str, Any], after: dict[str, Any], now: dict[str, Any]) -> dict[str, Any]:
-    """Return ``now``, with the earlier value of each key that is still as the run left it."""
-    merged = {}
-    for key in before | now:
-        is_untouched = same_bytes(now.get(key), after.get(key))
-        value = before.get(key) if is_untouched else now.get(key)
-        if value is not None:
-            merged[key] = value
-    return merged
-
-
-def _merge_peers(
-    before: dict[str, list[str]], after: dict[str, list[str]], now: dict[str, list[str]]
-) -> dict[str, list[str]]:
-    """Return ``now`` without the peers that the run added, and with those that it dropped."""
-    merged = {}
-    for name in sorted(before.keys() | now.keys()):
-        old, new = set(before.get(name, ())), set(after.get(name, ()))
-        added, dropped = new - old, old - new
-        peers = (set(now.get(name, ())) - added) | dropped
-        if peers:
-            merged[name] = sorted(peers)
-    return merged

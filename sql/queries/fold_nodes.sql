@@ -13,13 +13,14 @@ cross join lateral (select * from ledger.node where binding_id = $1 and node_id 
 select wanted.object_key, holder.node_id
 from unnest($2::bytea[]) as wanted (object_key)
 cross join lateral (
-    select m.node_id, m.position
+    select m.node_id, m.position, n.object_key = m.object_key as is_current
     from ledger.node_name m
-    where m.binding_id = $1 and m.object_key = wanted.object_key
-      and (select n.deleted_position is null from ledger.node n where n.binding_id = $1 and n.node_id = m.node_id)
+    cross join lateral (select * from ledger.node where binding_id = $1 and node_id = m.node_id limit 1) n
+    where m.binding_id = $1 and m.object_key = wanted.object_key and n.deleted_position is null
     offset 0
 ) holder
-order by holder.position, holder.node_id;
+-- A name that passed to another node on a merged branch has the same position for both.
+order by holder.position, holder.is_current, holder.node_id;
 
 -- name: fold_save_nodes
 insert into ledger.node (binding_id, node_id, kind, name, identity, object_key, created_position, deleted_position)
@@ -47,7 +48,7 @@ from unnest($2::text[], $3::text[]) as wanted (node_id, field)
 cross join lateral (
     select * from ledger.field_write
     where binding_id = $1 and node_id = wanted.node_id and field = wanted.field and confirmed
-    order by position desc limit 1
+    order by position desc, branch_position desc limit 1
 ) w;
 
 -- name: fold_read_fields
@@ -57,7 +58,7 @@ from unnest($2::text[]) as wanted (node_id)
 cross join lateral (
     select distinct on (field) * from ledger.field_write
     where binding_id = $1 and node_id = wanted.node_id and confirmed
-    order by field, position desc
+    order by field, position desc, branch_position desc
 ) w;
 
 -- name: fold_read_links
@@ -65,43 +66,45 @@ cross join lateral (
 with link as materialized (select * from ledger.field_write where peer_ids && $2::text[])
 select * from link
 where binding_id = $1
-  and position = (
-      select max(position) from ledger.field_write
+  and (position, branch_position) = (
+      select position, branch_position from ledger.field_write
       where binding_id = $1 and node_id = link.node_id and field = link.field and confirmed
+      order by position desc, branch_position desc limit 1
   );
 
 -- name: fold_delete_unsent_nulls
--- Remove the unconfirmed nulls of field $3 of node $2 before position $4, which turned out not to have been sent.
+-- Remove the unconfirmed nulls of field $3 of node $2 up to position $4, which turned out not to have been sent.
 delete from ledger.field_write
 where ctid = any(array(
     select w.ctid
     from unnest($2::text[], $3::text[], $4::bigint[]) as unsent (node_id, field, position)
     cross join lateral (
         select ctid from ledger.field_write
-        where binding_id = $1 and node_id = unsent.node_id and field = unsent.field and position < unsent.position
+        where binding_id = $1 and node_id = unsent.node_id and field = unsent.field and position <= unsent.position
           and not confirmed and peer_ids is null and new = 'null'
         offset 0
     ) w
 ));
 
 -- name: last_applied_start
--- The position at which the last run of source $2 started that was fully applied before position $3.
-select (select position from ledger.event where binding_id = $1 and run_id = e.run_id and kind = 'run.started'
-        order by position limit 1)
-from ledger.event e
+-- The position at which the last run of source $2 started, or was merged, that was fully applied before position $3.
+select case when e.branch_position > 0 then e.position else (
+    select min(position) from ledger.event where binding_id = $1 and run_id = e.run_id and kind = 'run.started') end
+from ledger.effective_event e
 where e.binding_id = $1 and e.kind = 'run.applied' and e.position < $3
-  and (select source from ledger.artifact where binding_id = $1 and run_id = e.run_id) = $2
+  and (select source from ledger.artifact where binding_id = e.log_binding_id and run_id = e.run_id) = $2
 order by e.position desc limit 1;
 
 -- name: fold_read_successes
--- The operations of run $2 that were applied before position $3.
-select operation_id, node_id, position from ledger.operation
-where binding_id = $1 and run_id = $2 and position < $3 and outcome = 'applied';
+-- The operations of run $2 that were applied before position $3. This reads the log, which may be a merged branch's.
+select operation_id, body::json ->> 'node_id' as node_id, position from ledger.event
+where binding_id = $1 and run_id = $2 and position < $3 and kind = 'operation.applied';
 
 -- name: fold_nodes_of_source
--- The nodes that source $2 claims, created or has dropped.
-select node_id from ledger.ownership
-where binding_id = $1 and to_position is null
+-- The nodes that source $2 claims, created or has dropped, including those of the default branch $3 at position $4.
+select distinct node_id from ledger.ownership
+where (binding_id = $1 and to_position is null
+       or binding_id = $3 and from_position <= $4 and coalesce(to_position > $4, true))
   and (claims -> $2::text is not null or dropped_rows -> $2::text is not null or $2 in (created_by, orphan_of))
 order by node_id;
 
@@ -117,11 +120,25 @@ select distinct claims -> $2::text ->> 'issuer' as issuer from ledger.ownership
 where binding_id = $1 and to_position is null and claims -> $2::text ->> 'issuer' is not null;
 
 -- name: fold_nodes_linking_to
--- The nodes with a claim on a link to one of the nodes $2.
+-- The nodes with a claim on a link to one of the nodes $2, including those of the default branch $3 at position $4.
 with linking as materialized (
-    select binding_id, node_id from ledger.ownership where to_position is null and peer_ids && $2::text[]
+    select binding_id, node_id, from_position from ledger.ownership where to_position is null and peer_ids && $2::text[]
+    union all
+    select binding_id, node_id, from_position from ledger.ownership
+    where binding_id = $3 and to_position > $4 and peer_ids && $2::text[]
 )
-select node_id from linking where binding_id = $1 order by node_id;
+select distinct node_id from linking where binding_id = $1 or binding_id = $3 and from_position <= $4 order by node_id;
+
+-- name: fold_open_branch
+-- Forget the objects of earlier branches of this name at position $2. A revert may still need their ownership.
+with node as (delete from ledger.node where binding_id = $1),
+     node_name as (delete from ledger.node_name where binding_id = $1),
+     field_write as (delete from ledger.field_write where binding_id = $1)
+update ledger.ownership set to_position = $2 where binding_id = $1 and to_position is null;
+
+-- name: fold_merged_binding
+-- The binding of the branch that was merged at position $2.
+select branch_binding_id from ledger.merge where binding_id = $1 and position = $2;
 
 -- name: fold_end_ownership
 -- End the present versions of the nodes $2 at position $3. One that the same event began is removed instead.

@@ -1,23 +1,37 @@
+-- name: base_at
+-- If binding $1 is a branch at position $2, or now if that is null: the binding of the default branch, and the position
+-- in that log on which the branch's last run has built.
+select base.id as binding_id, coalesce((
+    select (body::json ->> 'base_position')::bigint from ledger.event
+    where binding_id = $1 and kind = 'run.started' and position between opened.position and $2
+    order by position desc limit 1), 0) as position
+from (
+    select position, body::json ->> 'base' as base from ledger.event
+    where binding_id = $1 and kind = 'branch.opened' and position <= coalesce($2::bigint, 9223372036854775807)
+    order by position desc limit 1
+) opened
+join ledger.binding b on b.id = $1
+left join ledger.binding base on (base.url, base.branch) = (b.url, opened.base);
+
 -- name: present_ownership
--- The ownership of all nodes, or of those with one of the kinds $2.
-select node_id, to_json(o) as document from ledger.ownership o
-where binding_id = $1 and to_position is null and ($2::text[] is null or kind = any($2));
+-- The ownership of all nodes.
+select node_id, is_empty, to_json(o) as document from ledger.ownership o
+where binding_id = $1 and to_position is null;
 
 -- name: conflicting_ownership
-select node_id, to_json(o) as document from ledger.ownership o
+select node_id, is_empty, to_json(o) as document from ledger.ownership o
 where binding_id = $1 and to_position is null and has_conflict;
 
 -- name: ownership_of_nodes
--- The ownership of the nodes $2 after the event at position $3, or at present if that is null. The nodes can be
--- restricted to the kinds $4.
-select o.node_id, to_json(o) as document
+-- The ownership of the nodes $2 after the event at position $3, or at present if that is null.
+select o.node_id, is_empty, to_json(o) as document
 from unnest($2::text[]) as wanted (node_id)
 cross join lateral (
     select * from ledger.ownership
     where binding_id = $1 and node_id = wanted.node_id and from_position <= coalesce($3::bigint, 9223372036854775807)
     order by node_id desc, from_position desc limit 1
 ) o
-where (o.to_position is null or o.to_position > $3) and ($4::text[] is null or o.kind = any($4));
+where o.to_position is null or o.to_position > $3;
 
 -- name: nodes_with_changed_ownership
 -- The nodes whose ownership has a version that begins or ends from position $2 to $3.

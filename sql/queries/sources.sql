@@ -1,10 +1,13 @@
 -- What each source has applied so far.
 
 -- name: has_other_sources
--- Whether a source other than $2 has had a plan admitted, or may have received claims. Comparing the first and the last
--- source reads two index entries, whereas `source <> $2` would read every run of a ledger with one source.
-select coalesce((select min(source) <> $2 or max(source) <> $2 from ledger.artifact where binding_id = $1), false)
-    or exists (select from ledger.event where binding_id = $1 and kind = 'ownership.transferred');
+-- Whether a source other than $2 has had a plan admitted, or may have received claims, on any branch of the server.
+-- Comparing the first and the last source reads two index entries, whereas `source <> $2` would read every run.
+select exists (
+    select from ledger.binding b
+    where b.url = (select url from ledger.binding where id = $1)
+      and ((select min(source) <> $2 or max(source) <> $2 from ledger.artifact where binding_id = b.id)
+           or exists (select from ledger.event where binding_id = b.id and kind = 'ownership.transferred')));
 
 -- name: policy_at
 -- The last policy.changed up to position $2, or of the whole log if that is null.
@@ -13,10 +16,17 @@ where binding_id = $1 and kind = 'policy.changed' and position <= coalesce($2::b
 order by position desc limit 1;
 
 -- name: schema_records
--- The schema.recorded events up to position $2, or of the whole log if that is null.
-select body from ledger.event
-where binding_id = $1 and kind = 'schema.recorded' and position <= coalesce($2::bigint, 9223372036854775807)
-order by position;
+-- The schema.recorded events up to position $2, or to the end if that is null, including those of merged branches.
+-- On a branch, those of earlier branches of its name are left out.
+with opened as (
+    select max(position) as position from ledger.event
+    where binding_id = $1 and kind = 'branch.opened' and position <= coalesce($2::bigint, 9223372036854775807)
+)
+select e.body, e.branch_position > 0 or opened.position is not null as is_from_branch
+from ledger.effective_event e, opened
+where e.binding_id = $1 and e.kind = 'schema.recorded'
+  and e.position between coalesce(opened.position, 0) and coalesce($2::bigint, 9223372036854775807)
+order by e.position, e.branch_position;
 
 -- name: source_revision
 -- The revision of source $2, leaving out run $3. An effect is a write, or the end of a run that changes claims.
@@ -61,7 +71,10 @@ select (select encode(plan_checksum, 'hex') from last_plan) as last_plan,
        (select count(*) from effect where plan_checksum = (select plan_checksum from last_plan)) as progress,
        (select count(*) from ledger.event
         where binding_id = $1 and kind = 'ownership.transferred'
-          and $2 in (body::jsonb ->> 'source', body::jsonb ->> 'to')) as transfers;
+          and $2 in (body::jsonb ->> 'source', body::jsonb ->> 'to')) as transfers,
+       (select count(distinct e.position) from ledger.effective_event e
+        where e.binding_id = $1 and e.kind = 'run.started' and e.branch_position > 0
+          and e.body::json ->> 'source' = $2) as merges;
 
 -- name: later_run
 -- A run of source $2 that started after run $3, if that one has started.
@@ -72,8 +85,8 @@ where e.binding_id = $1 and e.kind = 'run.started' and a.source = $2
 limit 1;
 
 -- name: last_applied_manifest
--- The manifest of the last fully applied run of source $2, after passing over $3 of them.
+-- The manifest of the last fully applied run of source $2, after passing over $3 of them. Merged runs count.
 select a.manifest
-from ledger.event e join ledger.artifact a using (binding_id, run_id)
+from ledger.effective_event e join ledger.artifact a on (a.binding_id, a.run_id) = (e.log_binding_id, e.run_id)
 where e.binding_id = $1 and e.kind = 'run.applied' and a.source = $2
-order by e.position desc offset $3 limit 1;
+order by e.position desc, e.branch_position desc offset $3 limit 1;

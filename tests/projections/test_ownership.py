@@ -76,7 +76,6 @@ async def test_plan_without_claims_owns_what_it_writes(tags: Tags) -> None:
     assert objects[RED].owners == {"name": "a", "color": "b", "size": "a", "parent": "a"}
     assert objects[RED].claims["a"].peers == {"related": [BLUE]}
     assert list((await tags.ledger.read_ownership(tags.binding_id, [RED, "other"], [TAG])).objects) == [RED]
-    assert not (await tags.ledger.read_ownership(tags.binding_id, kinds=["Other"])).objects
 
 
 @pytest.mark.rules("G9")
@@ -150,7 +149,7 @@ async def test_read_only_login_does_not_decide_on_tables_that_are_behind(
 
 
 def test_edited_row_is_reported_without_its_values() -> None:
-    stored = StoredOwnership([{"node_id": RED, "document": '{"kind": "Tag", "claims": "hunter2"}'}])
+    stored = StoredOwnership([{"node_id": RED, "is_empty": False, "document": '{"kind": "Tag", "claims": "hunter2"}'}])
     with pytest.raises(TamperingError) as raised:
         stored[RED]
     assert "hunter2" not in str(raised.value)

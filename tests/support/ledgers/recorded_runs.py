@@ -135,6 +135,7 @@ class Recorder:
     binding_id: int
     lease: Lease
     binding: DestinationBinding = BINDING
+    base_position: int | None = None
 
     async def commit(self, plan: RecordedPlan, *, store: bool = True, policy: Policy | None = None) -> None:
         """Commit a plan, and store it as the writer does once it is verified."""
@@ -177,6 +178,7 @@ class Recorder:
             operations_count=len(plan.operations),
             policy=Policy(),
             source=plan.source,
+            base_position=self.base_position,
             actor=by,
             reason=reason,
         )

@@ -1,0 +1,80 @@
+"""How the tables of a branch and those of the default branch relate (ADR 0026).
+
+A branch has rows in ``ownership`` only for the nodes whose ownership it has changed, and inherits all others from the
+default branch. An empty row says that a node has no ownership on the branch, as after its delete.
+
+A merge replays the branch's log on the tables of the default branch. Those therefore never depend on a branch's tables.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from ledger.ownership import ObjectOwnership
+from ledger.plan.claims import Claim, merge_claims
+from ledger.store.database import Session
+
+
+class Base(NamedTuple):
+    """What a branch builds on.
+
+    Attributes:
+        binding_id: The binding of the default branch, or None if that has none.
+        position: The position in its log, or None for the present.
+    """
+
+    binding_id: int | None
+    position: int | None
+
+
+class BaseBehindError(Exception):
+    """A branch cannot be folded until the tables of the default branch have caught up."""
+
+    def __init__(self, binding_id: int, position: int) -> None:
+        self.binding_id = binding_id
+        self.position = position
+
+
+async def read_base(session: Session, binding_id: int, position: int | None = None) -> Base | None:
+    """Return what a branch built on at a position of its log, or else builds on now. A default branch has no base."""
+    row = await session.fetch_one("base_at", binding_id, position)
+    if row is None:
+        return None
+    return Base(row["binding_id"], None if position is None else row["position"])
+
+
+@dataclass
+class Merge:
+    """A merged branch whose log is being replayed.
+
+    Attributes:
+        binding_id: The binding of the branch.
+        position: The position of ``branch.closed``, at which all of the branch's events take effect.
+        base_position: The position on which the run that is being replayed had built.
+    """
+
+    binding_id: int
+    position: int
+    base_position: int | None = 0
+    _claims: dict[tuple[str, str], Claim | None] = field(default_factory=dict)
+    """The claims that the replayed runs have changed, as they were on the branch, by node id and source."""
+
+    def get_claim(self, node_id: str, source: str, inherited: Mapping[str, ObjectOwnership]) -> Claim | None:
+        """Return the claim that a source had on the branch."""
+        if (node_id, source) in self._claims:
+            return self._claims[node_id, source]
+        return inherited[node_id].claims.get(source) if node_id in inherited else None
+
+    def change_claim(
+        self, node_id: str, source: str, *, before: Claim | None, after: Claim | None, on_default: Claim | None
+    ) -> Claim | None:
+        """Note that the branch changed a claim, and return the claim on the default branch after the same change."""
+        self._claims[node_id, source] = after
+        if on_default == before:
+            return after
+        if on_default is None or after is None:
+            # One side has released the object and the other has changed it. The source's next pass settles that.
+            return on_default
+        return merge_claims(base=before or Claim(), preferred=after, other=on_default)
