@@ -4,8 +4,8 @@ Claims name fields, but Infrahub identifies them by an id that survives a rename
 appends ``schema.recorded`` for each of its kinds whose fields are not on record as they are now. The projection then
 renames the fields in all claims. Until that happens, whoever has the schema applies the renames while reading.
 
-Only the default branch renames claims. A branch's record adds the fields that are new, and leaves the names of the others
-as they are, so claims have the same names on all branches and can be inherited and merged.
+Only the default branch renames claims. A branch's record adds the new fields and keeps the names of the others, so
+claims use the same names on all branches, and can be inherited and merged.
 """
 
 from __future__ import annotations

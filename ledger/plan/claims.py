@@ -81,7 +81,7 @@ def rename_keys(values: Mapping[str, Any], names: Mapping[str, str]) -> dict[str
 
 
 def merge_claims(*, base: Claim, preferred: Claim, other: Claim) -> Claim:
-    """Return a claim with the changes that two others have made to ``base``. If both changed a field, one is preferred."""
+    """Combine the changes that two claims have made to ``base``. If both changed a field, ``preferred`` wins."""
     values = _merge_fields(base.values, preferred.values, other.values)
     identity = preferred.identity
     # An object stays mapped while it has values.

@@ -118,7 +118,7 @@ async def test_new_branch_of_the_same_name_starts_afresh(server: Server) -> None
 
 async def test_merge_brings_creations_names_and_every_write(server: Server) -> None:
     await create(server.one, "b", "green", color="1")
-    for old, new in ("12", "23"):
+    for old, new in [("1", "2"), ("2", "3")]:
         update = changed_tag("green", color=new)
         await server.one.run("b", update, observed={"green": {"color": old}}, claims=[claim("green", color=new)])
     revision = await server.main.ledger.get_source_revision(server.main.binding_id, "b")

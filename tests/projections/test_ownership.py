@@ -75,7 +75,7 @@ async def test_plan_without_claims_owns_what_it_writes(tags: Tags) -> None:
     objects = await tags.read_owned()
     assert objects[RED].owners == {"name": "a", "color": "b", "size": "a", "parent": "a"}
     assert objects[RED].claims["a"].peers == {"related": [BLUE]}
-    assert list((await tags.ledger.read_ownership(tags.binding_id, [RED, "other"], [TAG])).objects) == [RED]
+    assert list((await tags.ledger.read_ownership(tags.binding_id, [RED, "other"])).objects) == [RED]
 
 
 @pytest.mark.rules("G9")

@@ -65,12 +65,13 @@ async def test_query_answers_its_question(reader: asyncpg.Connection, question: 
 
 
 async def test_documented_columns_are_the_real_ones(reader: asyncpg.Connection) -> None:
-    # The projections are the tables that the projector fills, and the views on them.
+    # The projections are the tables that the projector fills, and the public views.
     rows = await reader.fetch("""
         select c.relname, a.attname, replace(format_type(a.atttypid, null), 'timestamp with time zone', 'timestamptz')
         from pg_class c join pg_attribute a on a.attrelid = c.oid and a.attnum > 0 and not a.attisdropped
         where c.relnamespace = 'ledger'::regnamespace
-          and (c.relkind = 'v' or c.relkind = 'r' and has_table_privilege('ledger_projector', c.oid, 'insert'))
+          and (c.relname in ('claim', 'field_owner', 'merge')
+               or c.relkind = 'r' and has_table_privilege('ledger_projector', c.oid, 'insert'))
     """)
 
     assert _list_documented_columns() == set(map(tuple, rows))
