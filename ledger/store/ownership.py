@@ -138,8 +138,9 @@ class OwnershipQueries(Projector, BindingQueries):
             deleted = {node["node_id"] for node in known if node["deleted_position"]}
             rows = [row for row in inherited if row["node_id"] not in deleted] + rows
         nodes: dict[bytes, list[str]] = {}
-        for row in rows:
-            nodes.setdefault(row["object_key"], []).append(row["node_id"])
+        for key, node_id in rows:
+            earlier = [other for other in nodes.get(key, ()) if other != node_id]
+            nodes[key] = [*earlier, node_id]
         return nodes
 
     async def _catch_up_with_base(self, binding_id: int) -> Base | None:

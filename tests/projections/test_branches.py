@@ -156,7 +156,8 @@ async def test_merge_keeps_what_the_default_branch_changed_after_the_fork(server
 
 async def test_merge_does_not_bring_back_what_was_deleted_or_released(server: Server) -> None:
     await server.one.run("a", claims=[claim("blue", color="2"), claim("red", color="2")])
-    await server.one.run("b", changed_tag("red", shape="round"), claims=[claim("red", shape="round")])
+    update = changed_tag("red", shape="round")
+    await server.one.run("b", update, observed={"red": {"shape": None}}, claims=[claim("red", shape="round")])
     await server.main.run("a", delete_tags("red"), claims=[ClaimChange(kind=TAG, node=BLUE)])
     await server.close(server.one)
 
