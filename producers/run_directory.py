@@ -23,6 +23,7 @@ from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.files import generate_run_id, write_durably
 from ledger.plan.manifest import SourceSnapshotRecord
 from ledger.plan.problems import Problem
+from ledger.plan.selected import SelectedObject
 from producers.errors import RunDirectoryError, SyncBusyError
 
 CACHE_VARIABLE = "INFRAHUB_SYNC_CACHE_DIR"
@@ -54,6 +55,8 @@ class RunRecord(BaseModel):
         reverts: The id of the run that the plan undoes.
         prune: Which objects the plan was asked to prune, as in its manifest.
         allow_rowcount_drop: Whether the guard against mass deletes was switched off.
+        only: The kinds and objects to which the plan was narrowed.
+        selected: The result for each of those objects.
         disposable: Whether a later pass may remove the directory, unless the plan has been committed.
         source_settings: Overrides of source settings, never credentials.
         source_location: Where the source was read from.
@@ -73,6 +76,7 @@ class RunRecord(BaseModel):
     reverts: str | None = None
     prune: str | None = None
     allow_rowcount_drop: bool = False
+    only: list[str] = []
     disposable: bool = False
     source_settings: dict[str, str] = {}
     source_location: str | None = None
@@ -81,6 +85,7 @@ class RunRecord(BaseModel):
     source_rows: dict[str, EndpointRows] = {}
     warnings: list[str] = []
     problems: list[Problem] = []
+    selected: list[SelectedObject] = []
 
     def find_input(self, run_dir: Path) -> Path | None:
         """Return the configuration or document that the run was planned from. Standard input is kept with the run."""

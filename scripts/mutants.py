@@ -34,6 +34,13 @@ class Mutant:
 
 MUTANTS = (
     Mutant(
+        "--only deletes nothing outside the selection",
+        "producers/planner/selection.py",
+        "reasons = self._find_excluded(content, selected)",
+        "reasons = {}",
+        "tests/ownership/test_selection.py::test_change_that_needs_an_unselected_delete_is_skipped",
+    ),
+    Mutant(
         "a withdrawal does not drop the hold of a dependant",
         "producers/planner/decisions.py",
         "return _keep_holds_on_record(ended, replaced)",

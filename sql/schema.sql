@@ -1017,6 +1017,8 @@ create table ledger.artifact (
     manifest bytea not null,
     artifact_digest bytea not null check (length(artifact_digest) = 32),
     stored_at timestamptz not null default clock_timestamp(),
+    -- Whether the plan was made with --only. A manifest is canonical JSON, so this text can only be that key.
+    is_partial boolean not null generated always as (position('"only":['::bytea in manifest) > 0) stored,
     primary key (binding_id, run_id)
 );
 create index artifact_by_source on ledger.artifact (binding_id, source, plan_checksum);

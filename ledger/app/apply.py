@@ -139,5 +139,5 @@ def update_run_directory(run_dir: Path, run: Run) -> None:
     finish_run(run_dir, status="open" if run.is_pending else run.state, summary=summary, finished_at=datetime.now(UTC))
     if run.state == "applied":
         manifest = parse_manifest(decode_manifest((run_dir / MANIFEST_FILE).read_bytes()))
-        if manifest.source_snapshot:
+        if manifest.source_snapshot and not manifest.only:
             write_rowcounts(run_dir.parent, manifest.source_snapshot)

@@ -19,7 +19,7 @@ from ledger.app.tokens import parse_token_id
 from ledger.approvals import Approval, iter_changes
 from ledger.core.errors import ConflictError, UnavailableError, UsageError
 from ledger.core.text import shorten_text, with_close_match
-from ledger.plan.describe import format_name, format_object
+from ledger.plan.describe import format_name, format_object, list_spellings
 from ledger.plan.model import PlannedOperation
 from ledger.plan.read import PlanArtifact
 from ledger.store.errors import DecisionForbiddenError
@@ -147,9 +147,8 @@ def _resolve_names(names: Sequence[str], plan: PlanArtifact, run: str) -> list[s
     """Return the target of the one change that each name stands for."""
     changes_by_name: dict[str, list[PlannedOperation]] = defaultdict(list)
     for change, _ in iter_changes(plan.operations, None):
-        kind, identity = change.kind, change.identity
-        name = format_name(identity)
-        for spelling in {change.target, name, f"{kind} {name}", format_object(kind, identity)}:
+        label = format_object(change.kind, change.identity)
+        for spelling in {change.target, label, *list_spellings(change.kind, format_name(change.identity))}:
             changes_by_name[spelling].append(change)
 
     targets = []

@@ -88,6 +88,8 @@ def read_plan_origin(run_dir: Path) -> PlanOrigin:
         problems=tuple(record.problems),
         reverts=record.reverts,
         prune=record.prune,
+        only=tuple(record.only),
+        selected=tuple(record.selected),
         destination_read=record.destination_read,
         rows={name: EndpointCount(rows.read, rows.left_out) for name, rows in record.source_rows.items()},
     )
@@ -103,8 +105,10 @@ def find_plan_origin(root: Path, run: str) -> PlanOrigin:
 
 def format_plan_command(origin: PlanOrigin) -> str:
     """Return the shell command that plans from the same origin again, with secret settings masked."""
+    only = [f"--only={escape_text(term)}" for term in origin.only]
     if origin.document:
-        return escape_text(shlex.join(["apply-ledger", "plan", "--document", origin.document, "--name", origin.source]))
+        arguments = ["apply-ledger", "plan", "--document", origin.document, "--name", origin.source, *only]
+        return escape_text(shlex.join(arguments))
     if origin.reverts:
         return shlex.join(["apply-ledger", "revert", escape_text(origin.reverts)])
     arguments = ["apply-ledger", "plan", "--config-file", escape_text(origin.configuration or "FILE")]
@@ -112,7 +116,7 @@ def format_plan_command(origin: PlanOrigin) -> str:
         arguments += ["--source-setting", f"{name}={value}"]
     if origin.prune:
         arguments.append("--prune-adopted" if origin.prune == "adopted" else "--prune")
-    return shlex.join(arguments)
+    return shlex.join([*arguments, *only])
 
 
 def get_replan_command(root: Path, run: str) -> str:

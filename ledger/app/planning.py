@@ -56,6 +56,7 @@ _DOCUMENT_OPTIONS = (
     "concurrent_load",
     "full_extract",
     "use_cache",
+    "only",
 )
 """The options that apply to a document. The others are about rows and mappings."""
 
@@ -198,6 +199,7 @@ def describe_plan(planned: PlannedRun) -> Plan:
         warnings=tuple(planned.warnings),
         holds=tuple(manifest.holds or ()),
         duplicate_of=planned.duplicate_of,
+        selected=planned.selected,
         held=None if planned.held is None else describe_plan(planned.held),
     )
 

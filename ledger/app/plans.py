@@ -29,6 +29,7 @@ from ledger.plan.holds import Hold
 from ledger.plan.manifest import APPLICABLE_FORMATS, PlanManifest
 from ledger.plan.problems import Problem
 from ledger.plan.saved import verify_stored_plan
+from ledger.plan.selected import SelectedObject
 from ledger.review.context import PlanOrigin, ReviewContext
 from ledger.store.errors import LedgerUnavailableError
 from ledger.store.ledger import Ledger
@@ -57,6 +58,7 @@ class Plan(BaseModel):
             is no second plan, and this one has the ``holds``.
         is_repeatable: False for a document that must not be planned twice: it creates or destroys, or is a stream.
         duplicate_of: A run that already waits with the changes of this held plan, so that it need not be committed.
+        selected: The result for each object that ``PlanOptions.only`` names, in this plan or the held one.
     """
 
     model_config = ConfigDict(frozen=True)
@@ -80,6 +82,7 @@ class Plan(BaseModel):
     needs_second_pass: bool = False
     held: Plan | None = None
     duplicate_of: str | None = None
+    selected: tuple[SelectedObject, ...] = ()
 
     @property
     def parts(self) -> list[Plan]:

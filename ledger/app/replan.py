@@ -105,6 +105,7 @@ def _get_options(run_dir: Path, reviewed: PlanArtifact) -> PlanOptions:
         prune=record.prune is not None,
         prune_adopted=reviewed.manifest.prune == "adopted",
         force_conflicts="forced" in statuses,
+        only=record.only,
     )
 
 

@@ -27,6 +27,7 @@ from ledger.app.passes import (
     record_commit,
     record_failure,
     record_pass,
+    remove_old_runs,
 )
 from ledger.app.planning import plan_source
 from ledger.app.plans import Plan, Review, review_plan
@@ -230,7 +231,8 @@ class Pass:
                 policy=self.policy.model_copy(update={"allow_deletes": allow_deletes}),
                 target=Target(target.url, target.branch),
             )
-        await record_commit(self.context, target, plan)
+        if not self.options.only:
+            await record_commit(self.context, target, plan)
         return await wait_for_run(self.context, receipt, self.wait)
 
     async def _finish(self, plan: Plan, safe_run: Run | None) -> SyncResult:
@@ -254,8 +256,11 @@ class Pass:
         self, plan: Plan, safe_run: Run | None, held_run: Run | None = None, *, is_new_request: bool = False
     ) -> SyncResult:
         has_committed = safe_run is not None or is_new_request
-        # After a commit, the state of the sync follows from that run instead of from ``succeeded``.
-        await record_pass(self.context, get_sync_target(self.source), plan, succeeded=not has_committed)
+        if self.options.only:  # A partial pass says nothing about the state of the whole sync.
+            await remove_old_runs(self.context, self.source.name)
+        else:
+            # After a commit, the state of the sync follows from that run instead of from ``succeeded``.
+            await record_pass(self.context, get_sync_target(self.source), plan, succeeded=not has_committed)
 
         outcome: Outcome = "unchanged"
         if has_committed or self._earlier_runs:
@@ -263,13 +268,16 @@ class Pass:
         elif held_run is not None:
             outcome = "duplicate"
         last_run = held_run or safe_run
+        exit_code = ExitCode.DONE if last_run is None else last_run.exit_code
+        if exit_code is ExitCode.DONE and held_run is None and any(item.outcome == "held" for item in plan.selected):
+            exit_code = ExitCode.APPROVAL_MISSING  # It is left to the request of an earlier pass.
         return SyncResult(
             outcome=outcome,
             plan=plan,
             run=safe_run or held_run or next(reversed(self._earlier_runs), None),
             held_run=held_run,
             earlier_runs=tuple(self._earlier_runs),
-            exit_code=ExitCode.DONE if last_run is None else last_run.exit_code,
+            exit_code=exit_code,
         )
 
     async def _request_decision(self, held: Plan) -> Run:
@@ -301,7 +309,7 @@ class Pass:
         except (UsageError, SyncBusyError, StoreError):
             raise  # These say nothing about the health of the sync.
         except ApplyLedgerError as error:
-            if ledger_exists(self.context.settings):
+            if ledger_exists(self.context.settings) and not self.options.only:
                 await record_failure(self.context, get_sync_target(self.source), describe_error(error))
             raise
 
@@ -322,6 +330,8 @@ async def _needs_commit(context: Context, source: ResolvedSource, plan: Plan, sa
     """Return whether a safe plan has anything to write, or to add to the last applied run of its source."""
     if plan.needs_apply or saved.manifest.withdraws or await has_unrecorded_policy(context, source.destination):
         return True
+    if saved.manifest.only:  # Fingerprints and recorded deletes are left to the next full pass.
+        return False
     ledger = await context.get_ledger()
     row = await ledger.get_binding(source.destination.binding)
     previous = await ledger.get_baseline_manifest(row.id, source.name) if row else None

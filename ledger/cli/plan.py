@@ -152,10 +152,19 @@ class PlanFlags:
     prune_adopted: Annotated[
         bool, typer.Option("--prune-adopted", help="Prune, including objects that this ledger did not create.")
     ] = False
+    only: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--only",
+            metavar="KIND|OBJECT",
+            help="Only this kind, or this object given as 'NAME', 'KIND NAME' or its id, with its needs. Repeatable.",
+        ),
+    ] = None
 
     def to_options(self) -> PlanOptions:
         """Return the options for the planner."""
-        return PlanOptions(**vars(self))
+        values = dict(vars(self), only=tuple(self.only or ()))
+        return PlanOptions(**values)
 
 
 SourceOptions = Annotated[SourceSelection, OptionGroup(SourceSelection)]

@@ -38,6 +38,8 @@ from ledger.cli.plan import DetailOption, PlanningOptions, SourceOptions, print_
 from ledger.cli.runs import print_run, show_result
 from ledger.events.commit import Delivery, Policy
 from ledger.projections.run import Run
+from ledger.review.printer import Printer
+from ledger.review.selected import print_selected
 
 if TYPE_CHECKING:
     from ledger.app.sync import SyncResult
@@ -138,6 +140,10 @@ class _Dialogue:
         if plan.run not in self._previewed:  # The summary of a plan includes them.
             for problem in plan.findings:
                 print_problem(problem)
+            if is_table:
+                printer = Printer(get_stdout_console())
+                print_selected(printer, plan.selected)
+                printer.flush()
 
         last_run = result.held_run or result.run
         # If the pass planned again and found nothing to do, its last run is an earlier one, which needs no next step.

@@ -148,7 +148,17 @@ def format_object(kind: str, identity: Mapping[str, Any], *, secrets: SecretFiel
     """
     if _is_keyless(identity):
         return f"{escape_name(kind)} with id {escape_name(str(identity['id']))}"
-    return f"{escape_name(kind)} {_quote(format_name(identity, kind=kind, secrets=secrets))}"
+    return quote_object(kind, format_name(identity, kind=kind, secrets=secrets))
+
+
+def quote_object(kind: str, name: str) -> str:
+    """Format an object whose name :func:`format_name` has already formatted."""
+    return f"{escape_name(kind)} {_quote(name)}"
+
+
+def list_spellings(kind: str, name: str) -> list[str]:
+    """Return the ways in which ``--only`` names an object, besides its id."""
+    return [name, f"{kind} {name}", quote_object(kind, name)]
 
 
 def format_objects(

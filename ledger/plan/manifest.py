@@ -136,6 +136,8 @@ class PlanHeader(StrictModel):
         source_revision: The source's revision before planning. None if the ledger was not consulted.
         partial_updates: An identity field of an update changes only if the coverage report says so.
         prune: The objects that the plan was allowed to prune.
+        only: The kinds and objects to which the plan was narrowed. Such a *partial* plan is no baseline for later
+            ones, and says nothing about the state of the whole sync.
         source_fingerprints: The fingerprints of the settings that decide which rows the source returns.
         reverts: The id of the run that the plan undoes.
         holds: Why the whole plan must wait for a person's decision. The writer enforces this.
@@ -154,6 +156,7 @@ class PlanHeader(StrictModel):
     lineage: Lineage | None = None
     partial_updates: bool = False
     prune: PruneMode | None = None
+    only: list[str] | None = None
     source_fingerprints: dict[str, str] | None = None
     reverts: NonEmptyText | None = None
     holds: list[Hold] | None = None

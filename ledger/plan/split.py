@@ -58,6 +58,19 @@ def find_dependants(content: PlanContent, targets: Iterable[str]) -> dict[str, s
     return {dependant: origin for dependant, origin in origins.items() if dependant != origin}
 
 
+def find_needed(content: PlanContent, targets: Iterable[str]) -> set[str]:
+    """Return ``targets`` with the changes that they need, directly or not."""
+    needs = {line.target: line.needs for line in content.coverage if line.needs}
+    needs.update((claim.node, claim.needs) for claim in content.claims or () if claim.needs)
+    found = set(targets)
+    pending = list(found)
+    while pending:
+        new = set(needs.get(pending.pop(), ())) - found
+        found |= new
+        pending += new
+    return found
+
+
 def split_plan(content: PlanContent, targets: Set[str]) -> tuple[PlanContent, PlanContent]:
     """Return a plan without some changes, and those changes as a plan to apply afterwards.
 

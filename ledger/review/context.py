@@ -12,6 +12,7 @@ from ledger.core.errors import Finding
 from ledger.core.text import sanitize_message
 from ledger.plan.describe import SENSITIVE, escape_name, is_secret_name
 from ledger.plan.problems import Problem
+from ledger.plan.selected import SelectedObject
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,6 +62,8 @@ class PlanOrigin:
         problems: What the plan cannot apply, by root cause.
         reverts: The id of the run that the plan undoes.
         prune: ``created`` or ``adopted``, if the plan was asked to prune such objects.
+        only: The kinds and objects to which the plan was narrowed.
+        selected: The result for each of those objects.
         destination_read: Whether the destination was read in full or incrementally, in words.
     """
 
@@ -74,6 +77,8 @@ class PlanOrigin:
     source: str = ""
     reverts: str | None = None
     prune: str | None = None
+    only: Sequence[str] = ()
+    selected: Sequence[SelectedObject] = ()
     destination_read: str | None = None
 
     @property
@@ -109,6 +114,7 @@ class PlanOrigin:
             "source_rows": {
                 name: {"read": count.read, "left_out": count.left_out} for name, count in self.rows.items()
             },
+            **({"selected": [item.model_dump() for item in self.selected]} if self.selected else {}),
             "warnings": [sanitize_message(warning) for warning in self.warnings],
         }
 

@@ -60,6 +60,7 @@ def _build_header(saved: SavedPlan) -> dict[str, Any]:
         "source": manifest.source,
         "destination_binding": None if binding is None else binding.model_dump(),
         **({"lineage": manifest.lineage.model_dump()} if manifest.lineage else {}),
+        **({"only": manifest.only} if manifest.only else {}),
         "run_id": manifest.run_id,
         "created_at": manifest.created_at,
         "config_version": manifest.config_version,

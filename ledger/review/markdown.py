@@ -27,6 +27,7 @@ from ledger.review.resources import (
     print_recorded_deletes,
     print_undone_edits,
 )
+from ledger.review.selected import print_selected
 from ledger.review.summary import (
     print_filtered_rows,
     print_header,
@@ -77,6 +78,7 @@ def render_markdown(
         print_header(printer, saved, origin)
         print_filtered_rows(printer, origin, resources, kind)
         print_shared(printer, resources)
+        print_selected(printer, origin.selected if origin else ())
         print_notes(printer, saved, resources, kind)
     with _capture(sections, "Deletes") as printer:
         print_executed_deletes(printer, resources, detail=detail)

@@ -23,6 +23,7 @@ from ledger.review.resources import (
     print_recorded_deletes,
     print_undone_edits,
 )
+from ledger.review.selected import print_selected
 from ledger.review.summary import (
     print_filtered_rows,
     print_header,
@@ -82,5 +83,6 @@ def render_review(
     print_executed_deletes(printer, resources, detail=detail)
     print_released(printer, saved, kind)
     print_problems(printer, problems)
+    print_selected(printer, origin.selected if origin else ())
     print_notes(printer, saved, resources, kind)
     printer.finish(Text(saved.summary.line, style="bold"))

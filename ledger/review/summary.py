@@ -26,6 +26,7 @@ STYLES: Mapping[CoverageAction, str] = {
     "none": "bright_black",
     "skip": "magenta",
 }
+_MAX_SELECTION_LENGTH = 500
 
 
 def print_header(printer: Printer, saved: SavedPlan, origin: PlanOrigin | None) -> None:
@@ -49,6 +50,8 @@ def _describe_plan(saved: SavedPlan, origin: PlanOrigin | None) -> dict[str, str
     elif origin is not None:
         rows |= origin.format_header()
     rows["destination"] = escape_name(str(binding)) if binding else "not recorded (an older plan)"
+    if manifest.only:
+        rows["only"] = shorten_text(", ".join(manifest.only), _MAX_SELECTION_LENGTH)
     if manifest.lineage:
         rows["lineage"] = _describe_lineage(manifest.lineage)
     rows |= {
@@ -207,16 +210,9 @@ def print_released(printer: Printer, saved: SavedPlan, kind: str | None) -> None
 def print_notes(printer: Printer, saved: SavedPlan, resources: Sequence[Resource], kind: str | None) -> None:
     """Print notes about deletes, missing coverage, an empty plan, withdrawals and the kind filter."""
     summary = saved.summary
-    has_deletes = summary.counts["remove"] > 0 or any(item.blocker for item in resources)
     notes = []
-    if not summary.delete_operations_computed and not summary.deletes:
-        notes.append(
-            "Deletes were not computed (for example, because of SKIP_UNMATCHED_DST in diffsync_flags), "
-            "so objects that exist only at the destination are not listed."
-        )
-    elif not has_deletes and not saved.manifest.reverts:
-        found = "this plan has none" if saved.manifest.claims else "no object exists only at the destination"
-        notes.append(f"Deletes were computed: {found}.")
+    if scope := _describe_scope(saved, resources):
+        notes.append(scope)
     if not summary.coverage_recorded:
         notes.append("Coverage not recorded: the numbers of unchanged and skipped resources are unknown.")
     count = sum(1 for resource in resources if resource.steps)
@@ -234,6 +230,23 @@ def print_notes(printer: Printer, saved: SavedPlan, resources: Sequence[Resource
         notes.append(_describe_filter(saved, resources, kind))
     for note in notes:
         printer.add_line(Text(note))
+
+
+def _describe_scope(saved: SavedPlan, resources: Sequence[Resource]) -> str | None:
+    """Return what the absence of an object or a delete from the plan means, unless that is evident."""
+    summary = saved.summary
+    if saved.manifest.only:
+        return "This plan is partial: it has only the selected objects and the changes that they need."
+    if not summary.delete_operations_computed and not summary.deletes:
+        return (
+            "Deletes were not computed (for example, because of SKIP_UNMATCHED_DST in diffsync_flags), "
+            "so objects that exist only at the destination are not listed."
+        )
+    has_deletes = summary.counts["remove"] > 0 or any(item.blocker for item in resources)
+    if has_deletes or saved.manifest.reverts:
+        return None
+    found = "this plan has none" if saved.manifest.claims else "no object exists only at the destination"
+    return f"Deletes were computed: {found}."
 
 
 def _describe_filter(saved: SavedPlan, resources: Sequence[Resource], kind: str) -> str:

@@ -53,6 +53,7 @@ class RunFilter:
         active_until: Runs whose latest outcome was recorded before this time.
         has_writes: Only runs that have applied an operation.
         was_accepted: Only runs that were applied in full, or that passed admission and asked for approval.
+        is_whole: Only runs that were not narrowed with ``--only``.
     """
 
     binding_id: int | None = None
@@ -66,6 +67,7 @@ class RunFilter:
     active_until: datetime | None = None
     has_writes: bool = False
     was_accepted: bool = False
+    is_whole: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -41,18 +41,17 @@ class SourceQueries:
 
     async def get_last_applied_manifest(self, binding_id: int, source: str) -> bytes | None:
         """Return the raw manifest of the source's last fully applied run, or None."""
-        manifest: bytes | None = await self._session.fetch_value("last_applied_manifest", binding_id, source, 0)
-        return manifest
+        return await self._get_applied_manifest(binding_id, source, 0, with_partial=True)
 
     async def get_baseline_manifest(self, binding_id: int, source: str) -> PlanManifest | None:
-        """Return the manifest of the last applied run that read the source and has not been reverted.
+        """Return the manifest of the last applied run that covered the whole source and has not been reverted.
 
         If all of them have been reverted, return that of the first. A revert that was itself reverted does not count.
         """
         baseline: bytes | None = None
         reverted: set[str] = set()
         for offset in count():  # The newest run comes first, so a revert is seen before the run that it undoes.
-            raw = await self._session.fetch_value("last_applied_manifest", binding_id, source, offset)
+            raw = await self._get_applied_manifest(binding_id, source, offset, with_partial=False)
             if raw is None:
                 break
             manifest = json.loads(raw)
@@ -64,3 +63,11 @@ class SourceQueries:
             elif not is_reverted:
                 reverted.add(manifest["reverts"])
         return None if baseline is None else parse_manifest(decode_manifest(baseline))
+
+    async def _get_applied_manifest(
+        self, binding_id: int, source: str, offset: int, *, with_partial: bool
+    ) -> bytes | None:
+        raw: bytes | None = await self._session.fetch_value(
+            "last_applied_manifest", binding_id, source, offset, with_partial
+        )
+        return raw

@@ -122,17 +122,17 @@ class SyncQueries(RunQueries):
         if latest is None:
             return _add_state(status, last_result=None)
 
-        # A later pass that succeeded without a run makes the result of the last run irrelevant.
-        last_event_at = latest.timeline[-1].at if latest.timeline else latest.committed_at
-        is_outdated = status.last_success is not None and last_event_at < status.last_success
-        last_result = None if is_outdated or latest.running else latest.state
+        # A run with --only neither mends nor breaks the sync as a whole.
+        decisive = await self._find_latest_run(replace(runs, states=_NOT_SUPERSEDED, is_whole=True))
+        if decisive is not None and not _is_decisive(decisive, status):
+            decisive = None
         is_applying = await self._session.fetch_value("has_open_run", status.binding_id, status.source)
         facts = {"last_run": latest.run_id, "applying": is_applying}
 
         change = await self._find_latest_run(replace(runs, has_writes=True))
         if change is not None:
             facts.update(last_change=change.last_outcome_at, last_change_run=change.run_id)
-        success = await self._find_latest_run(replace(runs, was_accepted=True))
+        success = await self._find_latest_run(replace(runs, was_accepted=True, is_whole=True))
         if success is not None:
             facts["last_success"] = max(success.committed_at, status.last_success or success.committed_at)
         waiting = await self._find_latest_run(replace(runs, states=("waiting",)))
@@ -141,12 +141,9 @@ class SyncQueries(RunQueries):
         rejected = await self._find_runs(replace(runs, states=("rejected",)), before=None, limit=_MAX_REJECTED_RUNS)
         facts["rejected_runs"] = [run.run_id for run in rejected if run.approval and run.approval.state == "rejected"]
 
-        # A run that is stopped during admission ends as refused, with the same exit code.
-        was_stopped = last_result == "stopped" or latest.exit_code is ExitCode.INTERRUPTED
-        is_stopped_on_purpose = status.paused and was_stopped
-        has_failed = last_result in _FAILURES and not is_stopped_on_purpose
-        if has_failed and not status.error and not is_applying:
-            facts["error"] = _describe_failure(latest)
+        if decisive is not None and _has_failed(decisive, status) and not status.error and not is_applying:
+            facts["error"] = _describe_failure(decisive)
+        last_result = None if decisive is None else decisive.state
         return _add_state(SyncStatus(**(dict(status) | facts)), last_result=last_result)
 
     async def _find_latest_run(self, filters: RunFilter) -> Run | None:
@@ -265,6 +262,20 @@ def _parse_attempts(row: Any) -> Attempts:
         planned_at=datetime.fromisoformat(row["planned_at"]),
         is_retry_requested=row["is_retry_requested"],
     )
+
+
+def _is_decisive(run: Run, status: SyncStatus) -> bool:
+    """Return whether a run has a result that no later pass has made irrelevant by succeeding without a run."""
+    last_event_at = run.timeline[-1].at if run.timeline else run.committed_at
+    is_outdated = status.last_success is not None and last_event_at < status.last_success
+    return not is_outdated and not run.running
+
+
+def _has_failed(run: Run, status: SyncStatus) -> bool:
+    # A run that is stopped during admission ends as refused, with the same exit code.
+    was_stopped = run.state == "stopped" or run.exit_code is ExitCode.INTERRUPTED
+    is_stopped_on_purpose = status.paused and was_stopped
+    return run.state in _FAILURES and not is_stopped_on_purpose
 
 
 def _describe_failure(run: Run) -> str:

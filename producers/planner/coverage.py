@@ -45,6 +45,11 @@ def build_coverage(context: Context, diff: Diff, ordered: OrderedChanges, proble
     return lines
 
 
+def get_source_id(record: SourceRecord) -> str:
+    """Return what tells a row from the others of its entry if its identity does not."""
+    return record.row_id or f"row {record.row_number}"
+
+
 def cover_delete(
     operation: PlannedOperation, providers: Providers, *, orphan_of: str | None = None, origin: str | None = None
 ) -> CoverageLine:
@@ -192,7 +197,7 @@ class _LineBuilder:
         )
 
     def _build_partial_identity(self, record: SourceRecord) -> dict[str, Any]:
-        identity: dict[str, Any] = {SOURCE_ID: record.row_id or f"row {record.row_number}"}
+        identity: dict[str, Any] = {SOURCE_ID: get_source_id(record)}
         for name in self._context.mapping.kinds[record.kind].identifiers:
             if name in record.values:
                 identity[name] = record.values[name]

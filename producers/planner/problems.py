@@ -8,12 +8,14 @@ problems (G11). The caller of the pipeline then either refuses the plan or accep
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator
-from typing import NamedTuple
+from collections.abc import Collection, Iterable, Iterator, Mapping, Set
+from typing import NamedTuple, TypeVar
 
 from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.plan.holds import Hold
 from producers.planner.extract.records import SourceRecord
+
+_Value = TypeVar("_Value")
 
 
 class RootCause(NamedTuple):
@@ -164,10 +166,29 @@ class Problems:
 
     # Questions about the plan
 
-    def list_errors(self) -> list[Finding]:
+    def narrow(self, records: Iterable[SourceRecord]) -> Problems:
+        """Return a copy that knows only why some rows are left out, including the rows that hold those back."""
+        narrowed = Problems()
+        pending, visited = list(records), set()
+        while pending:
+            record = pending.pop()
+            if record in visited:
+                continue
+            visited.add(record)
+            skips = [self._skips.get(record), *self._incomplete_fields.get(record, {}).values()]
+            pending += [skip.because for skip in skips if skip and isinstance(skip.because, SourceRecord)]
+        narrowed._errors = _select(self._errors, visited)
+        narrowed._blocked = _select(self._blocked, visited)
+        narrowed._skips = _select(self._skips, visited)
+        narrowed._link_errors = _select(self._link_errors, visited)
+        narrowed._incomplete_fields = _select(self._incomplete_fields, visited)
+        return narrowed
+
+    def list_errors(self, among: Set[SourceRecord] | None = None) -> list[Finding]:
         """Return the errors that refuse a plan, in the order of the rows. An error of several rows is listed once."""
+        records = self._errors.keys() | self._link_errors.keys()
         findings = []
-        for record in sorted(self._errors.keys() | self._link_errors.keys(), key=_get_position):
+        for record in sorted(records if among is None else records & among, key=_get_position):
             findings += self.get_errors(record)
             findings += [fault.finding for fault in self._link_errors.get(record, ())]
         return list(dict.fromkeys(findings))
@@ -200,6 +221,10 @@ class Problems:
         if record in self._errors:
             return self._errors[record]
         return [self._blocked[record]] if record in self._blocked else []
+
+
+def _select(values: Mapping[SourceRecord, _Value], records: Set[SourceRecord]) -> dict[SourceRecord, _Value]:
+    return {record: value for record, value in values.items() if record in records}
 
 
 def _build_fault(record: SourceRecord, error: ApplyLedgerError, subject: str) -> Fault:

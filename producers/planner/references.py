@@ -372,9 +372,8 @@ class _Resolver:
             problem = f"is ambiguous among {kinds}: it could be {' or '.join(found)}"
             advice = "choose identifiers that are unique among the peers"
         elif excluded is not None:
-            location = f"schema_mapping.{excluded.entry.index} ({excluded.entry.kind})"
             check = f"is excluded by {excluded.filter}"
-            problem = f"is excluded by the filter `{excluded.filter}` of {location}"
+            problem = f"is excluded by {excluded.describe_filter()}"
             is_optional = self._context.can_drop_link(record.kind, field.name)
             otherwise = "remove the link in the source" if is_optional else "filter this row out too"
             advice = f"change that filter so that it selects the peer, or {otherwise}"

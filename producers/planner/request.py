@@ -34,6 +34,8 @@ class PlanOptions:
         prune: Delete the objects that were created through this ledger and that this source was the last to map.
             Without it, the deletes of a document, a replacement or a key handover are held.
         prune_adopted: Prune, and include objects that existed before a source mapped them.
+        only: Narrow the plan to these kinds, generics and objects, with the changes that they need. An object is
+            given by its name, by its kind and name, or by its id.
     """
 
     continue_on_error: bool = False
@@ -45,6 +47,7 @@ class PlanOptions:
     force_conflicts: bool = False
     prune: bool = False
     prune_adopted: bool = False
+    only: Sequence[str] = ()
 
     @property
     def prune_mode(self) -> PruneMode | None:

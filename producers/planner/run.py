@@ -15,17 +15,20 @@ from typing import Any
 import structlog
 
 from ledger.core.errors import ApplyLedgerError, Finding
+from ledger.core.text import escape_text
 from ledger.plan.coverage import Providers, count_by_action
 from ledger.plan.files import DESTINATION_SIDE, SOURCE_SIDE, write_durably
 from ledger.plan.manifest import Lineage, PlanHeader, PlanManifest
 from ledger.plan.model import collect_removed
 from ledger.plan.problems import Problem, list_occurrences
+from ledger.plan.selected import SelectedObject
 from ledger.plan.table import write_plan_table
 from ledger.plan.write import write_plan_artifact
 from producers.cache import CachePolicy, FullReadRequiredError, ReadMode
 from producers.config.model import FULL_RESYNC_EVERY
 from producers.planner.claim_index import ClaimIndex
 from producers.planner.decisions import group_by_run
+from producers.planner.explanations import explain_selection
 from producers.planner.extract.cache import CachingReader
 from producers.planner.extract.destination import DestinationSide
 from producers.planner.extract.mapping import CompiledMapping, compute_schema_hash
@@ -35,6 +38,7 @@ from producers.planner.needs import record_needs
 from producers.planner.progress import ProgressReporter
 from producers.planner.request import PlanRequest
 from producers.planner.root_causes import list_problems, require_no_conflicts
+from producers.planner.selection import Selection
 from producers.planner.templates import order_after_templates
 from producers.planner.triage import PlanPart, triage_changes
 from producers.run_directory import (
@@ -90,6 +94,7 @@ class PlannedRun:
             second plan, and the manifest of this one has the holds.
         is_repeatable: False for a document that must not be planned twice: it creates or destroys, or is a stream.
         duplicate_of: A run that already waits with the changes of this held plan.
+        selected: The result for each object that ``PlanOptions.only`` names.
     """
 
     run_dir: Path
@@ -107,6 +112,7 @@ class PlannedRun:
     held: PlannedRun | None = None
     is_repeatable: bool = True
     duplicate_of: str | None = None
+    selected: tuple[SelectedObject, ...] = ()
 
 
 class Run:
@@ -175,8 +181,6 @@ class Run:
             PlanRefusedError: The plan has open conflicts, and the options do not allow any.
             FullReadRequiredError: The plan executes deletes, but the destination was read incrementally.
         """
-        if self.request.options.on_conflict == "fail":
-            require_no_conflicts(self.name, computed.coverage)
         coverage = await mark_protected(computed.coverage, self.request.reader, context.destination, lineage)
         plan_header = PlanHeader(
             source=self.name,
@@ -185,6 +189,7 @@ class Run:
             delete_operations_computed=context.records_deletes,
             partial_updates=True,
             lineage=lineage,
+            only=[escape_text(term) for term in self.request.options.only] or None,
             **header,
         )
         total = len(computed.operations)
@@ -210,6 +215,7 @@ class Run:
             problems=[finding for finding in findings if isinstance(finding, Problem)],
             prune=self.request.options.prune_mode,
             allow_rowcount_drop=self.request.options.allow_rowcount_drop,
+            only=[escape_text(term) for term in self.request.options.only],
             **self.details,
         )
         write_run_record(directory, record)
@@ -219,13 +225,19 @@ class Run:
         computed = order_after_templates(context, computed)
         wanted = record_needs(context, computed)
         parts = [PlanPart(wanted)]
-        problems = list_problems(self.name, computed)
+        selection = Selection(context, computed.matches) if header.only else None
+        reported = computed if selection is None else selection.narrow_problems(computed)
+        if self.request.options.on_conflict == "fail":
+            require_no_conflicts(self.name, reported.coverage)
+        problems = list_problems(self.name, reported)
         if not header.reverts:  # Half a revert is of no use, so it waits as a whole if a rule applies.
-            parts, write_problems = triage_changes(context, computed, wanted, self.request)
+            parts, write_problems = triage_changes(context, computed, wanted, self.request, selection)
             problems += write_problems
         # The cache can miss a change. The next full read repairs a wrong update, but not a wrong delete.
         if self.cache.mode == "incremental" and any(collect_removed(part.content.operations) for part in parts):
             raise FullReadRequiredError("the plan deletes objects")
+        if selection is not None:
+            self.details["selected"] = explain_selection(context, computed, selection, parts)
         self.warnings += computed.warnings
         if computed.problems.needs_second_pass:
             self.warnings.append(_TEMPLATE_WARNING)
@@ -236,6 +248,7 @@ class Run:
         first = replace(first, needs_second_pass=computed.problems.needs_second_pass)
         if len(parts) == 1:
             return first
+        self.details.pop("selected", None)  # Like the problems, they are reported once.
         held_directory = create_run_directory(self.directory.parent, created_at)
         held_header = header.model_copy(update={"source_snapshot": []})  # The snapshots stay with the first plan.
         return replace(first, held=self._write_plan(held_directory, held_header, parts[1], created_at, findings=()))
@@ -271,6 +284,7 @@ class Run:
             source_rows=record.source_rows,
             destination_read=self.cache.mode,
             duplicate_of=part.duplicate_of,
+            selected=tuple(record.selected),
         )
 
     def _write_sidecars(self, mapping: CompiledMapping) -> None:

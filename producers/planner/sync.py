@@ -33,6 +33,7 @@ from producers.planner.pipeline import compute_plan
 from producers.planner.request import PlanRequest
 from producers.planner.root_causes import require_valid_rows
 from producers.planner.run import PlannedRun, Run, open_run
+from producers.planner.selection import Selection
 from producers.sources import Source, close_source, get_location, open_configured_source
 from producers.sources.context import InfrahubConnector, SourceContext
 
@@ -110,8 +111,9 @@ async def _plan(run: Run, loaded: LoadedConfiguration, source: Source, environ: 
             excluded_rows=extracted.excluded,
         )
         computed = await run.reporter.run_in_thread(compute_plan, context, extracted.records)
-        if not options.continue_on_error:
-            require_valid_rows(config.name, computed)
+        if computed.findings and not options.continue_on_error:
+            reported = Selection(context, computed.matches).narrow_problems(computed) if options.only else computed
+            require_valid_rows(config.name, reported)
         source_snapshot = await run.reporter.run_in_thread(snapshots.close)
 
     run.warnings += extracted.collect_warnings(mapping)

@@ -24,6 +24,7 @@ from producers.planner.model import ComputedPlan, Context, Matches
 from producers.planner.request import LedgerState, PlanRequest
 from producers.planner.retries import find_retries, postpone_retries
 from producers.planner.root_causes import Occurrence, group_occurrences
+from producers.planner.selection import Selection
 
 _Holds = Sequence[tuple[str, Hold]]
 """Targets, each with a reason for which it waits. A target can have several."""
@@ -59,7 +60,7 @@ class PlanPart:
 
 
 def triage_changes(
-    context: Context, computed: ComputedPlan, wanted: PlanContent, request: PlanRequest
+    context: Context, computed: ComputedPlan, wanted: PlanContent, request: PlanRequest, selection: Selection | None
 ) -> tuple[list[PlanPart], list[Problem]]:
     """Return the plans of a pass, and the problems of the changes that it cannot apply.
 
@@ -68,13 +69,19 @@ def triage_changes(
     decisions = EarlierDecisions(context, computed, wanted)
     content = _leave_out(wanted, decisions.find_rejected())
 
-    retries = find_retries(content, request)
-    held_back = _count_held_back(content, retries.left_out)
+    attempted = content if selection is None else selection.narrow_changes(content)
+    retries = find_retries(attempted, request)
+    held_back = _count_held_back(attempted, retries.left_out)
     content = _leave_out_problems(content, retries.left_out)
     content = postpone_retries(content, retries.due)
 
     holds = [*find_holds(context, content), *_collect_stage_holds(computed), *_find_rule_holds(context, content)]
     holds += decisions.find_lasting_holds(holds)
+
+    if selection is not None:  # Guards and rules have judged the full plan, so narrowing gets nothing past them.
+        content = selection.narrow_changes(content)
+        context = selection.narrow_context(content)
+        decisions = EarlierDecisions(context, computed, wanted)
 
     # This comes after the guards, which must still hold the creates of a wrong export that deletes too much.
     excess = _find_excess_deletes(context, content, holds)

@@ -34,6 +34,8 @@ from (
       and ($14::timestamptz is null or last_outcome_at < $14)
       and (not $15 or applied > 0)
       and (not $16 or state = 'applied' or details -> 'approval' <> 'null')
+      and (not $17 or not exists (select from ledger.artifact a
+                                  where (a.binding_id, a.run_id) = (r.binding_id, r.run_id) and a.is_partial))
     order by committed_at desc, binding_id desc, run_id desc
     limit $2
 ) r

@@ -85,8 +85,9 @@ where e.binding_id = $1 and e.kind = 'run.started' and a.source = $2
 limit 1;
 
 -- name: last_applied_manifest
--- The manifest of the last fully applied run of source $2, after passing over $3 of them. Merged runs count.
+-- The manifest of the last fully applied run of source $2, after passing over $3 of them. Merged runs count,
+-- and partial ones if $4.
 select a.manifest
 from ledger.effective_event e join ledger.artifact a on (a.binding_id, a.run_id) = (e.log_binding_id, e.run_id)
-where e.binding_id = $1 and e.kind = 'run.applied' and a.source = $2
+where e.binding_id = $1 and e.kind = 'run.applied' and a.source = $2 and ($4 or not a.is_partial)
 order by e.position desc, e.branch_position desc offset $3 limit 1;

@@ -136,8 +136,9 @@ with repeated as (
 select w.*, convert_from(a.manifest, 'UTF8')::json ->> 'created_at' as planned_at,
        exists (select from ledger.schedule s where (s.source, s.url, s.branch) = ($2, b.url, b.branch)
                and s.retry_requested_at > o.recorded_at) as is_retry_requested,
-       exists (select from ledger.run r where (r.binding_id, r.source) = ($1, $2) and r.state = 'applied'
-               and r.started_position > w.position)
+       exists (select from ledger.run r join ledger.artifact later using (binding_id, run_id)
+               where (r.binding_id, r.source) = ($1, $2) and r.state = 'applied' and not later.is_partial
+                 and r.started_position > w.position)
        or exists (select from ledger.last_pass p where (p.source, p.url, p.branch) = ($2, b.url, b.branch)
                   and p.succeeded_at > o.recorded_at) as has_later_pass
 from repeated w

@@ -94,23 +94,40 @@ class SourceRecord:
         """The record's name in messages, for as long as its identity is unknown."""
         return self.describe(None)
 
+    @property
+    def location(self) -> str:
+        """The record's place in the source, such as ``devices row 3, id 17``."""
+        place = self.origin or f"{self.entry.endpoint} row {self.row_number}"
+        return place if self.row_id is None else f"{place}, id {escape_text(self.row_id)}"
+
     def describe(self, ref: ObjectRef | None) -> str:
         """Return the record's name in messages, such as ``DcimDevice 'sw1' (devices row 3, id 17)``."""
         name = self.kind if ref is None else format_object(ref.kind, ref.identity)
         if self.client_id:
             name += f" #{self.client_id}"
-        location = self.origin or f"{self.entry.endpoint} row {self.row_number}"
-        if self.row_id is not None:
-            location += f", id {escape_text(self.row_id)}"
-        return f"{name} ({location})"
+        return f"{name} ({self.location})"
+
+
+UNKNOWN_PART = "?"
+"""Stands for a part of a name that a row does not give."""
 
 
 class ExcludedRow(NamedTuple):
-    """A row that a filter of an entry has excluded. ``url_type`` is as in a record."""
+    """A row that a filter of an entry has excluded.
+
+    Attributes:
+        url_type: As in a record.
+        name: The object's name, as far as the row gives it without transforms.
+    """
 
     entry: EntryMapping
     filter: str
     url_type: str | None
+    name: str
+
+    def describe_filter(self) -> str:
+        """Return the filter with its place in the configuration."""
+        return f"the filter `{self.filter}` of schema_mapping.{self.entry.index} ({self.entry.kind})"
 
 
 ExcludedRows = dict[tuple[str, Reference], ExcludedRow]

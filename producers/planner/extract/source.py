@@ -21,7 +21,13 @@ from producers.config.transforms import apply_transforms
 from producers.errors import InvalidRowError
 from producers.planner.extract.cells import convert_for_filter, convert_value
 from producers.planner.extract.mapping import CompiledMapping, EntryMapping, FieldMapping
-from producers.planner.extract.records import ExcludedRow, ExcludedRows, SourceRecord, describe_typed_value
+from producers.planner.extract.records import (
+    UNKNOWN_PART,
+    ExcludedRow,
+    ExcludedRows,
+    SourceRecord,
+    describe_typed_value,
+)
 from producers.planner.extract.references import (
     Reference,
     RowId,
@@ -210,8 +216,10 @@ def _build_record(
         condition = _find_excluding_filter(entry, row, side, is_text=is_text)
         if condition is not None:
             side.filtered[entry.index] += 1
-            for reference in _list_references_to(record, row, mapping.kinds[entry.kind].declared_identifiers):
-                side.excluded[entry.kind, reference] = ExcludedRow(entry, condition.text, record.url_type)
+            identifiers = mapping.kinds[entry.kind].declared_identifiers
+            excluded = ExcludedRow(entry, condition.text, record.url_type, _guess_name(entry, row, identifiers))
+            for reference in _list_references_to(record, row, identifiers) or [UniqueId(excluded.name)]:
+                side.excluded[entry.kind, reference] = excluded
             return None
         # Transforms work on a copy, so other entries of this endpoint see the original row.
         transformed = apply_transforms(entry.transforms, row) if entry.transforms else row
@@ -242,6 +250,23 @@ def _find_excluding_filter(
                 side.seen_filter_paths.add((entry.endpoint, condition.path))
     convert = convert_for_filter if is_text else None
     return next((condition for condition in entry.filters if not condition.matches(row, convert)), None)
+
+
+def _guess_name(entry: EntryMapping, row: Mapping[str, Any], identifiers: Sequence[str]) -> str:
+    """Return the name of a row that is neither transformed nor resolved, with its parts in the usual order."""
+    parents, values = [], []
+    fields = [field for field in entry.fields if field.name in identifiers]
+    for mapped in sorted(fields, key=lambda field: (field.name != "name", field.name)):
+        value = mapped.static
+        if not mapped.is_static:
+            with suppress(InvalidRowError):
+                value = get_path_value(row, mapped.path)
+        if mapped.relationship is not None:
+            name = value.get("name") if isinstance(value, Mapping) else value
+            parents.append(name if isinstance(name, str) else UNKNOWN_PART)
+        else:
+            values.append(value if isinstance(value, str | int) else row.get("name", UNKNOWN_PART))
+    return escape_text(" / ".join(map(str, parents + values)))
 
 
 def _list_references_to(record: SourceRecord, row: Mapping[str, Any], identifiers: Sequence[str]) -> list[Reference]:

@@ -1,0 +1,62 @@
+"""``sync --only``, and the state of the whole sync, which it must not disturb."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from tests.support.harness.cli import CONFIGURATION, PLAN, SYNC, CommandLine, make_tags
+
+
+def read_status(cli: CommandLine) -> Any:
+    (status,) = (item for item in cli.read(0, "syncs") if item["branch"] == cli.branch)
+    return status
+
+
+def exclude_tag(cli: CommandLine, name: str) -> None:
+    (cli.folder / "config.yml").write_text(
+        CONFIGURATION + f"    filters: [{{field: name, operation: '!=', value: {name}}}]\n"
+    )
+
+
+def test_filtered_row_is_explained_in_text_and_json(cli: CommandLine) -> None:
+    cli.source(*make_tags("ab"))
+    exclude_tag(cli, "b")
+    for command in (PLAN, SYNC):
+        assert "filtered: its row is excluded by the filter `name != " in cli.expect(0, *command, "--only", "b")
+    assert [item["outcome"] for item in cli.plan("--only", "a", "--only", "b")["selected"]] == ["create", "filtered"]
+
+
+def test_partial_pass_leaves_the_state_of_the_sync(cli: CommandLine) -> None:
+    cli.source(*make_tags("ab"), {"name": None})
+    cli.sync("--only", "a")
+    assert (read_status(cli)["state"], cli.mutations()) == ("pending", 1)
+    cli.sync("--continue-on-error")
+    before = read_status(cli)
+    cli.source(*make_tags("ab", "new"), {"name": None})
+    cli.sync("--only", "b")
+    after = read_status(cli)
+    assert (after["state"], cli.mutations()) == ("problems", 3)
+    assert (after["problems"], after["last_success"]) == (before["problems"], before["last_success"])
+
+
+def test_partial_pass_replaces_only_selected_waiting_changes(cli: CommandLine) -> None:
+    cli.declare('require_approval = "always"')
+    cli.source(*make_tags("ab"))
+    first = cli.sync(code=7)["held_run"]["run_id"]
+    assert cli.sync("--only", "a", code=7)["held_run"]["run_id"] == first
+    cli.source(*make_tags("ab", "new"))
+    cli.sync("--only", "a", code=7)
+    waiting = [run for run in cli.read(0, "runs", "--branch", cli.branch) if run["state"] == "waiting"]
+    reviews = [cli.read(0, "show", run["run_id"]) for run in waiting]
+    assert sorted([item["identity"]["name"] for item in review["resources"]] for review in reviews) == [["a"], ["b"]]
+
+
+def test_approved_partial_delete_does_not_confirm_changed_settings(cli: CommandLine) -> None:
+    cli.source(*make_tags("abcde"))
+    cli.sync()
+    cli.source(*make_tags("abcd"))
+    exclude_tag(cli, "d")
+    held = cli.sync("--prune", "--only", "e", code=7)["held_run"]["run_id"]
+    cli.expect(0, "approve", held, "--reason", "gone")
+    assert [hold["cause"] for hold in cli.sync("--prune", code=7)["plan"]["holds"]] == ["source_changed"]
+    assert cli.mutations() == 6
