@@ -46,7 +46,7 @@ def test_partial_pass_replaces_only_selected_waiting_changes(cli: CommandLine) -
     assert cli.sync("--only", "a", code=7)["held_run"]["run_id"] == first
     cli.source(*make_tags("ab", "new"))
     cli.sync("--only", "a", code=7)
-    waiting = [run for run in cli.read(0, "runs", "--branch", cli.branch) if run["state"] == "waiting"]
+    waiting = [run for run in cli.read(0, "runs") if (run["branch"], run["state"]) == (cli.branch, "waiting")]
     reviews = [cli.read(0, "show", run["run_id"]) for run in waiting]
     assert sorted([item["identity"]["name"] for item in review["resources"]] for review in reviews) == [["a"], ["b"]]
 

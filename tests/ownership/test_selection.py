@@ -27,6 +27,7 @@ def hosts(**rows: dict[str, Any]) -> Inventory:
     return {"Host": {key: {"id": key, **row} for key, row in rows.items()}}
 
 
+TRACKED = {"track_renames": True}
 NETWORK: Inventory = {
     "Campus": {"ams": {}, "fra": {}},
     "Tag": {"red": {}},
@@ -58,25 +59,26 @@ async def test_ambiguous_name_lists_the_choices(lab: Lab) -> None:
 
 async def test_other_objects_are_neither_deleted_nor_released(lab: Lab) -> None:
     await lab.sync("one", hosts(a={}, b={}, c={}, d={}, e={}))
-    run = await lab.sync("one", hosts(c={}, d={}, e={}), only=["a"], prune=True)
+    run = await lab.plan("one", hosts(c={}, d={}, e={}), only=["a"], prune=True)
     assert (list_operations(run), get_outcomes(run)) == ({"delete a"}, {"a": "delete"})
-    assert "one" in (await lab.get_state("b")).claims
+    assert [claim.node for claim in read_saved_plan(run.run_dir).claims or ()] == [lab.find("a").id]
 
 
 async def test_change_that_needs_an_unselected_delete_is_skipped(lab: Lab) -> None:
-    await lab.sync("one", hosts(a={}, b={}, c={}))
+    await lab.sync("one", hosts(a={}, b={}, c={}), config=TRACKED)
     renamed, node_id = hosts(a={"name": "b"}, c={}), lab.find("a").id
-    run = await lab.plan("one", renamed, only=[node_id], prune=True)
+    run = await lab.plan("one", renamed, only=[node_id], prune=True, config=TRACKED)
     assert (list_operations(run), get_outcomes(run)) == (set(), {node_id: "skipped"})
     assert "needs the delete of LabHost 'b'" in run.selected[0].reason
-    assert list_operations(await lab.plan("one", renamed, only=["b"], prune=True)) == {"delete b", "update b"}
+    both = await lab.plan("one", renamed, only=["b"], prune=True, config=TRACKED)
+    assert list_operations(both) == {"delete b", "update b"}
 
 
 async def test_claims_of_children_follow_a_rename(lab: Lab) -> None:
-    await lab.sync("one", hosts(a={}) | {"Port": {"p": {"host": "a"}}})
+    await lab.sync("one", hosts(a={}) | {"Port": {"p": {"host": "a"}}}, config=TRACKED)
     renamed = hosts(a={"name": "z"}) | {"Port": {"p": {"host": "z"}}}
-    assert await lab.apply(await lab.plan("one", renamed, only=["a"])) is ExitCode.DONE
-    assert not read_saved_plan((await lab.plan("one", renamed)).run_dir).claims
+    assert await lab.apply(await lab.plan("one", renamed, only=["a"], config=TRACKED)) is ExitCode.DONE
+    assert not read_saved_plan((await lab.plan("one", renamed, config=TRACKED)).run_dir).claims
 
 
 async def test_guards_judge_the_full_plan(lab: Lab) -> None:
