@@ -218,7 +218,7 @@ MUTANTS = (
     Mutant(
         "the ledger stores only the changed coverage lines",
         "ledger/store/plans.py",
-        "select_changed_lines(coverage or ())",
+        "coverage or () if is_changed(line)",
         "coverage or ()",
         "tests/plans/test_storage.py::test_plan_round_trips_exactly_without_its_unchanged_lines",
     ),

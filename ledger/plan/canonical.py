@@ -31,7 +31,9 @@ MAX_INTEGER_DIGITS = 640
 """The longest integer that Python converts to text under every setting of PYTHONINTMAXSTRDIGITS."""
 
 _INTEGER_LIMIT = 10**MAX_INTEGER_DIGITS
-_ENCODER = json.JSONEncoder(sort_keys=True, separators=(",", ":"), ensure_ascii=False, allow_nan=False)
+_ENCODER = json.JSONEncoder(
+    sort_keys=True, separators=(",", ":"), ensure_ascii=False, allow_nan=False, check_circular=False
+)
 
 
 def canonical_value(value: Any, *, kind: str, field: str) -> Any:

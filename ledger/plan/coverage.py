@@ -2,6 +2,9 @@
 
 ``plan/coverage.jsonl`` has one canonical line per mapping entry and object. That pair is a *resource*. Unchanged and
 skipped resources appear only here. Review and blame read the observed values from it.
+
+The line of a resource without an action or a conflict is *unchanged*, and all others are *changed*. Unchanged lines
+grow with the inventory, and no write depends on them. So they are digested, but parsed only to be shown.
 """
 
 from __future__ import annotations
@@ -40,6 +43,8 @@ COVERAGE_ACTIONS: tuple[CoverageAction, ...] = get_args(CoverageAction)
 _OPERATION_ACTION: Mapping[CoverageAction, str] = {"create": "create", "update": "update", "remove": "delete"}
 _LINE_PREFIXES = {action: f'{{"action":"{action}"'.encode() for action in COVERAGE_ACTIONS}
 """The start of an encoded line. The key "action" sorts first, so lines can be told apart without decoding them."""
+
+_ABSENT: tuple[object, ...] = (None, [], {})
 
 ConflictStatus = Literal["open", "overruled", "prevails", "forced", "changed"]
 OnConflict = Literal["skip", "fail"]
@@ -222,7 +227,7 @@ class CoverageLine(StrictModel):
     def record(self) -> dict[str, Any]:
         """Return the line as a JSON object, without absent or empty fields."""
         # This is several times faster than model_dump, and a report has a line for every object.
-        record = {name: value for name, value in vars(self).items() if value not in (None, [], {})}
+        record = {name: value for name, value in vars(self).items() if value not in _ABSENT}
         record["providers"] = vars(self.providers).copy()
         if self.entry is not None:
             record["entry"] = vars(self.entry).copy()
@@ -243,23 +248,28 @@ def count_by_action(lines: Iterable[CoverageLine]) -> dict[str, int]:
     return {action: counts[action] for action in COVERAGE_ACTIONS}
 
 
-def select_changed_lines(lines: Iterable[bytes]) -> list[bytes]:
-    """Return the encoded lines that have anything to review. They grow with change, not with the inventory."""
-    return [line for line in lines if not _has_action(line, "none") or b'"conflicts":' in line]
+def is_changed(line: bytes) -> bool:
+    """Return whether an encoded line has anything to review."""
+    return not _has_action(line, "none") or b'"conflicts":' in line
 
 
 def _has_action(line: bytes, action: CoverageAction) -> bool:
     return line.startswith(_LINE_PREFIXES[action])
 
 
-def summarise_coverage(lines: Sequence[bytes]) -> CoverageRecord:
+def summarise_coverage(lines: Iterable[bytes]) -> CoverageRecord:
     """Return what the manifest records about these encoded lines."""
-    counts: dict[str, int] = {action: sum(_has_action(line, action) for line in lines) for action in COVERAGE_ACTIONS}
-    return CoverageRecord(
-        digest=hashlib.sha256(b"".join(lines)).hexdigest(),
-        changes_digest=hashlib.sha256(b"".join(select_changed_lines(lines))).hexdigest(),
-        counts=counts,
-    )
+    digest, changes_digest = hashlib.sha256(), hashlib.sha256()
+    counts: dict[str, int] = dict.fromkeys(COVERAGE_ACTIONS, 0)
+    for line in lines:
+        digest.update(line)
+        if not is_changed(line):
+            counts["none"] += 1
+            continue
+        changes_digest.update(line)
+        for action in COVERAGE_ACTIONS:
+            counts[action] += _has_action(line, action)
+    return CoverageRecord(digest=digest.hexdigest(), changes_digest=changes_digest.hexdigest(), counts=counts)
 
 
 def read_observed_values(lines: Iterable[bytes]) -> dict[str, dict[str, Any]]:

@@ -6,21 +6,30 @@ verified are the bytes that are applied (G1).
 
 from __future__ import annotations
 
+import io
 import os
 import stat
-from collections.abc import Iterator, Mapping, Sequence
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property
-from itertools import pairwise
+from itertools import filterfalse, pairwise
 from pathlib import Path
 from typing import Any, TypeVar
 
-from pydantic import ValidationError
+from pydantic import BaseModel, ValidationError
 
 from ledger.core.errors import Finding
 from ledger.plan.canonical import object_key, parse_json
 from ledger.plan.claims import ClaimChange, check_claims
-from ledger.plan.coverage import CoverageLine, check_coverage_order, check_unique_resources, read_observed_values
+from ledger.plan.coverage import (
+    CoverageLine,
+    check_coverage_order,
+    check_unique_resources,
+    is_changed,
+    read_observed_values,
+)
 from ledger.plan.describe import format_object, short_repr
 from ledger.plan.errors import (
     REPLAN,
@@ -65,6 +74,13 @@ _MAX_LISTED_REFERENCES = 20
 _Record = TypeVar("_Record", PlannedOperation, CoverageLine, ClaimChange)
 
 
+class _Place(BaseModel):
+    """The part of a coverage line by which a review counts it."""
+
+    kind: str
+    tier: int
+
+
 @dataclass(frozen=True)
 class RawPlanArtifact:
     """The unparsed bytes of a plan. ``files`` has those of :data:`PLAN_FILES` that exist."""
@@ -82,10 +98,14 @@ class RawPlanArtifact:
         """The operations, or no bytes if they are missing."""
         return self.files.get(OPERATIONS_FILE, b"")
 
-    @property
-    def coverage_lines(self) -> list[bytes] | None:
-        """The lines of the coverage report with their newlines, or None if there is none."""
-        return split_lines(self.files[COVERAGE_FILE]) if COVERAGE_FILE in self.files else None
+    def iter_coverage(self) -> Iterator[bytes]:
+        """Yield all lines of the coverage report with their newlines."""
+        return io.BytesIO(self.files.get(COVERAGE_FILE, b""))
+
+    @cached_property
+    def coverage_lines(self) -> Sequence[bytes] | None:
+        """The changed lines of the coverage report, or None if there is no report."""
+        return tuple(filter(is_changed, self.iter_coverage())) if COVERAGE_FILE in self.files else None
 
     @property
     def claims_lines(self) -> list[bytes] | None:
@@ -102,7 +122,7 @@ class RawPlanArtifact:
 class PlanArtifact:
     """A parsed plan. ``operations`` are in stored order, which is the order of writes.
 
-    ``coverage`` and ``claims`` are parsed on first use, because they can list the whole inventory. They raise
+    ``coverage`` and ``claims`` are parsed on first use, because a commit does not need them. They raise
     ``InvalidPlanError`` if their file is malformed, which cannot happen once the plan has passed ``check_plan``.
     """
 
@@ -118,13 +138,33 @@ class PlanArtifact:
 
     @cached_property
     def coverage(self) -> tuple[CoverageLine, ...] | None:
-        """One line per resource, or None if the plan has no coverage report."""
-        lines = self.raw.coverage_lines
-        if lines is None or self.manifest.coverage is None:
+        """The changed lines of the coverage report, or None if the plan has no report."""
+        if COVERAGE_FILE not in self.raw.files or self.manifest.coverage is None:
             return None
-        coverage, findings = _parse_lines(CoverageLine, lines, COVERAGE_FILE)
+        numbered = enumerate(self.raw.iter_coverage(), start=1)
+        changed = ((number, line) for number, line in numbered if is_changed(line))
+        coverage, findings = _parse_lines(CoverageLine, changed, COVERAGE_FILE)
         raise_for_findings(findings + check_coverage_order(coverage) + check_unique_resources(coverage))
         return coverage
+
+    @cached_property
+    def unchanged(self) -> list[CoverageLine]:
+        """The unchanged lines of the coverage report. A malformed one is left out, as its author could have done."""
+        lines = []
+        for line in filterfalse(is_changed, self.raw.iter_coverage()):
+            with suppress(ValueError):
+                lines.append(_parse_line(CoverageLine, line))
+        return lines
+
+    @cached_property
+    def unchanged_counts(self) -> Counter[tuple[str, int]]:
+        """The number of unchanged lines by kind and tier. This is much faster than :attr:`unchanged`."""
+        counts: Counter[tuple[str, int]] = Counter()
+        for line in filterfalse(is_changed, self.raw.iter_coverage()):
+            with suppress(ValidationError):
+                place = _Place.model_validate_json(line)
+                counts[place.kind, place.tier] += 1
+        return counts
 
     @cached_property
     def claims(self) -> tuple[ClaimChange, ...] | None:
@@ -132,7 +172,7 @@ class PlanArtifact:
         lines = self.raw.claims_lines
         if lines is None or self.manifest.claims is None:
             return None
-        claims, findings = _parse_lines(ClaimChange, lines, CLAIMS_FILE)
+        claims, findings = _parse_lines(ClaimChange, enumerate(lines, start=1), CLAIMS_FILE)
         raise_for_findings(findings + check_claims(claims))
         return claims
 
@@ -158,7 +198,7 @@ class PlanArtifact:
         for reference in operation.relationships or ():
             for kind, identity in reference.typed_peers:
                 fields_by_peer[object_key(kind, identity)] = reference.field
-        for line in self.coverage or ():
+        for line in (*(self.coverage or ()), *self.unchanged):
             name = fields_by_peer.get(object_key(line.kind, line.identity)) if line.client_id else None
             if name is not None:
                 node = line.destination_id or "from this run"
@@ -211,7 +251,8 @@ def parse_artifact(raw: RawPlanArtifact) -> PlanArtifact:
     document = decode_manifest(raw.manifest_bytes)
     manifest = parse_manifest(document)
     require_complete_operations(raw, manifest.operations_count)
-    operations, findings = _parse_lines(PlannedOperation, split_lines(raw.operations_bytes), OPERATIONS_FILE)
+    lines = enumerate(split_lines(raw.operations_bytes), start=1)
+    operations, findings = _parse_lines(PlannedOperation, lines, OPERATIONS_FILE)
     raise_for_findings(findings + check_operations(operations, manifest.format_version))
     return PlanArtifact(manifest=manifest, manifest_document=document, operations=operations, raw=raw)
 
@@ -265,11 +306,13 @@ def raise_for_findings(findings: Sequence[Finding]) -> None:
         raise InvalidPlanError.from_findings(findings)
 
 
-def _parse_lines(model: type[_Record], lines: Sequence[bytes], name: str) -> tuple[tuple[_Record, ...], list[Finding]]:
-    """Return the records of the valid lines of the file ``name``, and a finding for each invalid line."""
+def _parse_lines(
+    model: type[_Record], lines: Iterable[tuple[int, bytes]], name: str
+) -> tuple[tuple[_Record, ...], list[Finding]]:
+    """Return the records of the valid numbered lines of the file ``name``, and a finding for each invalid line."""
     records: list[_Record] = []
     findings: list[Finding] = []
-    for number, line in enumerate(lines, start=1):
+    for number, line in lines:
         try:
             records.append(_parse_line(model, line))
         except ValueError as exc:

@@ -193,7 +193,7 @@ class SavedPlan:
     Attributes:
         run_dir: The run directory.
         artifact: The parsed manifest and operations.
-        coverage: One line per resource, or None if the coverage report is absent or invalid.
+        coverage: The changed lines of the coverage report, or None if it is absent or invalid.
         problems: The verification failures. An apply refuses a plan that has any.
         claims: The changed claims, or None if they are absent or invalid.
     """
@@ -220,6 +220,7 @@ class SavedPlan:
         # Without a coverage report, only the objects that have an operation can be counted.
         records = self.coverage or [operation for operation in self.operations if operation.step is None]
         counts = Counter(_get_coverage_action(record) for record in records)
+        counts["none"] += self.artifact.unchanged_counts.total()
         return PlanSummary(
             counts={action: counts[action] for action in COVERAGE_ACTIONS},
             coverage_recorded=self.coverage is not None,
@@ -235,12 +236,17 @@ class SavedPlan:
         """The sorted kinds in the plan, including those without source rows."""
         extracted = {PurePosixPath(record.path).stem for record in self.manifest.source_snapshot}
         covered = {line.kind for line in self.coverage or ()}
+        covered.update(kind for kind, _ in self.artifact.unchanged_counts)
         covered.update(item.kind for item in collect_removed(self.operations).values())
         return sorted(extracted | covered | {operation.kind for operation in self.operations})
 
-    def resources(self, kind: str | None = None) -> tuple[Resource, ...]:
-        """Return all resources, or those that affect ``kind``, in the order of :func:`list_resources`."""
-        resources = list_resources(self.operations, self.coverage or ())
+    def resources(self, kind: str | None = None, *, unchanged: bool = True) -> tuple[Resource, ...]:
+        """Return all resources, or those that affect ``kind``, in the order of :func:`list_resources`.
+
+        ``unchanged=False`` leaves out those with nothing to review, which are slow to load for a large inventory.
+        """
+        lines = [*(self.coverage or ()), *(self.artifact.unchanged if unchanged else ())]
+        resources = list_resources(self.operations, lines)
         return tuple(resource for resource in resources if kind is None or kind in resource.affected_kinds)
 
 
@@ -264,7 +270,7 @@ def read_saved_plan(run_dir: Path) -> SavedPlan:
 def verify_stored_plan(artifact: PlanArtifact) -> SavedPlan:
     """Verify the ledger's copy of a plan for review."""
     raw = artifact.raw
-    problems = check_stored_plan(raw.manifest_bytes, artifact.lines, raw.coverage_lines or (), raw.claims_lines or ())
+    problems = check_stored_plan(raw.manifest_bytes, artifact.lines, raw.iter_coverage(), raw.claims_lines or ())
     return SavedPlan(raw.run_dir, artifact, artifact.coverage, tuple(problems), artifact.claims)
 
 

@@ -6,7 +6,7 @@ can be overridden. The check of the destination binding can be, so it is left to
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -224,8 +224,8 @@ class _Verifier:
             self._fail("config_version", message, expected=short_repr(recorded), found=short_repr(current))
 
     def check_coverage_and_claims(self, document: Mapping[str, Any]) -> None:
-        coverage, claims = self._raw.coverage_lines, self._raw.claims_lines
-        actual_coverage = None if coverage is None else summarise_coverage(coverage).model_dump()
+        has_coverage, claims = COVERAGE_FILE in self._raw.files, self._raw.claims_lines
+        actual_coverage = summarise_coverage(self._raw.iter_coverage()).model_dump() if has_coverage else None
         actual_claims = None if claims is None else summarise_claims(claims).model_dump()
         self._compare_file("coverage", COVERAGE_FILE, document.get("coverage"), actual_coverage)
         self._compare_file("claims", CLAIMS_FILE, document.get("claims"), actual_claims)
@@ -271,7 +271,7 @@ def _describe_rows(row_count: object, digest: object) -> str:
 def check_stored_plan(
     manifest_bytes: bytes,
     operation_lines: Sequence[bytes],
-    coverage_lines: Sequence[bytes],
+    coverage_lines: Iterable[bytes],
     claims_lines: Sequence[bytes],
 ) -> list[Finding]:
     """Check the ledger's copy of a plan against the checksum and the digests in its manifest.

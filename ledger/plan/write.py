@@ -6,6 +6,7 @@ overwritten, because it may have been reviewed.
 
 from __future__ import annotations
 
+import io
 from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime
 from pathlib import Path
@@ -98,9 +99,8 @@ def encode_plan(
     if not any(operation.action == "update" for operation in ordered):
         document.pop("partial_updates", None)
     if coverage is not None:
-        lines = _encode_coverage(coverage)
-        files[COVERAGE_FILE] = b"".join(lines)
-        document["coverage"] = summarise_coverage(lines).model_dump()
+        files[COVERAGE_FILE] = _encode_coverage(coverage)
+        document["coverage"] = summarise_coverage(io.BytesIO(files[COVERAGE_FILE])).model_dump()
     if claims is not None:
         lines = _encode_claims(claims)
         files[CLAIMS_FILE] = b"".join(lines)
@@ -118,10 +118,12 @@ def _encode_header(header: PlanHeader) -> dict[str, Any]:
     return document
 
 
-def _encode_coverage(coverage: Iterable[CoverageLine]) -> list[bytes]:
+def _encode_coverage(coverage: Iterable[CoverageLine]) -> bytes:
     ordered = sorted(coverage, key=lambda line: line.order)
     raise_for_findings(check_unique_resources(ordered))
-    return [line.line() for line in ordered]
+    buffer = io.BytesIO()  # Joining a list of the lines would take twice the memory.
+    buffer.writelines(line.line() for line in ordered)
+    return buffer.getvalue()
 
 
 def _encode_claims(claims: Iterable[ClaimChange]) -> list[bytes]:

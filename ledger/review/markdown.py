@@ -60,7 +60,7 @@ def render_markdown(
     origin: PlanOrigin | None = None,
 ) -> str:
     """Return a review of at most :data:`MAX_BYTES` in UTF-8. ``detail`` adds the values of deleted objects."""
-    resources = saved.resources(kind)
+    resources = saved.resources(kind, unchanged=kind is not None)
     sections: dict[str, str] = {}
     with _capture(sections, "Warnings") as printer:
         print_verification_failures(printer, saved)
@@ -73,7 +73,7 @@ def render_markdown(
     with _capture(sections, "Approval") as printer:
         print_holds(printer, saved, resources, ledger, detail=detail)
     with _capture(sections, "Summary") as printer:
-        print_table(printer, resources)
+        print_table(printer, saved, kind)
         print_change_groups(printer, resources)
         print_header(printer, saved, origin)
         print_filtered_rows(printer, origin, resources, kind)

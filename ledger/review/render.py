@@ -59,13 +59,13 @@ def render_review(
         origin: The inputs of the plan, if they should be shown.
     """
     printer = Printer(console)
-    resources = saved.resources(kind)
+    resources = saved.resources(kind, unchanged=detail or kind is not None)
     print_header(printer, saved, origin)
     print_verification_failures(printer, saved)
     print_stale(printer, ledger.stale)
     print_holds(printer, saved, resources, ledger, detail=detail)
     print_warnings(printer, origin)
-    print_table(printer, resources)
+    print_table(printer, saved, kind)
     print_change_groups(printer, resources)
     print_filtered_rows(printer, origin, resources, kind)
     print_shared(printer, resources)

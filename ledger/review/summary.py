@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 
 from rich.table import Table
@@ -126,10 +126,21 @@ def print_warnings(printer: Printer, origin: PlanOrigin | None) -> None:
     printer.add_blank()
 
 
-def print_table(printer: Printer, resources: Sequence[Resource]) -> None:
-    """Print the tiers and action counts of each kind."""
-    if not resources:
+def print_table(printer: Printer, saved: SavedPlan, only_kind: str | None) -> None:
+    """Print the tiers and action counts of each kind, or of the resources that affect one."""
+    resources = saved.resources(only_kind, unchanged=False)
+    totals = Counter((resource.kind, resource.action) for resource in resources)
+    tiers: dict[str, set[int]] = defaultdict(set)
+    for resource in resources:
+        for kind in resource.affected_kinds:
+            tiers[kind].add(resource.tier)
+    for (kind, tier), count in saved.artifact.unchanged_counts.items():
+        if only_kind in (None, kind):
+            totals[kind, "none"] += count
+            tiers[kind].add(tier)
+    if not tiers:
         return
+
     table = Table(box=None, padding=(0, 2, 0, 0), header_style="bold", pad_edge=False)
     table.add_column("kind", overflow="fold")
     table.add_column("tiers", justify="right", no_wrap=True)
@@ -138,11 +149,6 @@ def print_table(printer: Printer, resources: Sequence[Resource]) -> None:
     cascaded = Counter(item.kind for resource in resources for item in resource.cascade[1:])
     if cascaded:
         table.add_column("- cascade", justify="right", header_style="bold red")
-    totals = Counter((resource.kind, resource.action) for resource in resources)
-    tiers: dict[str, set[int]] = {}
-    for resource in resources:
-        for kind in resource.affected_kinds:
-            tiers.setdefault(kind, set()).add(resource.tier)
     for kind in sorted(tiers):
         cells = [_format_cell(totals[kind, action], STYLES[action]) for action in COVERAGE_ACTIONS]
         if cascaded:

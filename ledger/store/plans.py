@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from ledger.plan.canonical import object_key
-from ledger.plan.coverage import select_changed_lines
+from ledger.plan.coverage import is_changed
 from ledger.plan.files import CLAIMS_FILE, COVERAGE_FILE, MANIFEST_FILE, OPERATIONS_FILE, split_lines
 from ledger.plan.manifest import encode_checksum_body
 from ledger.plan.read import PlanArtifact, RawPlanArtifact, parse_artifact
@@ -96,7 +96,7 @@ class PlanQueries:
             body.decode(),
             [line.decode() for line in lines],
             object_keys,
-            [line.decode() for line in select_changed_lines(coverage or ())],
+            [line.decode() for line in coverage or () if is_changed(line)],
             b"".join(claims or ()).decode(),
         )
 

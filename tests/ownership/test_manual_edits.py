@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 
 from ledger.plan.coverage import CoverageLine
-from ledger.plan.read import load_plan_artifact
 from producers.planner.run import PlannedRun
 from tests.support.harness.lab import Inventory, Lab, is_settled
+from tests.support.plans.artifacts import read_coverage
 
 KEEP: dict[str, Any] = {"config": {"on_drift": "keep"}}
 HOLD: dict[str, Any] = {"config": {"on_drift": "hold"}}
@@ -20,7 +20,7 @@ def hosts(**fields: Any) -> Inventory:
 
 
 def get_line(run: PlannedRun, name: str) -> CoverageLine:
-    (line,) = (line for line in load_plan_artifact(run.run_dir).coverage or () if line.identity["name"] == name)
+    (line,) = (line for line in read_coverage(run.run_dir) if line.identity["name"] == name)
     return line
 
 

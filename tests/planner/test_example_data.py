@@ -11,9 +11,10 @@ import pytest
 
 from ledger.plan.model import PlannedOperation
 from ledger.plan.problems import list_occurrences
-from ledger.plan.read import load_plan_artifact, read_raw_artifact
+from ledger.plan.read import read_raw_artifact
 from ledger.plan.verify import verify_plan
 from tests.support.fakes.reader import FakeDestination
+from tests.support.plans.artifacts import read_coverage
 from tests.support.plans.planning import LIBRARY, NETBOX, edit_config, entries, netbox, operations, plan
 
 # Every test plans a full inventory.
@@ -86,7 +87,7 @@ def test_day1_plan_contains_only_changes(plans: DailyPlans) -> None:
     references = {name: {item.field: item for item in op.relationships or []} for name, op in sites.items()}
     assert [fields["asns"].peers for fields in references.values() if "asns" in fields] == [[]] * 14
     assert all(len(fields["tags"].peers) == 3 for fields in references.values())
-    lines = load_plan_artifact(run.run_dir).coverage or ()
+    lines = read_coverage(run.run_dir)
     differing = {
         line.identity["name"]: line.differences for line in lines if line.kind == "LocationSite" and line.differences
     }
@@ -116,7 +117,7 @@ def test_after_day1_only_the_recorded_deletes_remain(plans: DailyPlans) -> None:
 
 
 def test_static_namespace_is_not_deleted(plans: DailyPlans) -> None:
-    lines = load_plan_artifact(plans.day0.run_dir).coverage or ()
+    lines = read_coverage(plans.day0.run_dir)
     (line,) = (line for line in lines if line.kind == "IpamNamespace")
     assert (line.action, line.identity) == ("none", {"name": "default"})
     assert "IpamPrefix.ip_namespace" in str(line.reason)

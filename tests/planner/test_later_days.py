@@ -13,10 +13,10 @@ from hypothesis import strategies as st
 
 from ledger.core.exit_codes import ExitCode
 from ledger.plan.coverage import CoverageLine
-from ledger.plan.read import load_plan_artifact
 from producers.errors import PlanRefusedError
 from producers.planner.run import PlannedRun
 from tests.support.harness.pipeline import Pipeline, names, open_branch, operations
+from tests.support.plans.artifacts import read_coverage
 from tests.support.plans.planning import Rows, entry, mapped, write_config
 from tests.support.plans.sandbox_schema import attribute, kind, relationship
 from tests.support.servers.sandbox import RunningSandbox
@@ -91,7 +91,7 @@ async def plan(pipeline: Pipeline, inventory: Inventory, *, ordered: bool = Fals
 
 
 def read_lines(run: PlannedRun, action: str) -> list[CoverageLine]:
-    return [line for line in load_plan_artifact(run.run_dir).coverage or () if line.action == action]
+    return [line for line in read_coverage(run.run_dir) if line.action == action]
 
 
 def find_differences(pipeline: Pipeline, inventory: Inventory) -> set[str]:

@@ -10,13 +10,14 @@ import pytest
 
 from ledger.core.errors import ApplyLedgerError
 from ledger.plan.coverage import CoverageLine
-from ledger.plan.read import load_plan_artifact, read_raw_artifact
+from ledger.plan.read import read_raw_artifact
 from ledger.plan.snapshots import snapshot_digest
 from ledger.plan.verify import verify_plan
 from producers.errors import PlanRefusedError
 from producers.planner.run import PlannedRun
 from producers.run_directory import read_run_record
 from tests.support.fakes.reader import FakeDestination
+from tests.support.plans.artifacts import read_coverage
 from tests.support.plans.planning import Rows, entry, mapped, operations, plan, write_config
 
 TAGS = entry(
@@ -45,7 +46,7 @@ def _make_destination() -> FakeDestination:
 
 
 def _read_coverage(run: PlannedRun) -> dict[str, CoverageLine]:
-    lines = load_plan_artifact(run.run_dir).coverage or ()
+    lines = read_coverage(run.run_dir)
     return {line.identity["name"]: line for line in lines}
 
 

@@ -18,7 +18,7 @@ from rich.console import Console
 from ledger.core.schema import parse_schema
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.claims import Claim, ClaimChange, summarise_claims
-from ledger.plan.coverage import Difference, select_changed_lines, summarise_coverage
+from ledger.plan.coverage import Difference, summarise_coverage
 from ledger.plan.errors import PlanArtifactUnreadableError
 from ledger.plan.files import CLAIMS_FILE, COVERAGE_FILE, MANIFEST_FILE, OPERATIONS_FILE, split_lines
 from ledger.plan.manifest import plan_checksum
@@ -91,7 +91,8 @@ def test_intact_plan_passes_whatever_the_unbound_files_contain(run_dir: Path) ->
 
     assert findings == []
     assert artifact is not None
-    assert (set(map(str, artifact.coverage or ())), artifact.claims) == (set(map(str, COVERAGE)), (*CLAIMS[::-1],))
+    lines = [*(artifact.coverage or ()), *artifact.unchanged]
+    assert (set(map(str, lines)), artifact.claims) == (set(map(str, COVERAGE)), (*CLAIMS[::-1],))
 
 
 EDITS: dict[str, tuple[Callable[[Path], object], list[str]]] = {
@@ -181,7 +182,7 @@ FORGERIES: dict[str, tuple[str, Callable[[Lines], Lines]]] = {
     "has no line for operation": (COVERAGE_FILE, lambda lines: lines[1:]),
     "has an unexpected line": (OPERATIONS_FILE, lambda lines: lines[1:]),
     "are out of order": (COVERAGE_FILE, lambda lines: lines[::-1]),
-    "lists LabSite 'same' twice": (COVERAGE_FILE, lambda lines: lines + lines[-1:]),
+    "lists LabSite 'bad' twice": (COVERAGE_FILE, lambda lines: lines + lines[-2:-1]),
     "skip requires a reason": (COVERAGE_FILE, replace_text(b'"invalid"', b'" "')),
     "update requires an operation_id": (COVERAGE_FILE, replace_text(b'"none"', b'"update"')),
     "action: Input should be": (COVERAGE_FILE, replace_text(b'"none"', b'"move"')),
@@ -202,12 +203,25 @@ def test_forged_report_or_claims_are_refused_despite_a_valid_checksum(intact: Ra
     assert problem in findings[0].message
 
 
+def test_unchanged_lines_are_digested_but_not_validated(intact: RawPlanArtifact) -> None:
+    report = intact.files[COVERAGE_FILE] + b'{"action":"none", and so on\n'
+    edited = RawPlanArtifact(intact.run_dir, {**intact.files, COVERAGE_FILE: report})
+    assert list_failed_checks(edited) == ["coverage"]
+
+    artifact, findings = check_plan(forge(intact, {COVERAGE_FILE: report}), run_id=RUN_ID, config_version=None)
+
+    assert artifact is not None
+    assert findings == []
+    assert artifact.unchanged == COVERAGE[-1:]
+    assert artifact.unchanged_counts == {("LabSite", 2): 1}
+
+
 @pytest.mark.rules("G8")
 @pytest.mark.parametrize("part", ["operations", "coverage lines", "claims"])
 def test_stored_plan_is_checked_against_its_manifest(intact: RawPlanArtifact, part: str) -> None:
     stored = {
         "operations": split_lines(intact.operations_bytes),
-        "coverage lines": select_changed_lines(intact.coverage_lines or ()),
+        "coverage lines": list(intact.coverage_lines or ()),
         "claims": intact.claims_lines or [],
     }
     assert len(stored["coverage lines"]) == len(COVERAGE) - 1

@@ -17,9 +17,9 @@ from ledger.app.planning import plan_source
 from ledger.app.plans import Plan
 from ledger.app.schedules import SyncStatus, get_sync, run_pass
 from ledger.plan.coverage import CoverageLine
-from ledger.plan.read import load_plan_artifact
 from tests.schedules.month.model import Model
 from tests.support.ledgers.store import expire_lease
+from tests.support.plans.artifacts import read_coverage
 
 BINDING_ID = 1
 """The id of the only destination."""
@@ -95,7 +95,7 @@ class ScheduledDelivery:
         plan = await plan_source(*arguments, **options)
         self._coverage = []
         for part in plan.parts:
-            self._coverage += load_plan_artifact(part.run_dir).coverage or ()
+            self._coverage += read_coverage(part.run_dir)
         return plan
 
     def _create_mortal_writer(self, *arguments: Any) -> BindingWriter:

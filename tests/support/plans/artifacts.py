@@ -15,6 +15,7 @@ from ledger.plan.coverage import CoverageLine
 from ledger.plan.files import MANIFEST_FILE, OPERATIONS_FILE
 from ledger.plan.manifest import PlanHeader, PlanManifest, SourceSnapshotRecord, plan_checksum
 from ledger.plan.model import Action, PlannedOperation
+from ledger.plan.read import load_plan_artifact
 from ledger.plan.snapshots import ColumnType, SnapshotWriter
 from ledger.plan.write import write_plan_artifact
 from scripts.paths import ROOT
@@ -25,6 +26,12 @@ RUN_ID = "20260726T1804-9f3ac210"
 CONFIG_VERSION = "5f2c9b1e7a4d3c8f"
 CREATED_AT = datetime(2026, 7, 26, 18, 4, 11, 512034, tzinfo=UTC)
 BINDING = DestinationBinding(url="http://infrahub.example:8000", branch="main")
+
+
+def read_coverage(run_dir: Path) -> list[CoverageLine]:
+    """Return the changed lines of a plan's coverage report, and then the unchanged ones."""
+    artifact = load_plan_artifact(run_dir)
+    return [*(artifact.coverage or ()), *artifact.unchanged]
 
 
 def golden_copy(name: str, target: Path) -> Path:
