@@ -298,6 +298,30 @@ select m.binding_id, m.position, e.position, e.binding_id, e.kind, e.run_id, e.b
 from ledger.merge m
 join ledger.event e on e.binding_id = m.branch_binding_id and e.position between m.opened_position and m.head_position;
 
+-- One row for each branch that a run was admitted to. Infrahub can reuse a name, so a binding can have several. `merged`
+-- is null until the default branch's log has a branch.closed for it.
+create view ledger.branch_life as
+select b.id as binding_id, b.url, b.branch, opened.branch_id, opened.base, opened.branched_from,
+       o.position as opened_position, o.recorded_at as opened_at, c.binding_id as base_binding_id,
+       c.position as closed_position, closed.head_position, closed.merged
+from ledger.binding b
+join ledger.event o on o.binding_id = b.id and o.kind = 'branch.opened'
+cross join json_to_record(o.body::json) as opened (branch_id text, base text, branched_from text)
+left join ledger.event c on c.kind = 'branch.closed' and c.body::json ->> 'branch_id' = opened.branch_id
+    and c.binding_id = (select id from ledger.binding where (url, branch) = (b.url, opened.base))
+left join json_to_record(c.body::json) as closed (head_position bigint, merged boolean) on true;
+create index event_closed_branch on ledger.event ((body::json ->> 'branch_id')) where kind = 'branch.closed';
+
+-- The position after which the events of each binding count: 0 for a default branch, the start of a branch's present
+-- life, or the head if that life is closed.
+create view ledger.present_life as
+select b.id as binding_id, life.merged is not null as is_closed,
+       case when life.merged is null then coalesce(life.opened_position, 0) else b.head_position end as start_position
+from ledger.binding b
+left join lateral (
+    select opened_position, merged from ledger.branch_life where binding_id = b.id order by opened_position desc limit 1
+) life on true;
+
 -- The full content of lists that were truncated in an event.
 create table ledger.detail (
     sha256 bytea primary key,

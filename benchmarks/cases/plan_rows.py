@@ -166,7 +166,7 @@ class FileDestination(InfrahubReader):
     async def read_timestamps(self, kind: str) -> dict[str, str | None]:
         return {item.id: None async for item in self.read(kind, FieldSelection())}
 
-    async def read_revision(self) -> str | None:
+    async def read_revision(self) -> str:
         return "1"  # Measure the cost of filling the cache too.
 
     async def find_account(self, name: str, *, group: bool) -> Account | None:

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
-from contextlib import AsyncExitStack
+from collections.abc import Callable, Sequence
+from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -17,6 +17,7 @@ from consumers.freshness import FreshnessMonitor
 from consumers.writer.admission import Admission, AdmittedPlan, read_committed_plan, require_valid_location
 from consumers.writer.apply import ApplyLoop, Ending, RemainderRefused
 from consumers.writer.approval import GateResult, check_approval
+from consumers.writer.branches import prepare_branch
 from consumers.writer.commands import build_command_error, is_executed, load_commit, parse_policy
 from consumers.writer.control import ControlledReader, RunControl, ShutdownRequested, Signals, StopRequested
 from consumers.writer.errors import LeaseExpiringError, LeaseLostError, find_exhausted_resource
@@ -49,6 +50,7 @@ from ledger.plan.read import RawPlanArtifact
 from ledger.store.errors import StoreError
 from ledger.store.inbox import RunCommand
 from ledger.store.ledger import Ledger
+from ledger.store.log import BindingRow
 
 _log = structlog.get_logger(__name__)
 
@@ -56,6 +58,8 @@ POSTPONING_ERRORS = (ConfigurationError, UnavailableError)
 """Problems of the writer or its surroundings, not of the plan. The command stays open and is tried again."""
 
 CommandEnding = Literal[Ending, "plan.refused", "approval.requested", "plan.rejected", "plan.superseded"]
+
+BranchClaimer = Callable[[str], AbstractAsyncContextManager["WriterSession"]]
 
 _EXIT_CODES = {
     "run.applied": ExitCode.DONE,
@@ -90,12 +94,17 @@ class RunOutcome:
 
 @dataclass(frozen=True, slots=True)
 class WriterSession:
-    """What a writer has while it holds the lease on ``binding``."""
+    """What a writer has while it holds the lease on ``binding``.
+
+    ``claim_branch`` returns a session for any branch of the same server, or raises ``LeaseHeldError``. If this writer
+    already holds that lease, it returns the session that it has.
+    """
 
     binding: DestinationBinding
     ledger: Ledger
     keeper: LeaseKeeper
     opener: DestinationOpener
+    claim_branch: BranchClaimer
 
     @property
     def binding_id(self) -> int:
@@ -166,6 +175,7 @@ class _Run:
         self._guard = LeaseGuard(session.keeper)
         self._control = RunControl(session.ledger, session.keeper, command.run_id, signals)
         self._freshness = FreshnessMonitor(history, batch_size=session.keeper.settings.freshness_batch_size)
+        self._base: BindingRow | None = None  # On a branch: the default branch's binding, as admission found it.
 
     async def execute(self, commit: PlanCommit, policy: Policy) -> RunOutcome:
         async with AsyncExitStack() as resources:
@@ -219,6 +229,7 @@ class _Run:
         settings, binding_id = self._keeper.settings, self._session.binding_id
         raw = await self._read_plan(commit, resources)
         destination = await self._control.read(partial(self._open_destination, resources))
+        await self._prepare_branch(destination)
         recorded_policy = await record_policy(self._ledger, self._keeper, destination.schema)
         approval = await self._get_approval(commit)
         admission = Admission(
@@ -252,6 +263,12 @@ class _Run:
         if destination.reader is None:
             return destination
         return replace(destination, reader=ControlledReader(destination.reader, self._control))
+
+    async def _prepare_branch(self, destination: OpenDestination) -> None:
+        if destination.branches is None:
+            return
+        base_id = await self._control.read(partial(prepare_branch, self._session, destination.branches, self._history))
+        self._base = None if base_id is None else await self._ledger.get_binding_by_id(base_id)
 
     async def _get_approval(self, commit: PlanCommit) -> ApprovalRequested | None:
         """Return the run's approved request, or None if the run has never asked for approval."""
@@ -329,6 +346,7 @@ class _Run:
             operations_count=commit.operations_count,
             policy=policy,
             source=commit.source,
+            base_position=None if self._base is None else self._base.head_position,
             actor=actor,
             reason=reason,
             freshness=self._freshness.result,

@@ -6,8 +6,9 @@ import asyncio
 import json
 import socket
 import uuid
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Sequence
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext, suppress
+from functools import partial
 from pathlib import Path
 
 import structlog
@@ -56,8 +57,10 @@ class BindingWriter:
         self.hooks = hooks or WriterHooks()
 
     @asynccontextmanager
-    async def claim(self) -> AsyncIterator[WriterSession]:
+    async def claim(self, held: Sequence[WriterSession] = ()) -> AsyncIterator[WriterSession]:
         """Claim the lease, record any operation that was left in flight, and release the lease on exit.
+
+        ``held`` are the sessions that the caller has for other branches of the server.
 
         Raises:
             LeaseHeldError: Another writer holds the lease.
@@ -85,11 +88,31 @@ class BindingWriter:
             )
             self.hooks.on_failpoint(Failpoint.AFTER_CLAIM)
             async with LeaseKeeper(store, lease, settings, self.hooks, claim_sent_at=claim_sent_at) as keeper:
-                session = WriterSession(self.binding, ledger, keeper, self._opener)
+                sessions = list(held)
+                claim_branch = partial(self.claim_branch, held=sessions)
+                session = WriterSession(self.binding, ledger, keeper, self._opener, claim_branch)
+                sessions.append(session)
                 if lease.in_flight is not None:
                     await _take_over(session, lease.in_flight)
                 await session.update_projections()  # The previous writer may have died before it could.
                 yield session
+
+    def claim_branch(
+        self, branch: str, held: Sequence[WriterSession] = ()
+    ) -> AbstractAsyncContextManager[WriterSession]:
+        """Claim any branch of the same server, unless one of the ``held`` sessions is for it. See :meth:`claim`."""
+        for session in held:
+            if session.binding.branch == branch:
+                return nullcontext(session)
+        return self.for_branch(branch).claim(held)
+
+    def for_branch(self, branch: str) -> BindingWriter:
+        """Return a writer for another branch of the same server, with the same limits and approval rules."""
+        if branch == self.binding.branch:
+            return self
+        aliases = tuple(alias.with_branch(branch) for alias in self.settings.aliases)
+        settings = self.settings.model_copy(update={"aliases": aliases, "deliver": "direct"})
+        return BindingWriter(self._dsn, self.binding.with_branch(branch), self._opener, settings, self.hooks)
 
     async def drain(
         self,

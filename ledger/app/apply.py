@@ -123,7 +123,10 @@ def create_writer(context: Context, dsn: str, destination: DestinationSettings, 
             announced_until = settled_at
             context.reporter.info(f"Waiting {progress.seconds:.0f} s for an earlier request to {binding} to settle.")
 
-    opener = InfrahubOpener(lambda _: build_infrahub_settings(settings, destination), schema_cache=get_schema_cache())
+    opener = InfrahubOpener(
+        lambda opened: build_infrahub_settings(settings, destination.for_branch(opened.branch)),
+        schema_cache=get_schema_cache(),
+    )
     writer_settings = WriterSettings(
         artifact_root=settings.artifact_root,
         aliases=destination.alias_bindings,

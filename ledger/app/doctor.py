@@ -23,6 +23,7 @@ from ledger.core.errors import ApplyLedgerError, SafeText, format_sentence
 from ledger.core.schema import DestinationSchema
 from ledger.core.text import format_count
 from ledger.infrahub import health
+from ledger.infrahub.branches import BranchClient
 from ledger.infrahub.errors import DestinationReadError
 from ledger.infrahub.gateway import InfrahubGateway, open_gateway
 from ledger.infrahub.reader import InfrahubReader
@@ -118,7 +119,7 @@ async def _check_destination(context: Context, destination: DestinationSettings)
 
 async def _check_server(context: Context, gateway: InfrahubGateway, destination: DestinationSettings) -> Results:
     yield _check_version(await health.read_version(gateway))
-    branch = await health.read_branch(gateway)
+    branch = await BranchClient(gateway).read_own()
     if branch.status != "OPEN":
         yield _fail(
             f"Branch {destination.branch!r} has the status {branch.status}, so it accepts no writes.",
@@ -176,7 +177,7 @@ async def _check_sync(context: Context, source: Source, *, in_depth: bool = Fals
 async def _check_permissions(context: Context, gateway: InfrahubGateway, kinds: Sequence[str]) -> CheckResult:
     """Check the account's permissions, because a missing one would only show in the middle of a run."""
     try:
-        denied = await health.read_denied_actions(gateway, kinds, await health.read_branch(gateway))
+        denied = await health.read_denied_actions(gateway, kinds, await BranchClient(gateway).read_own())
     except DestinationReadError as error:
         return _warn(error.message, "Check the account's roles in Infrahub.")
     needed = ("view", "create", "update") if await _is_writer(context) else ("view",)

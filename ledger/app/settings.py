@@ -155,6 +155,10 @@ class DestinationSettings(BaseModel):
         """The normalised bindings of the aliases."""
         return tuple(DestinationBinding(url=url, branch=self.branch).normalised() for url in self.aliases)
 
+    def for_branch(self, branch: str) -> Self:
+        """Return these settings for another branch of the server, which is always written to directly."""
+        return self if branch == self.branch else self.model_copy(update={"branch": branch, "deliver": "direct"})
+
     def matches(self, binding: DestinationBinding) -> bool:
         """Return whether ``binding`` is this destination, by its URL or an alias."""
         return binding.normalised() in (self.binding, *self.alias_bindings)

@@ -33,6 +33,10 @@ class DestinationBinding(BaseModel):
         """Return the form in which bindings are compared and stored."""
         return self.model_copy(update={"url": normalise_url(self.url)})
 
+    def with_branch(self, branch: str) -> Self:
+        """Return another branch of the same server."""
+        return self.model_copy(update={"branch": branch})
+
     def same_as(self, other: DestinationBinding) -> bool:
         """Return whether both bindings are equal after normalisation."""
         return self.normalised() == other.normalised()

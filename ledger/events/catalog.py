@@ -313,10 +313,12 @@ class BranchOpened(Body):
     Attributes:
         branch_id: Infrahub's id of the branch.
         base: The name of the default branch.
+        branched_from: When the branch was created or last rebased, by Infrahub's clock.
     """
 
     branch_id: str
     base: str
+    branched_from: str | None = None
 
 
 class BranchClosed(Body):

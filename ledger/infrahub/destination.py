@@ -9,6 +9,7 @@ from typing import Protocol
 
 from ledger.core.binding import DestinationBinding
 from ledger.core.schema import DestinationSchema
+from ledger.infrahub.branches import BranchClient
 from ledger.infrahub.gateway import open_gateway
 from ledger.infrahub.objects import NodeReader
 from ledger.infrahub.reader import InfrahubReader
@@ -31,6 +32,7 @@ class OpenDestination:
         request_timeout: The total time limit of one request, in seconds.
         with_lineage: Returns a write surface that also records a source and an owner, if the destination stores them.
         reader: Reads objects for the freshness check, if the destination can.
+        branches: The branches of its server, if it has any.
     """
 
     writes: PlannedWriteDestination | object
@@ -38,6 +40,7 @@ class OpenDestination:
     request_timeout: float
     with_lineage: Callable[[Lineage], PlannedWriteDestination] | None = None
     reader: NodeReader | None = None
+    branches: BranchClient | None = None
 
 
 class DestinationOpener(Protocol):
@@ -83,4 +86,5 @@ class InfrahubOpener:
                 request_timeout=settings.request_timeout,
                 with_lineage=lambda lineage: InfrahubWriteSurface(gateway, schema, run_id=run_id, lineage=lineage),
                 reader=InfrahubReader(gateway, schema=schema),
+                branches=BranchClient(gateway),
             )

@@ -3,26 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 
+from ledger.infrahub.branches import Branch
 from ledger.infrahub.gateway import InfrahubGateway
 from ledger.infrahub.responses import FailedExchange
 
-_BRANCH_QUERY = "query Branches($name: String!) { Branch(name: $name) { name status is_default } }"
 _GLOBAL_PERMISSIONS_QUERY = (
     "query Rights { InfrahubPermissions { global_permissions { edges { node { action decision } } } } }"
 )
 _KIND_PERMISSIONS = "permissions { edges { node { kind view create update } } }"
 _ALLOW_DEFAULT = 2
 """The bit of a permission decision that allows an action on the default branch."""
-
-
-@dataclass(frozen=True, slots=True)
-class Branch:
-    """The state of a branch. Only one with the status ``OPEN`` accepts writes."""
-
-    status: str
-    is_default: bool
 
 
 async def read_version(gateway: InfrahubGateway) -> str:
@@ -33,14 +24,6 @@ async def read_version(gateway: InfrahubGateway) -> str:
         raise gateway.build_read_error(exc.exchange, "the version") from None
     with gateway.parsing("the version"):
         return gateway.redact(str(response.json()["version"]))
-
-
-async def read_branch(gateway: InfrahubGateway) -> Branch:
-    """Return the state of the gateway's branch."""
-    data = await gateway.fetch(_BRANCH_QUERY, {"name": gateway.settings.branch}, "the branch")
-    with gateway.parsing("the branch"):
-        [row] = data["Branch"]
-        return Branch(gateway.redact(str(row["status"])), bool(row["is_default"]))
 
 
 async def may_edit_default_branch(gateway: InfrahubGateway) -> bool:

@@ -17,6 +17,7 @@ from typing import Any
 from ledger.core.binding import DestinationBinding
 from ledger.core.schema import DestinationSchema, Kind
 from ledger.infrahub import queries
+from ledger.infrahub.branches import Branch, BranchClient
 from ledger.infrahub.errors import IncompleteExtractionError
 from ledger.infrahub.gateway import InfrahubGateway, open_gateway
 from ledger.infrahub.nodes import iter_batches
@@ -53,6 +54,8 @@ class InfrahubReader:
         *,
         schema: DestinationSchema | None = None,
     ) -> None:
+        self.branches = BranchClient(gateway)
+        self._branch: Branch | None = None
         self._gateway = gateway
         self._schema_cache = schema_cache
         self._schema = schema
@@ -123,18 +126,20 @@ class InfrahubReader:
             if is_last_page or has_nothing_new or has_every_id:
                 return list(found.values())
 
-    async def read_revision(self) -> str | None:
-        """Return a text that changes when the branch is rebased or replaced. None rules out incremental reads."""
-        query = "query Revision($name: String!) { Branch(name: $name) { id branched_from } }"
-        match await self._gateway.fetch(query, {"name": self.binding.branch}, "the branch"):
-            case {"Branch": [{"id": str(branch_id), "branched_from": str(time)}]}:
-                return ascii((branch_id, time))
-        return None
+    async def read_revision(self) -> str:
+        """Return a text that changes when the branch is rebased or replaced."""
+        self._branch = await self.branches.read_own()
+        return ascii((self._branch.id, self._branch.branched_from))
+
+    async def read_branch(self) -> Branch:
+        """Return the branch as this reader last saw it, fetching it on first use."""
+        if self._branch is None:
+            self._branch = await self.branches.read_own()
+        return self._branch
 
     async def is_default_branch(self) -> bool:
         """Return whether the branch is the server's default one."""
-        data = await self._gateway.fetch("query Branches { Branch { name is_default } }", {}, "the branches")
-        return {"name": self.binding.branch, "is_default": True} in (data.get("Branch") or ())
+        return (await self.read_branch()).is_default
 
     async def find_account(self, name: str, *, group: bool) -> Account | None:
         """Return the account, or the account group, with this name."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple, Self
 
 from ledger.store.approvals import ApprovalQueries
+from ledger.store.branches import BranchQueries
 from ledger.store.checkpoints import CheckpointQueries
 from ledger.store.connection import Timeouts
 from ledger.store.database import Session
@@ -30,6 +31,7 @@ class Login(NamedTuple):
 
 class Ledger(
     InboxQueries,
+    BranchQueries,
     SyncQueries,
     ApprovalQueries,
     ProposalQueries,

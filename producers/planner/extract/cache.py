@@ -81,8 +81,6 @@ class CachingReader:
         if self._policy is None:
             return
         revision = await self._reader.read_revision()
-        if revision is None:  # A rebase would go unnoticed.
-            return
         self._is_default_branch = await self._reader.is_default_branch()
         self._current = _Cache(
             destination=str(self._reader.binding),

@@ -97,9 +97,9 @@ class FakeDestination(InfrahubReader):
         """Return the ids of a kind, without times."""
         return dict.fromkeys(self.objects.get(kind, {}))
 
-    async def read_revision(self) -> str | None:
-        """Return None, so that every read is full."""
-        return None
+    async def read_revision(self) -> str:
+        """Return a new text each time, so that every read is full."""
+        return uuid.uuid4().hex
 
     async def find_account(self, name: str, *, group: bool) -> Account | None:
         """Return a member of ``accounts`` or ``groups``."""

@@ -172,6 +172,8 @@ def build_settings_lookup(*destinations: InfrahubSettings) -> SettingsLookup:
 
     def lookup(binding: DestinationBinding) -> InfrahubSettings:
         settings = by_binding.get(binding.normalised())
+        if settings is None and binding.branch == "main":  # The writer of a branch may have to record a merge there.
+            settings = destinations[0].model_copy(update={"branch": "main"})
         if settings is None:
             raise ConfigurationError(
                 f"Destination {binding.normalised()} is not declared.",

@@ -21,8 +21,11 @@ from graphql import (
 )
 
 from scripts.servers.sandbox.graphql.selection import SelectedField, Selector
+from scripts.servers.sandbox.model.attribute_types import DATE_TIME
 from scripts.servers.sandbox.model.branch import BranchInfo
 from scripts.servers.sandbox.store.store import DEFAULT_BRANCH, SandboxStore
+
+BRANCH_QUERIES = ("Branch", "InfrahubEvent", "CoreGenericAccount")
 
 _STATUSES = ("OPEN", "NEED_REBASE", "NEED_UPGRADE_REBASE", "DELETING", "MERGING", "MERGE_FAILED", "MERGED")
 _STATUS = GraphQLEnumType("BranchStatus", {name: name for name in _STATUSES})
@@ -45,14 +48,37 @@ _BRANCH = GraphQLObjectType(
 )
 
 
+_ACCOUNT_ID = "18000000-0000-4000-8000-000000000000"
+"""The account to which the sandbox attributes every event."""
+
+
 def build_branch_queries() -> dict[str, GraphQLField]:
-    """Return the ``Branch`` query field."""
-    arguments = {
-        "ids": GraphQLArgument(GraphQLList(GraphQLID)),
-        "name": GraphQLArgument(GraphQLString),
+    """Return the query fields for branches, their events and the account of those. The last two are reduced."""
+    text, texts = GraphQLField(GraphQLString), GraphQLList(GraphQLNonNull(GraphQLString))
+    by_branch = GraphQLInputObjectType("BranchEventTypeFilter", {"branches": GraphQLInputField(texts)})
+    type_filter = GraphQLInputObjectType("EventTypeFilter", {"branch_merged": GraphQLInputField(by_branch)})
+    event_arguments = {
+        "event_type": GraphQLArgument(texts),
+        "event_type_filter": GraphQLArgument(type_filter),
+        "since": GraphQLArgument(DATE_TIME),
+        "order": GraphQLArgument(GraphQLEnumType("EventSortOrder", {"ASC": "ASC"})),
+        "limit": GraphQLArgument(GraphQLInt),
     }
-    branches = GraphQLList(GraphQLNonNull(_BRANCH))
-    return {"Branch": GraphQLField(GraphQLNonNull(branches), arguments)}
+    primary_node = GraphQLField(GraphQLObjectType("EventPrimaryNode", {"id": text}))
+    event = {"event": text, "occurred_at": text, "account_id": text, "primary_node": primary_node}
+    account = {"name": GraphQLField(GraphQLObjectType("EventAccountName", {"value": text}))}
+    ids = {"ids": GraphQLArgument(GraphQLList(GraphQLID))}
+    branches = GraphQLNonNull(GraphQLList(GraphQLNonNull(_BRANCH)))
+    return {
+        "Branch": GraphQLField(branches, {**ids, "name": GraphQLArgument(GraphQLString)}),
+        "InfrahubEvent": GraphQLField(_build_connection("Event", event), event_arguments),
+        "CoreGenericAccount": GraphQLField(_build_connection("EventAccount", account), ids),
+    }
+
+
+def _build_connection(name: str, fields: dict[str, GraphQLField]) -> GraphQLObjectType:
+    edge = GraphQLObjectType(f"{name}Edge", {"node": GraphQLField(GraphQLObjectType(f"{name}Node", fields))})
+    return GraphQLObjectType(f"{name}Connection", {"edges": GraphQLField(GraphQLList(edge))})
 
 
 def build_branch_mutations(context: GraphQLInputObjectType) -> dict[str, GraphQLField]:
@@ -98,17 +124,39 @@ def _build_arguments(data: GraphQLInputObjectType, context: GraphQLInputObjectTy
 PayloadGetter = Callable[[SelectedField, Selector], Any]
 
 
-def resolve_branches(
+def resolve_branch_query(
     store: SandboxStore, item: SelectedField, arguments: Mapping[str, Any], selector: Selector
-) -> list[dict[str, Any]]:
-    """Resolve the ``Branch`` query, optionally filtered by name or ids."""
-    matches = [
-        branch.info
+) -> Any:
+    """Resolve one of the :data:`BRANCH_QUERIES`."""
+    if item.name == "Branch":
+        return _project(_list_branches(store, arguments), item, selector)
+    nodes = _list_events(store, arguments) if item.name == "InfrahubEvent" else [{"name": {"value": "admin"}}]
+    return _project({"edges": [{"node": node} for node in nodes]}, item, selector)
+
+
+def _list_branches(store: SandboxStore, arguments: Mapping[str, Any]) -> list[dict[str, Any]]:
+    return [
+        _describe_branch(branch.info)
         for branch in store.branches.values()
         if arguments.get("name") in (None, branch.info.name)
         and (arguments.get("ids") is None or branch.info.id in arguments["ids"])
     ]
-    return [_project_branch(info, item, selector) for info in matches]
+
+
+def _list_events(store: SandboxStore, arguments: Mapping[str, Any]) -> list[dict[str, Any]]:
+    names = arguments["event_type_filter"]["branch_merged"]["branches"]
+    types = {"infrahub.branch.merged", *arguments.get("event_type", ())}
+    events = [
+        {
+            "event": event.event,
+            "occurred_at": event.occurred_at,
+            "account_id": _ACCOUNT_ID,
+            "primary_node": event.proposal_id and {"id": event.proposal_id},
+        }
+        for event in store.events
+        if event.branch in names and event.event in types and event.occurred_at >= (arguments.get("since") or "")
+    ]
+    return events[: arguments.get("limit")]
 
 
 def run_branch_mutation(store: SandboxStore, name: str, data: Mapping[str, Any]) -> PayloadGetter:
@@ -132,13 +180,13 @@ def run_branch_mutation(store: SandboxStore, name: str, data: Mapping[str, Any])
     def resolve_payload(item: SelectedField, selector: Selector) -> Any:
         if item.name == "ok":
             return True
-        return _project_branch(info, item, selector) if item.name == "object" and info is not None else None
+        return _project(_describe_branch(info), item, selector) if item.name == "object" and info is not None else None
 
     return resolve_payload
 
 
-def _project_branch(info: BranchInfo, item: SelectedField, selector: Selector) -> dict[str, Any]:
-    values = {
+def _describe_branch(info: BranchInfo) -> dict[str, Any]:
+    return {
         "id": info.id,
         "name": info.name,
         "description": info.description,
@@ -152,4 +200,13 @@ def _project_branch(info: BranchInfo, item: SelectedField, selector: Selector) -
         "graph_version": 1,
         "__typename": "Branch",
     }
-    return {child.key: values[child.name] for child in selector.collect(item.selections, frozenset())}
+
+
+def _project(value: Any, item: SelectedField, selector: Selector) -> Any:
+    """Return the selected parts of nested dictionaries and lists."""
+    if isinstance(value, list):
+        return [_project(element, item, selector) for element in value]
+    if not isinstance(value, dict):
+        return value
+    children = selector.collect(item.selections, frozenset())
+    return {child.key: _project(value[child.name], child, selector) for child in children}

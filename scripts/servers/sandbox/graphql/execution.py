@@ -11,7 +11,7 @@ from graphql.execution.values import get_argument_values, get_variable_values
 
 from ledger.core.schema import list_nodes
 from scripts.servers.sandbox.graphql import proposed_changes
-from scripts.servers.sandbox.graphql.branches import resolve_branches, run_branch_mutation
+from scripts.servers.sandbox.graphql.branches import BRANCH_QUERIES, resolve_branch_query, run_branch_mutation
 from scripts.servers.sandbox.graphql.documents import InvalidRequestError, OperationPlan, RootField, get_compiler
 from scripts.servers.sandbox.graphql.projection import ReadContext
 from scripts.servers.sandbox.graphql.selection import SelectedField
@@ -144,6 +144,8 @@ class Engine:
                 400,
                 {"branch_name": info.name},
             )
+        if mutation.name not in ("BranchCreate", "BranchDelete", "BranchMerge"):
+            self.store.require_no_merge(info)
         if mutation.name.startswith(proposed_changes.KIND):
             changes = self.store.proposed_changes
             result = proposed_changes.run_proposed_change_mutation(changes, mutation.name, mutation.data)
@@ -176,10 +178,10 @@ class Engine:
         if root.listing is not None:
             return root.listing(context)
         name = root.selected.name
-        if name == "Branch":
-            definition = _get_root_fields(self.schema.query_type)["Branch"]
+        if name in BRANCH_QUERIES:
+            definition = _get_root_fields(self.schema.query_type)[name]
             arguments = context.get_arguments(definition, root.selected.node)
-            return resolve_branches(self.store, root.selected, arguments, plan.selector)
+            return resolve_branch_query(self.store, root.selected, arguments, plan.selector)
         if name == proposed_changes.KIND:
             filters = context.get_arguments(_get_root_fields(self.schema.query_type)[name], root.selected.node)
             result = proposed_changes.list_proposed_changes(self.store.proposed_changes, filters)

@@ -119,7 +119,7 @@ class _SchemaBuilder:
         for kind in self._model.nodes():
             mutations.update(self._build_mutations(kind))
         return GraphQLSchema(
-            query=GraphQLObjectType("Query", {**queries, **build_branch_queries()}),
+            query=GraphQLObjectType("Query", {**build_branch_queries(), **queries}),
             mutation=GraphQLObjectType("Mutation", {**mutations, **build_branch_mutations(self._context_input)}),
             types=list[GraphQLNamedType](self._types.values()),
             # As in Infrahub, a kind may narrow an inherited relationship, which validation would reject.

@@ -59,7 +59,7 @@ class ProposedChanges:
         """Merge the branch of a Proposed Change."""
         with self._store.lock:
             change = self._require_open(change_id)
-            self._store.merge_branch(change.source_branch)
+            self._store.merge_branch(change.source_branch, proposal_id=change.id)
             return self._set_state(change, "merged", by)
 
     def cancel(self, branch: str) -> None:

@@ -7,7 +7,7 @@ import re
 import threading
 import uuid
 from collections.abc import Callable, Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import Any
 
@@ -29,6 +29,7 @@ from scripts.servers.sandbox.store.writes import BranchWriter
 DEFAULT_BRANCH = "main"
 MERGED = "MERGED"
 """The status of a merged, read-only branch."""
+MERGING = "MERGING"
 DEFAULT_NAMESPACE_KIND = "IpamNamespace"
 _MIN_BRANCH_NAME = 3
 _FIRST_ID = 0x18000000
@@ -44,12 +45,22 @@ def utc_now() -> datetime:
     return datetime.now(UTC)
 
 
+@dataclass(frozen=True, slots=True)
+class BranchEvent:
+    """An event such as ``infrahub.branch.merged``. ``proposal_id`` is that of the Proposed Change that caused it."""
+
+    event: str
+    branch: str
+    occurred_at: str
+    proposal_id: str | None = None
+
+
 class SandboxStore:
     """In-memory branches and their objects.
 
     With a ``seed``, the same writes always generate the same ids. Hold ``lock`` when accessing ``branches`` directly
     while the server is running. ``granted`` holds the write permissions of the reader's token on other branches than
-    the default one, such as ``object:Dcim:Device:delete:allow_other``.
+    the default one, such as ``object:Dcim:Device:delete:allow_other``. Clear ``events`` to let them expire.
     """
 
     def __init__(
@@ -64,6 +75,7 @@ class SandboxStore:
         self.used_ids: set[str] = set()
         self.granted: set[str] = set()
         self.proposed_changes = ProposedChanges(self)
+        self.events: list[BranchEvent] = []
         self.sequence = 0
         self._seed = seed if seed is not None else uuid.uuid4().hex
         self._counter = 0
@@ -130,8 +142,22 @@ class SandboxStore:
                 raise ResolverError(f"Branch: {name} not found.", "BRANCH_NOT_FOUND", 400, {"branch_name": name})
             del self.branches[name]
             self.proposed_changes.cancel(name)
+            self.events.append(BranchEvent("infrahub.branch.deleted", name, self.now()))
 
-    def merge_branch(self, name: str) -> None:
+    def begin_merge(self, name: str) -> None:
+        """Block the writes to a branch and to the default branch until :meth:`merge_branch` is called."""
+        with self.lock:
+            self.branches[name].info = replace(self.branches[name].info, status=MERGING)
+
+    def require_no_merge(self, branch: BranchInfo) -> None:
+        """Raise ``ResolverError`` if a merge in progress blocks the writes to a branch."""
+        for other in self.branches.values():
+            if other.info.status == MERGING and (branch.is_default or branch.name == other.info.name):
+                message = "A merge is currently in progress; writes are temporarily blocked. Please retry shortly."
+                data = {"branch_name": branch.name, "merging_branch": other.info.name}
+                raise ResolverError(message, "MERGE_IN_PROGRESS", 423, data)
+
+    def merge_branch(self, name: str, *, proposal_id: str | None = None) -> None:
         """Merge a branch into the default branch and make it read-only.
 
         Raises:
@@ -151,6 +177,7 @@ class SandboxStore:
             copy_changes(branch, self.default_branch, self.now())
             branch.info = replace(branch.info, status=MERGED)
             self.proposed_changes.cancel(name)
+            self.events.append(BranchEvent("infrahub.branch.merged", name, self.now(), proposal_id))
 
     def rebase_branch(self, name: str) -> None:
         """Reapply the changes of a branch to a new fork of the default branch.

@@ -1,0 +1,243 @@
+"""The lives of branches: ``branch.opened`` before the first run, and ``branch.closed`` after a merge or deletion.
+
+Infrahub does not tell us when a branch ends, so planners and writers ask before they rely on the ledger. The end is
+recorded in the default branch's log, under its lease. Whoever notices it takes that lease for a moment, or waits for
+the process that holds it. A writer that only closes lives records no policy, so its settings do not matter.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+from consumers.writer.history import RunHistory
+from consumers.writer.lease import LeaseGuard, read_clock, run_to_completion
+from consumers.writer.log import RunLog
+from ledger.core.errors import RefusalError, Remedy, UnavailableError
+from ledger.events.catalog import WRITER_ACTOR, BranchClosed, BranchOpened, new_event
+from ledger.infrahub.branches import Branch, BranchClient
+from ledger.infrahub.destination import OpenDestination
+from ledger.infrahub.objects import FieldSelection
+from ledger.plan.canonical import same_bytes
+from ledger.store.branches import BranchLife
+from ledger.store.errors import LeaseHeldError
+from ledger.store.ledger import Ledger
+from ledger.store.runs import RunFilter
+
+if TYPE_CHECKING:
+    from consumers.writer.run import BranchClaimer, WriterSession
+
+POLL_SECONDS = 1.0
+_MAX_WAIT_SECONDS = 900.0
+_MAX_SOLE_WRITES = 1000
+"""How many nodes and values of a deleted branch are looked for on the default branch."""
+
+
+@dataclass(frozen=True, slots=True)
+class Ending:
+    """A life that is over or about to be. ``branch`` is None if Infrahub no longer has it."""
+
+    life: BranchLife
+    branch: Branch | None
+
+    @property
+    def is_merging(self) -> bool:
+        """Whether the merge is still in progress. The default branch then has only a part of the changes."""
+        return self.branch is not None and self.branch.status == "MERGING"
+
+
+async def find_endings(ledger: Ledger, branches: BranchClient) -> list[Ending]:
+    """Return the ends that a server's default branch has not recorded. Without an open life, this sends no request."""
+    lives = await ledger.list_open_lives(branches.binding.url)
+    if not lives:
+        return []
+    present = {branch.id: branch for branch in await branches.list_branches([life.branch_id for life in lives])}
+    endings = [Ending(life, present.get(life.branch_id)) for life in lives]
+    return [ending for ending in endings if ending.branch is None or ending.branch.has_ended or ending.is_merging]
+
+
+async def record_endings(
+    ledger: Ledger, branches: BranchClient, claim: BranchClaimer | None, *, ignored_id: str | None = None
+) -> None:
+    """Return once every merge and deletion of a server's branches is recorded.
+
+    Args:
+        ledger: The ledger.
+        branches: A client for any branch of the server.
+        claim: Takes the lease of one of its branches. Without it, this waits for a worker to do the recording.
+        ignored_id: The id of the branch that the caller is writing to.
+
+    Raises:
+        UnavailableError: A merge did not finish, or a lease was not released, in time.
+    """
+    deadline = read_clock() + _MAX_WAIT_SECONDS
+    while True:
+        endings = [item for item in await find_endings(ledger, branches) if item.life.branch_id != ignored_id]
+        if not endings:
+            return
+        if claim is not None and not any(ending.is_merging for ending in endings):
+            with suppress(LeaseHeldError):
+                async with claim(endings[0].life.base) as session:
+                    await _close_lives(session, branches, endings)
+                continue
+        if read_clock() > deadline:
+            raise UnavailableError(
+                f"The end of branch '{endings[0].life.branch}' is not recorded yet.",
+                next_action="try again when Infrahub has finished merging and `apply-ledger runs` shows no open run",
+            )
+        await asyncio.sleep(POLL_SECONDS)
+
+
+def require_writable(branch: Branch) -> None:
+    """Raise ``RefusalError`` if a branch has been merged or is being deleted."""
+    if branch.has_ended:
+        verb = "has been merged" if branch.status == "MERGED" else "is being deleted"
+        raise RefusalError(
+            f"Branch '{branch.name}' {verb}, and is read-only.",
+            checked="the status of the branch",
+            expected="OPEN",
+            found=branch.status,
+            next_action=f"plan again for a new branch, or for '{branch.base}'",
+            remedy=Remedy.REPLAN,
+        )
+
+
+# The writer's side
+
+
+async def prepare_branch(session: WriterSession, branches: BranchClient, history: RunHistory) -> int | None:
+    """Bring the ledger up to date with the server's branches before a run is admitted, and open a life if needed.
+
+    Returns:
+        The id of the default branch's binding, or None if that is the session's own.
+
+    Raises:
+        RefusalError: The branch has ended, or the run began on an earlier branch of the same name.
+    """
+    ledger, binding = session.ledger, session.binding
+    branch = await branches.read_own()
+    if branch.base is None:
+        await record_endings(ledger, branches, session.claim_branch)
+        return None
+
+    require_writable(branch)
+    lives = await ledger.list_open_lives(binding.url)
+    life = next((life for life in lives if life.branch_id == branch.id), None)
+    _require_same_life(history, branch, life)
+    # This also closes an earlier life of the same name, so that a binding never has two that are open.
+    await record_endings(ledger, branches, session.claim_branch, ignored_id=branch.id)
+    base_id = await ledger.register_binding(binding.with_branch(branch.base))
+    if life is None:
+        body = BranchOpened(branch_id=branch.id, base=branch.base, branched_from=branch.branched_from)
+        event = new_event("branch.opened", body, url=binding.url, branch=binding.branch, key=branch.id)
+        await run_to_completion(session.keeper.append([event]))
+    return base_id
+
+
+def _require_same_life(history: RunHistory, branch: Branch, life: BranchLife | None) -> None:
+    """Refuse a run that started, or asked for approval, before its branch was deleted and created again."""
+    positions = [step.position for step in history.run.timeline if step.kind in ("run.started", "approval.requested")]
+    if positions and (life is None or positions[0] < life.opened_position):
+        raise RefusalError(
+            f"Run {history.run_id} belongs to an earlier branch named '{branch.name}', which was deleted.",
+            checked="the id of the branch",
+            expected="that of the branch on which the run began",
+            found=branch.id,
+            next_action="create a new plan",
+            remedy=Remedy.REPLAN,
+        )
+
+
+async def _close_lives(session: WriterSession, branches: BranchClient, endings: Sequence[Ending]) -> None:
+    """Append ``branch.closed`` for each life, in the order of the merges. ``session`` is the default branch's."""
+    binding = session.binding
+    for ending in endings:
+        await _stop_abandoned_run(session, ending.life)
+
+    # List the lives again: their heads may have moved, and the previous holder of the lease may have closed them.
+    ended = {ending.life.branch_id: ending.branch for ending in endings}
+    closings = []
+    for life in await session.ledger.list_open_lives(binding.url):
+        if life.branch_id in ended:
+            closings.append(await _build_closing(session, branches, life, ended[life.branch_id]))
+
+    # Infrahub forgets the oldest merges first, so those without a time come first.
+    for body in sorted(closings, key=lambda closing: closing.merged_at or ""):
+        event = new_event("branch.closed", body, url=binding.url, branch=binding.branch, key=body.branch_id)
+        await run_to_completion(session.keeper.append([event]))
+    await session.update_projections()
+
+
+async def _stop_abandoned_run(session: WriterSession, life: BranchLife) -> None:
+    """End the run that a writer has left open on a branch, because only a run that has ended changes ownership.
+
+    Raises:
+        LeaseHeldError: That writer is alive. Its next write fails, which ends the run.
+    """
+    ledger = session.ledger
+    run_ids = [command.run_id for command in await ledger.list_open_commands(life.binding_id)]
+    runs = await ledger.list_runs(RunFilter(life.binding_id, run_ids=run_ids), limit=None) if run_ids else []
+    if not any(run.running for run in runs):
+        return
+    async with session.claim_branch(life.branch) as branch_session:  # The claim records an operation in flight.
+        for command in await ledger.list_open_commands(life.binding_id):
+            log = RunLog(branch_session.keeper, await branch_session.read_history(command.run_id))
+            if log.history.run.running:
+                log.add_stop(WRITER_ACTOR, "the branch was merged or deleted")
+            if log.history.started:
+                await log.finish([command.inbox_id])
+
+
+async def _build_closing(
+    session: WriterSession, branches: BranchClient, life: BranchLife, branch: Branch | None
+) -> BranchClosed:
+    merge = await branches.find_merge(life.branch, life.branched_from)
+    is_marked_merged = branch is not None and branch.status == "MERGED"
+    return BranchClosed(
+        branch=life.branch,
+        branch_id=life.branch_id,
+        opened_position=life.opened_position,
+        head_position=life.head_position,
+        head_hash=life.head_hash.hex(),
+        merged=is_marked_merged or merge is not None or await _has_reached_default_branch(session, life),
+        merged_at=merge.at if merge else None,
+        merged_by=merge.by if merge else None,
+        proposal_id=merge.proposal_id if merge else None,
+    )
+
+
+async def _has_reached_default_branch(session: WriterSession, life: BranchLife) -> bool:
+    """Return whether the default branch has a node or a value that only this life wrote."""
+    await session.ledger.update_projections(life.binding_id)
+    values_by_field: dict[tuple[str, str | None], dict[str, Any]] = defaultdict(dict)
+    for write in await session.ledger.list_sole_writes(life, _MAX_SOLE_WRITES):
+        values_by_field[write.kind, write.field][write.node_id] = write.value
+
+    async with session.opener(session.binding, run_id="", guard=LeaseGuard(session.keeper)) as destination:
+        for (kind, field), values in values_by_field.items():
+            if await _has_any_value(destination, kind, field, values):
+                return True
+    return False
+
+
+async def _has_any_value(
+    destination: OpenDestination, kind_name: str, field: str | None, values: Mapping[str, Any]
+) -> bool:
+    """Return whether a node has its value from ``values`` or, without a ``field``, whether one of the nodes exists.
+
+    A branch-agnostic write does not count, because it reaches the default branch without a merge.
+    """
+    reader, kind = destination.reader, destination.schema.node(kind_name)
+    if reader is None or kind is None or kind.is_branch_agnostic:
+        return False
+    if field is None:
+        return bool(await reader.find(kind_name, FieldSelection(), {"id": list(values)}))
+    attribute = kind.attributes.get(field)
+    if attribute is None or attribute.is_branch_agnostic or attribute.is_secret:
+        return False
+    nodes = await reader.find(kind_name, FieldSelection(attributes=[field]), {"id": list(values)})
+    return any(same_bytes(node.attributes[field], values[node.id]) for node in nodes)

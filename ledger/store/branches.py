@@ -1,0 +1,58 @@
+"""Queries for the lives of branches."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import dataclass
+from typing import Any
+
+from ledger.core.binding import DestinationBinding
+from ledger.store.database import Session, build_record
+
+
+@dataclass(frozen=True, slots=True)
+class BranchLife:
+    """The part of a binding's log that is about one branch. Infrahub can give the name to another one later.
+
+    The attributes are those of ``branch.opened``, which is at ``opened_position``, and the head of the log.
+    """
+
+    binding_id: int
+    url: str
+    branch: str
+    branch_id: str
+    base: str
+    branched_from: str | None
+    opened_position: int
+    head_position: int
+    head_hash: bytes
+
+    @property
+    def base_binding(self) -> DestinationBinding:
+        """The default branch of the same server."""
+        return DestinationBinding(url=self.url, branch=self.base)
+
+
+@dataclass(frozen=True, slots=True)
+class SoleWrite:
+    """A value that only one branch wrote or, without a ``field``, a node that it created."""
+
+    node_id: str
+    kind: str
+    field: str | None
+    value: Any
+
+
+class BranchQueries:
+    """The branch methods of ``Ledger``."""
+
+    _session: Session
+
+    async def list_open_lives(self, url: str | None = None) -> list[BranchLife]:
+        """Return the lives whose end is not recorded, oldest first. A binding has at most one."""
+        return [BranchLife(**row) for row in await self._session.fetch_all("open_lives", url)]
+
+    async def list_sole_writes(self, life: BranchLife, limit: int) -> list[SoleWrite]:
+        """Return some of what only this open life has written, as far as its log has been projected."""
+        rows = await self._session.fetch_all("sole_writes", life.binding_id, life.opened_position, limit)
+        return [build_record(SoleWrite, row, value=json.loads(row["value"])) for row in rows]

@@ -1,0 +1,34 @@
+-- The lives of branches.
+
+-- name: open_lives
+-- The lives that are not closed, of the server with URL $1 or of all if that is null, oldest first.
+select binding_id, b.url, b.branch, branch_id, base, branched_from, opened_position, b.head_position, b.head_hash
+from ledger.branch_life join ledger.binding b on b.id = binding_id
+where merged is null and ($1::text is null or b.url = $1)
+order by opened_at;
+
+-- name: sole_writes
+-- Up to $3 traces that only the life of binding $1 that opened at position $2 can have left on the default branch: the
+-- nodes that it created, with a null field, and then the values that it changed and that no other log knows.
+with written as (
+    select node_id, field,
+           (array_agg(old order by position))[1] as old, (array_agg(new order by position desc))[1] as new
+    from ledger.field_write
+    where binding_id = $1 and position > $2 and confirmed and action = 'update' and peer_ids is null
+    group by node_id, field
+), others as (
+    select id from ledger.binding where id <> $1 and url = (select url from ledger.binding where id = $1)
+)
+select node_id, kind, null as field, 'null' as value
+from ledger.operation where binding_id = $1 and position > $2 and action = 'create' and outcome = 'applied'
+  and not exists (select from ledger.node n
+                  where n.binding_id in (select id from others) and n.node_id = operation.node_id)
+union all
+select w.node_id, n.kind, w.field, w.new::text
+from written w join ledger.node n on (n.binding_id, n.node_id) = ($1, w.node_id)
+where w.old <> w.new
+  and not exists (select from ledger.field_write o
+                  where o.binding_id in (select id from others) and (o.node_id, o.field, o.new) = (w.node_id, w.field, w.new))
+  and not exists (select from ledger.field_owner o
+                  where o.binding_id in (select id from others) and (o.node_id, o.field, o.value) = (w.node_id, w.field, w.new))
+limit $3;
