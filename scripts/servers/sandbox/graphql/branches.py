@@ -9,6 +9,7 @@ from graphql import (
     GraphQLArgument,
     GraphQLBoolean,
     GraphQLEnumType,
+    GraphQLEnumValue,
     GraphQLField,
     GraphQLID,
     GraphQLInputField,
@@ -20,6 +21,7 @@ from graphql import (
     GraphQLString,
 )
 
+from scripts.servers.sandbox.graphql.proposed_changes import select_fields
 from scripts.servers.sandbox.graphql.selection import SelectedField, Selector
 from scripts.servers.sandbox.model.attribute_types import DATE_TIME
 from scripts.servers.sandbox.model.branch import BranchInfo
@@ -61,7 +63,7 @@ def build_branch_queries() -> dict[str, GraphQLField]:
         "event_type": GraphQLArgument(texts),
         "event_type_filter": GraphQLArgument(type_filter),
         "since": GraphQLArgument(DATE_TIME),
-        "order": GraphQLArgument(GraphQLEnumType("EventSortOrder", {"ASC": "ASC"})),
+        "order": GraphQLArgument(GraphQLEnumType("EventSortOrder", {"ASC": GraphQLEnumValue("ASC")})),
         "limit": GraphQLArgument(GraphQLInt),
     }
     primary_node = GraphQLField(GraphQLObjectType("EventPrimaryNode", {"id": text}))
@@ -129,9 +131,9 @@ def resolve_branch_query(
 ) -> Any:
     """Resolve one of the :data:`BRANCH_QUERIES`."""
     if item.name == "Branch":
-        return _project(_list_branches(store, arguments), item, selector)
+        return select_fields(_list_branches(store, arguments), item, selector)
     nodes = _list_events(store, arguments) if item.name == "InfrahubEvent" else [{"name": {"value": "admin"}}]
-    return _project({"edges": [{"node": node} for node in nodes]}, item, selector)
+    return select_fields({"edges": [{"node": node} for node in nodes]}, item, selector)
 
 
 def _list_branches(store: SandboxStore, arguments: Mapping[str, Any]) -> list[dict[str, Any]]:
@@ -180,7 +182,11 @@ def run_branch_mutation(store: SandboxStore, name: str, data: Mapping[str, Any])
     def resolve_payload(item: SelectedField, selector: Selector) -> Any:
         if item.name == "ok":
             return True
-        return _project(_describe_branch(info), item, selector) if item.name == "object" and info is not None else None
+        return (
+            select_fields(_describe_branch(info), item, selector)
+            if item.name == "object" and info is not None
+            else None
+        )
 
     return resolve_payload
 
@@ -200,13 +206,3 @@ def _describe_branch(info: BranchInfo) -> dict[str, Any]:
         "graph_version": 1,
         "__typename": "Branch",
     }
-
-
-def _project(value: Any, item: SelectedField, selector: Selector) -> Any:
-    """Return the selected parts of nested dictionaries and lists."""
-    if isinstance(value, list):
-        return [_project(element, item, selector) for element in value]
-    if not isinstance(value, dict):
-        return value
-    children = selector.collect(item.selections, frozenset())
-    return {child.key: _project(value[child.name], child, selector) for child in children}
