@@ -48,7 +48,7 @@ test: $(TOOLS) ## run the tests that need only Python (PYTEST_ARGS="tests/writer
 
 test-full: $(TOOLS) ## add the Kafka, browser, PostgreSQL 15, promtool and slow tests, and measure coverage
 	@rm -rf $(STATE)
-	@bash scripts/require.sh postgresql-15 kafka chromium promtool
+	@bash scripts/require.sh postgresql-15 kafka chromium promtool compose
 	@$(BIN)/coverage erase
 	@$(RUN) -m coverage run $(PYTEST) -m "not (live or live_crash)"
 	@$(BIN)/coverage combine --quiet

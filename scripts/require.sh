@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Install the system packages that some tests need, unless they are present.
-# Usage: require.sh [postgresql-15] [kafka] [chromium] [promtool] [infrahub]
+# Usage: require.sh [postgresql-15] [kafka] [chromium] [promtool] [compose] [infrahub]
 set -eu
 cd "$(dirname "$0")/.."
 
@@ -50,6 +50,22 @@ require_promtool() {
     dpkg-deb --extract "$folder"/*.deb "$folder"
     mv "$folder/usr/bin/promtool" .venv/bin/
     rm -r "$folder"
+}
+
+# Compose 2 checks the compose file without a Docker engine. Debian 12 has only version 1.
+require_compose() {
+    if [ -x .venv/bin/docker-compose ]; then
+        return
+    elif docker compose version >/dev/null 2>&1; then
+        printf '#!/bin/sh\nexec docker compose "$@"\n' >.venv/bin/docker-compose
+        chmod +x .venv/bin/docker-compose
+    elif command -v micromamba >/dev/null; then
+        micromamba create --quiet --yes --prefix "$PWD/.venv/compose" --channel conda-forge docker-compose >/dev/null
+        ln -s ../compose/bin/docker-compose .venv/bin/
+    else
+        echo "This step needs Docker Compose 2. Install it, or install micromamba, which then fetches it." >&2
+        exit 1
+    fi
 }
 
 # Infrahub needs Python 3.12 or 3.13, and its database needs Java.

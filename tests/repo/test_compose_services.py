@@ -1,59 +1,167 @@
-"""The compose file's PostgreSQL and Kafka settings, applied to real servers."""
+"""The services of the compose file, run as ordinary processes against a real PostgreSQL and a real Kafka.
+
+Compose resolves the file. Only host names, ports and mounted paths are then replaced by local ones.
+"""
 
 from __future__ import annotations
 
+import json
 import os
-import re
 import subprocess
+import sys
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
-from urllib.parse import urlsplit
+from urllib.parse import quote
 
+import httpx
 import pytest
-import yaml
 
-from ledger.store.ledger import Ledger
 from scripts.paths import ROOT
-from scripts.servers.kafka_broker import CLUSTER_ID, KafkaCluster, broker_jars
-from tests.support.ledgers.store import BINDING
-from tests.support.servers.postgres import PostgresServer, get_binaries
+from scripts.servers.kafka_broker import CLUSTER_ID, KafkaCluster, broker_jars, free_ports
+from tests.support.harness.cli import PROGRAM, TOKEN, CommandLine, make_tags, reviewed
+from tests.support.servers.postgres import PASSWORD, PostgresServer, get_binaries
 
-COMPOSE: dict[str, Any] = yaml.safe_load((ROOT / "docker-compose.yml").read_text(encoding="utf-8"))
-PASSWORD = "it's a $tr\\ange one"
+pytestmark = pytest.mark.broker
+
+LEDGER_PASSWORD = "it's a str\\ange one"
+"""A password that is not valid in a URL or in an SQL literal."""
+
+
+def resolve_compose_file(variables: Mapping[str, str], *options: str) -> dict[str, Any]:
+    """Return the output of ``docker-compose config``, which validates the file."""
+    path = os.pathsep.join([str(Path(sys.executable).parent), os.environ["PATH"]])
+    command = ["docker-compose", *options, "config", "--format", "json"]
+    output = subprocess.check_output(command, cwd=ROOT, env={"PATH": path, **variables}, text=True)
+    resolved: dict[str, Any] = json.loads(output.replace("$$", "$"))
+    return resolved
+
+
+@dataclass
+class Stack:
+    """Runs the services in ``folder``. ``replacements`` has the local value of each name in the compose file."""
+
+    services: Mapping[str, Any]
+    folder: Path
+    replacements: Mapping[str, str]
+
+    def run(self, name: str, *arguments: str) -> str:
+        """Run a service until it exits, as ``docker compose run`` does, and return its output."""
+        process = self._start(name, arguments or self.services[name]["command"])
+        return self._wait(process)
+
+    @contextmanager
+    def up(self, name: str) -> Iterator[None]:
+        """Run a service during the block, which starts once its health check passes."""
+        process = self._start(name, self.services[name]["command"])
+        _, _, *arguments = self.services[name]["healthcheck"]["test"]
+        health_check = [sys.executable, *map(self._localize, arguments)]
+        try:
+            while subprocess.run(health_check, capture_output=True, check=False).returncode != 0:
+                assert process.poll() is None, process.communicate()
+                time.sleep(0.1)
+            yield
+        finally:
+            process.terminate()
+            self._wait(process)
+
+    def _start(self, name: str, arguments: Sequence[str]) -> subprocess.Popen[str]:
+        service = self.services[name]
+        entrypoint = PROGRAM if service["image"] == "apply-ledger:local" else ()
+        environment = {key: self._localize(value) for key, value in service["environment"].items()}
+        if "PGHOST" in environment:
+            environment["PGHOST"] = self.replacements["PGHOST"]
+        environment["HOME"] = str(self.folder)
+        environment["PATH"] = os.pathsep.join([str(get_binaries("18")), os.environ["PATH"]])
+        command = [*entrypoint, *map(self._localize, arguments)]
+        pipe = subprocess.PIPE
+        return subprocess.Popen(command, cwd=self.folder, env=environment, stdout=pipe, stderr=pipe, text=True)
+
+    def _localize(self, text: str) -> str:
+        for name in sorted(self.replacements, key=len, reverse=True):
+            if name in text:
+                return text.replace(name, self.replacements[name])  # A local value may contain another name.
+        return text
+
+    @staticmethod
+    def _wait(process: subprocess.Popen[str]) -> str:
+        output, errors = process.communicate()
+        assert process.returncode == 0, errors
+        for secret in (PASSWORD, LEDGER_PASSWORD, TOKEN):
+            assert secret not in output + errors
+        return output
+
+
+@pytest.fixture
+def stack(cli: CommandLine, tmp_path: Path) -> Iterator[Stack]:
+    """Yield the stack with its two servers running, and the worker's mounts in the folder of ``cli``."""
+    compose = resolve_compose_file(
+        {
+            "POSTGRES_PASSWORD": PASSWORD,
+            "LEDGER_PASSWORD": LEDGER_PASSWORD,
+            "INFRAHUB_ADDRESS": cli.sandbox.url,
+            "INFRAHUB_DEFAULT_BRANCH": cli.branch,
+            "INFRAHUB_API_TOKEN": TOKEN,
+        }
+    )
+    home = tmp_path / "home"
+    home.mkdir()
+    (home / "role.sql").write_text(compose["configs"]["role"]["content"], encoding="utf-8")
+    with ExitStack() as servers:
+        kafka = servers.enter_context(KafkaCluster(broker_jars(), tmp_path / "kafka"))
+        postgres = PostgresServer.start(durable=True)
+        servers.callback(postgres.stop)
+        database = compose["services"]["postgres"]["environment"]["POSTGRES_DB"]
+        subprocess.check_call(
+            [get_binaries("18") / "psql", "-qc", f"create database {database}", postgres.dsn("postgres")]
+        )
+        sockets = str(postgres.cluster.sockets)
+        metrics_port, api_port = free_ports(2)
+        replacements = {
+            "PGHOST": sockets,
+            "@postgres:": f"@{quote(sockets, safe='')}:",
+            "kafka:9092": kafka.bootstrap(),
+            "/role.sql": str(home / "role.sql"),
+            "/runs": str(cli.folder / "runs"),
+            "9400": str(metrics_port),
+            "8400": str(api_port),
+            "0.0.0.0": "127.0.0.1",
+        }
+        replacements |= {cli.sandbox.url: cli.sandbox.url, cli.branch: cli.branch}  # Either may contain a port above.
+        yield Stack(compose["services"], home, replacements)
 
 
 @pytest.mark.rules("G12")
-async def test_g12_compose_role_works_with_unencoded_password(
-    postgres: PostgresServer, private_dsns: dict[str, str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    script = tmp_path / "role.sql"
-    script.write_text(COMPOSE["configs"]["role"]["content"], encoding="utf-8")
-    psql = [str(get_binaries("18") / "psql"), "--no-psqlrc", "--quiet", "--set=ON_ERROR_STOP=1"]
-    for _ in range(2):  # The script runs on every start.
-        done = subprocess.run(
-            [*psql, f"--file={script}", private_dsns["admin"]],
-            env={**os.environ, "LEDGER_PASSWORD": PASSWORD},
-            capture_output=True,
-            text=True,
-            check=False,
-        )
-        assert done.returncode == 0, done.stderr
-        assert PASSWORD not in done.stdout + done.stderr
-    database = urlsplit(private_dsns["admin"])
-    monkeypatch.setenv("PGPASSWORD", PASSWORD)
-    dsn = f"postgresql://apply_ledger@/{database.path.lstrip('/')}?{database.query}"
-    async with await Ledger.open(dsn, allow_unsafe_fsync=True) as ledger:
-        assert await ledger.register_binding(BINDING) == 1
+def test_services_apply_a_commit_from_the_host_and_report_it(stack: Stack, cli: CommandLine) -> None:
+    for name in ("migrate", "role", "topics") * 2:  # They run on every start.
+        stack.run(name)
+    token = json.loads(stack.run("worker", "token", "create", "ada", "--role", "reader", "--output", "json"))["token"]
+    cli.source(*make_tags("ab"))
+    planned = cli.plan()
+
+    with stack.up("worker"), stack.up("api"):
+        brokers = stack.replacements["kafka:9092"]
+        cli.expect(0, "commit", *reviewed(planned), APPLY_LEDGER_KAFKA__BROKERS=brokers)
+        url = f"http://127.0.0.1:{stack.replacements['8400']}/api/v1/bindings/1/runs/{planned['run_id']}"
+        with httpx.Client(headers={"Authorization": f"Bearer {token}"}, trust_env=False, timeout=60) as client:
+            while client.get(url).json().get("state", "open") == "open":
+                time.sleep(0.1)
+            assert client.get(url).json()["state"] == "applied"
+
+    assert cli.mutations() == 2
 
 
-@pytest.mark.broker
+def test_profile_with_infrahub_is_valid() -> None:
+    assert "infrahub" in resolve_compose_file({}, "--profile", "infrahub")["services"]
+
+
 def test_broker_accepts_compose_settings(tmp_path: Path) -> None:
     kafka = KafkaCluster(broker_jars(), tmp_path / "cluster")
-    environment = COMPOSE["services"]["kafka"]["environment"]
-    properties = {
-        name.removeprefix("KAFKA_").lower().replace("_", "."): re.sub(r"\$\{[A-Z_]+:-(\d+)\}", r"\1", str(value))
-        for name, value in environment.items()
-    }
+    environment = resolve_compose_file({})["services"]["kafka"]["environment"]
+    properties = {name.removeprefix("KAFKA_").lower().replace("_", "."): value for name, value in environment.items()}
     properties["log.dirs"] = str(tmp_path / "data")
     (tmp_path / "server.properties").write_text("".join(f"{key}={value}\n" for key, value in properties.items()))
     done = subprocess.run(

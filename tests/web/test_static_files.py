@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import hashlib
 import re
-import tomllib
 from pathlib import Path
 
 import pytest
@@ -44,12 +43,3 @@ def test_scripts_use_no_html_injection_or_external_urls() -> None:
             re.search(r"innerHTML|outerHTML\s*=|insertAdjacentHTML|document\.write|\beval\b|new Function", text) is None
         )
         assert re.search(r"https?://", text) is None
-
-
-def test_wheel_includes_templates_and_static_files() -> None:
-    build = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["hatch"]["build"]
-    assert "ledger" in build["targets"]["wheel"]["packages"]
-    assert "exclude" not in build["targets"]["wheel"]
-    # Hatchling omits files that Git ignores.
-    ignored = [line.strip() for line in (ROOT / ".gitignore").read_text().splitlines()]
-    assert not any(re.search(r"vendor|static|\.html|\.js|\.css", line) for line in ignored)

@@ -1,0 +1,54 @@
+"""The wheel works outside the checkout, with the newest dependencies that it accepts.
+
+``APPLY_LEDGER_TEST_PYTHON`` names another interpreter to install it for. The test needs a package index.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import zipfile
+from pathlib import Path
+
+import pytest
+
+from scripts.paths import ROOT
+from tests.support.harness.cli import SYNC, CommandLine, make_tags
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(scope="module")
+def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    folder = tmp_path_factory.mktemp("wheel")
+    subprocess.check_call([sys.executable, "-m", "hatchling", "build", "--target", "wheel", "-d", folder], cwd=ROOT)
+    return next(folder.glob("*.whl"))
+
+
+def test_wheel_has_the_templates_and_data_files(wheel: Path) -> None:
+    with zipfile.ZipFile(wheel) as archive:
+        packed = set(archive.namelist())
+    for package in ("ledger", "producers", "consumers"):
+        for path in (ROOT / package).rglob("*"):
+            if path.is_file() and path.suffix != ".pyc":
+                assert path.relative_to(ROOT).as_posix() in packed
+
+
+@pytest.mark.timeout(900)
+def test_installed_wheel_syncs_and_verifies(wheel: Path, cli: CommandLine, tmp_path: Path) -> None:
+    python = os.environ.get("APPLY_LEDGER_TEST_PYTHON", sys.executable)
+    subprocess.check_call([python, "-m", "venv", tmp_path / "venv"])
+    subprocess.check_call([tmp_path / "venv/bin/pip", "install", "--quiet", "--no-compile", wheel])
+    cli.source(*make_tags("ab"))
+    cli.get_dsns()  # A database that the wheel had started would lose its programs with the folder.
+
+    def run(*arguments: str) -> str:
+        command = [str(tmp_path / "venv/bin/apply-ledger"), *arguments]
+        return subprocess.check_output(command, cwd=cli.folder, env=cli.environment, text=True)
+
+    run(*SYNC)
+    run("verify")
+
+    assert cli.mutations() == 2
+    assert "old" in run("blame", "BuiltinTag", "a")
