@@ -68,11 +68,15 @@ class CacheFile(BaseModel):
             raise FullReadRequiredError("no cache yet") from None
         except (OSError, EOFError, ValueError, zlib.error):  # This includes a file in another version's format.
             raise FullReadRequiredError("the cache is unreadable") from None
-        is_used_up = 0 < policy.full_resync_every <= cache.incremental_reads
-        is_too_old = abs(policy.now - cache.full_read_at) >= MAX_AGE  # The clock may have been set back.
-        if is_used_up or is_too_old:
+        is_from_future = cache.full_read_at - policy.now >= MAX_AGE  # The clock has been set back.
+        if policy.now >= cache.get_expiry(policy) or is_from_future:
             raise FullReadRequiredError("periodic")
         return cache
+
+    def get_expiry(self, policy: CachePolicy) -> datetime:
+        """Return the time from which the next read must be a full one."""
+        is_used_up = 0 < policy.full_resync_every <= self.incremental_reads
+        return policy.now if is_used_up else self.full_read_at + MAX_AGE
 
     def continue_from(self, previous: CacheFile) -> None:
         """Count this read as an incremental one that builds on ``previous``."""

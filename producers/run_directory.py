@@ -32,6 +32,7 @@ ERRORS_FILE = "errors.parquet"
 LOCK_FILE = ".lock"
 ROWCOUNTS_FILE = "last-successful-rowcounts.json"
 RUN_FILE = "run.json"
+SHORTCUT_FILE = "last-pass.json"
 STDIN_COPY = "stdin"
 
 

@@ -3,19 +3,39 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
-from dataclasses import dataclass, field
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field, fields
 from pathlib import Path
 
 from pydantic import TypeAdapter, ValidationError
 
-from ledger.app.destinations import build_infrahub_settings, resolve_sync_destination, select_destination
+from ledger.app.context import Context
+from ledger.app.destinations import (
+    build_infrahub_settings,
+    get_default_address,
+    resolve_sync_destination,
+    select_destination,
+)
 from ledger.app.settings import DestinationSettings, Settings, SyncSettings
-from ledger.core.errors import UsageError
+from ledger.core.binding import DestinationBinding, normalise_url
+from ledger.core.errors import ConfigurationError, UsageError
 from ledger.events.commit import SourceName
 from ledger.infrahub.settings import InfrahubSettings
 from producers.config.binding import resolve_file_token
 from producers.config.loader import LoadedConfiguration, load_configuration
+from producers.planner.request import PlanOptions
+
+_DOCUMENT_OPTIONS = (
+    "continue_on_error",
+    "prune",
+    "on_conflict",
+    "force_conflicts",
+    "concurrent_load",
+    "full_extract",
+    "use_cache",
+    "only",
+)
+"""The options that apply to a document. The others are about rows and mappings."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,6 +112,51 @@ def get_scheduled_source(entry: SyncSettings) -> Source:
     if entry.config_file is not None:
         return ConfigSource(entry.config_file, entry.branch)
     return DocumentSource(str(entry.document), entry.name, entry.url, entry.branch)
+
+
+def check_source(context: Context, source: ResolvedSource, options: PlanOptions) -> None:
+    """Report the mistakes that can be found before anything is read.
+
+    Raises:
+        ConfigurationError: The source's plug-in is not installed.
+        UsageError: An option does not apply to a document.
+    """
+    from producers.sources import require_source  # The sources are slow to import.
+
+    if not isinstance(source.content, LoadedConfiguration):
+        _check_document_options(options)
+        return
+    require_source(source.content.config)
+    for warning in source.content.warnings:
+        context.reporter.warning(warning)
+    _warn_about_overridden_url(context, source.content, source.destination.binding)
+
+
+def report_warnings(context: Context, source: ResolvedSource, warnings: Iterable[str]) -> None:
+    """Report the warnings of a plan, except those that :func:`check_source` has reported."""
+    already_reported = source.content.warnings if isinstance(source.content, LoadedConfiguration) else ()
+    for warning in warnings:
+        if warning not in already_reported:
+            context.reporter.warning(warning)
+
+
+def _warn_about_overridden_url(context: Context, loaded: LoadedConfiguration, binding: DestinationBinding) -> None:
+    url = loaded.config.destination.settings.get("url")
+    if not isinstance(url, str) or "$" in url:  # A file that refers to a variable expects the environment to decide.
+        return
+    try:
+        url = normalise_url(url)
+    except ConfigurationError:
+        url = "an invalid URL"
+    if get_default_address(os.environ) and url != binding.url:
+        context.reporter.warning(f"Planning for {binding.url} from the environment, although the file has {url}.")
+
+
+def _check_document_options(options: PlanOptions) -> None:
+    for option in fields(options):
+        if getattr(options, option.name) and option.name not in _DOCUMENT_OPTIONS:
+            flag = f"--{option.name.replace('_', '-')}"
+            raise UsageError(f"{flag} does not apply to a document.", next_action=f"omit {flag}")
 
 
 def _validate_source_name(name: str) -> None:

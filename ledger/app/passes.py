@@ -40,7 +40,9 @@ async def record_commit(context: Context, target: SyncTarget, plan: Plan) -> Non
         await ledger.record_pass(target, warnings=plan.warnings)
 
 
-async def record_pass(context: Context, target: SyncTarget, plan: Plan, *, succeeded: bool) -> None:
+async def record_pass(
+    context: Context, target: SyncTarget, plan: Plan, *, succeeded: bool, has_planned: bool = True
+) -> None:
     """Record a complete pass by its last plan. Unless it ``succeeded``, the source's last run determines its state."""
     with suppress(StoreError):
         ledger = await context.get_ledger()
@@ -48,7 +50,8 @@ async def record_pass(context: Context, target: SyncTarget, plan: Plan, *, succe
         now = context.clock()
         problems = [OpenProblem(**dict(problem), since=since.get(problem.key, now)) for problem in plan.findings]
         await ledger.record_pass(target, succeeded=succeeded, problems=problems, warnings=plan.warnings)
-        await remove_old_runs(context, target.source)
+        if has_planned:  # Otherwise there is no new run directory, and there can be many old ones.
+            await remove_old_runs(context, target.source)
 
 
 async def record_failure(context: Context, target: SyncTarget, message: str) -> None:

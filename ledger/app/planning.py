@@ -3,23 +3,21 @@
 from __future__ import annotations
 
 import asyncio
-import os
 from collections.abc import Collection
 from contextlib import suppress
-from dataclasses import fields, replace
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
 from ledger.app.context import Context
 from ledger.app.destinations import (
-    get_default_address,
     get_schema_cache,
     list_credentials,
     open_infrahub_connector,
     read_destination,
     select_destination,
 )
-from ledger.app.inputs import ResolvedSource, Source, resolve_source
+from ledger.app.inputs import ResolvedSource, Source, check_source, report_warnings, resolve_source
 from ledger.app.lookup import get_run_name, require_kind
 from ledger.app.lost_runs import find_lost_run
 from ledger.app.ownership import read_ownership, warn_about_misspelt_source
@@ -27,10 +25,11 @@ from ledger.app.passes import get_sync_target
 from ledger.app.plans import Plan
 from ledger.app.policy import predict_policy
 from ledger.approvals import validate_approval_kinds
-from ledger.core.binding import DestinationBinding, normalise_url
-from ledger.core.errors import ApplyLedgerError, ConfigurationError, UsageError
+from ledger.core.binding import DestinationBinding
+from ledger.core.errors import ApplyLedgerError
 from ledger.infrahub.errors import IncompleteExtractionError
 from ledger.infrahub.reader import open_reader
+from ledger.infrahub.revisions import Watch
 from ledger.plan.files import write_durably
 from ledger.plan.manifest import SourceRevision
 from ledger.retries import RetryPolicy
@@ -39,26 +38,13 @@ from ledger.store.ledger import Ledger
 from ledger.store.log import BindingRow
 from producers.config.loader import LoadedConfiguration
 from producers.documents.parser import parse_document
-from producers.documents.reader import read_files
+from producers.documents.reader import is_stream, read_files
 from producers.documents.snapshot import Snapshot, take_snapshot
 from producers.planner.document import make_document_plan
 from producers.planner.request import LedgerState, PlanOptions, PlanRequest
 from producers.planner.run import PlannedRun, reduce_gc_frequency
 from producers.planner.sync import make_plan
 from producers.run_directory import STDIN_COPY, read_run_record, write_run_record
-from producers.sources import require_source
-
-_DOCUMENT_OPTIONS = (
-    "continue_on_error",
-    "prune",
-    "on_conflict",
-    "force_conflicts",
-    "concurrent_load",
-    "full_extract",
-    "use_cache",
-    "only",
-)
-"""The options that apply to a document. The others are about rows and mappings."""
 
 
 async def create_plan(context: Context, source: Source, options: PlanOptions = PlanOptions()) -> Plan:
@@ -71,6 +57,7 @@ async def create_plan(context: Context, source: Source, options: PlanOptions = P
     resolved = resolve_source(context.settings, source)
     if not isinstance(resolved.content, LoadedConfiguration):
         options = replace(options, prune=True)  # `apply --allow-deletes` is the consent to a document's deletes.
+    check_source(context, resolved, options)
     return await plan_source(context, resolved, options)
 
 
@@ -81,15 +68,15 @@ async def plan_source(
     *,
     apply_here: bool = False,
     retry_policy: RetryPolicy = RetryPolicy(),
+    watch: Watch | None = None,
 ) -> Plan:
-    """Save a plan as :func:`create_plan` does. ``apply_here`` says that this process will apply it."""
-    if isinstance(source.content, LoadedConfiguration):
-        _check_configuration(context, source.content, source.destination.binding)
-    else:
-        _check_document_options(options)
+    """Save a plan as :func:`create_plan` does, after :func:`ledger.app.inputs.check_source`.
+
+    ``apply_here`` says that this process will apply the plan. ``watch`` receives the kinds that are read.
+    """
     binding = source.destination.binding
     infrahub = source.build_infrahub_settings(context.settings)
-    async with open_reader(infrahub, schema_cache=get_schema_cache()) as reader:
+    async with open_reader(infrahub, schema_cache=get_schema_cache(), watch=watch) as reader:
         if source.destination.require_approval != "never":
             # A writer with this mistake would leave the run queued, and a scheduled sync would not report it.
             validate_approval_kinds(source.destination.require_approval, await reader.schema())
@@ -106,11 +93,8 @@ async def plan_source(
                 explain=partial(_explain_incomplete_read, context, binding, state.position),
             )
             planned = await run_planner(context, source, request)
-        already_reported = source.content.warnings if isinstance(source.content, LoadedConfiguration) else ()
-        for warning in planned.warnings:
-            if warning not in already_reported:
-                context.reporter.warning(warning)
     plan = describe_plan(planned)
+    report_warnings(context, source, plan.warnings)
     warn_about_max_deletes(context, plan, state.max_deletes)
     return plan
 
@@ -174,7 +158,7 @@ async def run_planner(context: Context, source: ResolvedSource, request: PlanReq
     if planned.held is not None:
         _record_document(planned.held.run_dir, source.content, stream_content)
     is_idempotent = not any(operation.action in ("create", "destroy") for operation in document.operations)
-    return replace(planned, is_repeatable=is_idempotent and not _is_stream(source.content))
+    return replace(planned, is_repeatable=is_idempotent and not is_stream(source.content))
 
 
 def describe_plan(planned: PlannedRun) -> Plan:
@@ -194,6 +178,7 @@ def describe_plan(planned: PlannedRun) -> Plan:
         filtered_rows=dict(planned.filtered_rows),
         source_rows=dict(planned.source_rows),
         destination_read=planned.destination_read,
+        full_read_due_at=planned.full_read_due_at,
         needs_second_pass=planned.needs_second_pass,
         findings=planned.findings,
         warnings=tuple(planned.warnings),
@@ -231,43 +216,11 @@ async def create_snapshot(
         return await take_snapshot(reader, kinds)
 
 
-def _check_configuration(context: Context, loaded: LoadedConfiguration, binding: DestinationBinding) -> None:
-    """Report the mistakes that can be found before anything is read."""
-    require_source(loaded.config)
-    for warning in loaded.warnings:
-        context.reporter.warning(warning)
-    _warn_about_overridden_url(context, loaded, binding)
-
-
-def _warn_about_overridden_url(context: Context, loaded: LoadedConfiguration, binding: DestinationBinding) -> None:
-    url = loaded.config.destination.settings.get("url")
-    if not isinstance(url, str) or "$" in url:  # A file that refers to a variable expects the environment to decide.
-        return
-    try:
-        url = normalise_url(url)
-    except ConfigurationError:
-        url = "an invalid URL"
-    if get_default_address(os.environ) and url != binding.url:
-        context.reporter.warning(f"Planning for {binding.url} from the environment, although the file has {url}.")
-
-
-def _check_document_options(options: PlanOptions) -> None:
-    for option in fields(options):
-        if getattr(options, option.name) and option.name not in _DOCUMENT_OPTIONS:
-            flag = f"--{option.name.replace('_', '-')}"
-            raise UsageError(f"{flag} does not apply to a document.", next_action=f"omit {flag}")
-
-
-def _is_stream(path: Path) -> bool:
-    return path == Path("-") or not (path.is_file() or path.is_dir())
-
-
 def _record_document(run_dir: Path, path: Path, content: bytes) -> None:
     """Record where a commit can find the document again. One that came from a stream is copied."""
-    is_stream = _is_stream(path)
-    if is_stream:
+    if is_stream(path):
         write_durably(run_dir / STDIN_COPY, content)
-    location = "-" if is_stream else str(path.resolve())
+    location = "-" if is_stream(path) else str(path.resolve())
     write_run_record(run_dir, read_run_record(run_dir).model_copy(update={"document": location}))
 
 

@@ -50,6 +50,7 @@ class Plan(BaseModel):
         filtered_rows: The number of rows that filters excluded, by mapping entry.
         source_rows: Row counts by endpoint.
         destination_read: ``incremental`` if only the objects that changed since the last plan were fetched.
+        full_read_due_at: When the caches stop serving the next plan. None if the plan was made without them.
         findings: What cannot be applied until something changes, by root cause.
         warnings: What looks wrong but leaves nothing out, such as a column that no row has.
         holds: Why this plan will wait for a person's decision. Empty for a safe plan.
@@ -78,6 +79,7 @@ class Plan(BaseModel):
     findings: tuple[Problem, ...]
     warnings: tuple[SafeText, ...] = ()
     is_repeatable: bool = Field(default=True, exclude=True)
+    full_read_due_at: datetime | None = Field(default=None, exclude=True)
     holds: tuple[Hold, ...] = ()
     needs_second_pass: bool = False
     held: Plan | None = None

@@ -2,7 +2,7 @@
 
 A pass plans, applies the safe plan, and commits the held plan, whose changes wait for a decision. If no change is safe,
 the plan itself has ``holds``. Otherwise the held plan, if any, is its ``held``. The pass plans again if that can get it
-past a failure.
+past a failure. It does not plan at all if it can take the shortcut (:mod:`ledger.app.shortcut`).
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from consumers.writer.history import read_history
 from ledger.app.context import Context, ledger_exists
 from ledger.app.decisions import approve_plan
 from ledger.app.destinations import Target
-from ledger.app.inputs import ResolvedSource, Source, resolve_source
+from ledger.app.inputs import ResolvedSource, Source, check_source, report_warnings, resolve_source
 from ledger.app.passes import (
     describe_error,
     get_sync_target,
@@ -29,15 +29,16 @@ from ledger.app.passes import (
     record_pass,
     remove_old_runs,
 )
-from ledger.app.planning import plan_source
 from ledger.app.plans import Plan, Review, review_plan
 from ledger.app.policy import has_unrecorded_policy
 from ledger.app.runs import WaitOptions, get_run, wait_for_run
+from ledger.app.shortcut import Shortcut
 from ledger.app.submit import commit_plan, validate_reason
 from ledger.approvals import fingerprint_plan
 from ledger.core.errors import ApplyLedgerError, UsageError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
+from ledger.infrahub.revisions import Watch
 from ledger.plan import SavedPlan
 from ledger.plan.read import load_plan_artifact
 from ledger.projections.run import Run
@@ -57,6 +58,7 @@ class SyncResult(BaseModel):
     Attributes:
         outcome: ``unchanged`` if there was nothing new to write or record, ``declined`` if a plan was not confirmed,
             ``duplicate`` if the only changes already wait for a decision, and otherwise ``committed``.
+        shortcut: Whether nothing has changed since an earlier pass, so that no rows were read. ``plan`` is its plan.
         plan: The last plan of the pass. Its ``findings`` are the open problems.
         run: The run of the safe changes, or else of the held ones, or else the last of ``earlier_runs``.
         held_run: The run of the held changes, which may be from an earlier pass.
@@ -67,6 +69,7 @@ class SyncResult(BaseModel):
     model_config = ConfigDict(frozen=True)
 
     outcome: Outcome
+    shortcut: bool = False
     plan: Plan
     run: Run | None = None
     held_run: Run | None = None
@@ -142,8 +145,38 @@ class Pass:
 
     async def run(self) -> SyncResult:
         """Run the pass and record it as the status of the sync."""
+        shortcut = Shortcut(self.context, self.source, self.options, self.policy, self._get_retry_policy())
+        async with self._recording_failure():
+            check_source(self.context, self.source, self.options)
+            last_plan = await shortcut.check(may_release=self.prompts.release is not None)
+        result = None if last_plan is None else await self._repeat(last_plan)
+        if result is None:
+            result = await self._plan_and_apply(shortcut.watch)
+            if result.outcome in ("unchanged", "duplicate"):
+                shortcut.save(result.plan)
+        return result
+
+    async def _repeat(self, plan: Plan) -> SyncResult | None:
+        """Report and record the plan of an earlier pass again. Return None if its held changes no longer wait."""
+        held_run_id = plan.parts[-1].duplicate_of
+        held_run = None if held_run_id is None else await get_run(self.context, held_run_id)
+        if held_run is not None and (held_run.state != "waiting" or held_run.is_pending):
+            return None
+        self.context.reporter.info(f"Nothing has changed since plan {plan.run_id}, so no rows were read.")
+        report_warnings(self.context, self.source, plan.warnings)
+        await record_pass(self.context, get_sync_target(self.source), plan, succeeded=True, has_planned=False)
+        return SyncResult(
+            outcome="unchanged" if held_run is None else "duplicate",
+            shortcut=True,
+            plan=plan,
+            run=held_run,
+            held_run=held_run,
+            exit_code=ExitCode.DONE if held_run is None else held_run.exit_code,
+        )
+
+    async def _plan_and_apply(self, watch: Watch | None) -> SyncResult:
         while True:
-            plan = await self._plan()
+            plan = await self._plan(None if self._earlier_runs else watch)
             run = None
             if not plan.holds:
                 review = await review_plan(self.context, plan.run)
@@ -164,10 +197,13 @@ class Pass:
     def _is_unattended(self) -> bool:
         return self.prompts.confirm is None
 
-    async def _plan(self) -> Plan:
+    async def _plan(self, watch: Watch | None) -> Plan:
+        from ledger.app.planning import plan_source  # The planner is slow to import, and the shortcut does without it.
+
+        retry_policy = self._get_retry_policy()
         async with self._recording_failure():
             return await plan_source(
-                self.context, self.source, self.options, apply_here=True, retry_policy=self._get_retry_policy()
+                self.context, self.source, self.options, apply_here=True, retry_policy=retry_policy, watch=watch
             )
 
     def _get_retry_policy(self) -> RetryPolicy:

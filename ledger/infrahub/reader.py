@@ -10,7 +10,7 @@ object, and is checked only for the lists that a plan changes, together with the
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from typing import Any
 
@@ -24,6 +24,7 @@ from ledger.infrahub.nodes import iter_batches
 from ledger.infrahub.objects import FieldSelection, ObservedObject, Protection
 from ledger.infrahub.protection import ProtectionQuery
 from ledger.infrahub.responses import Ending, FailedExchange
+from ledger.infrahub.revisions import Watch
 from ledger.infrahub.schema import SchemaCache, fetch_schema
 from ledger.infrahub.settings import InfrahubSettings
 from ledger.infrahub.transport import TransportFactory
@@ -53,12 +54,14 @@ class InfrahubReader:
         schema_cache: SchemaCache | None = None,
         *,
         schema: DestinationSchema | None = None,
+        watch: Watch | None = None,
     ) -> None:
         self.branches = BranchClient(gateway)
         self._branch: Branch | None = None
         self._gateway = gateway
         self._schema_cache = schema_cache
-        self._schema = schema
+        self._schema = schema if watch is None else watch.schema
+        self._watch = watch
         self._page_size = gateway.settings.page_size
 
     @property
@@ -72,8 +75,19 @@ class InfrahubReader:
             self._schema = await fetch_schema(self._gateway, self._schema_cache)
         return self._schema
 
+    async def start_watch(self) -> Watch:
+        """Return a new watch, to which this reader adds every kind before it reads it."""
+        self._watch = await Watch.start(self._gateway, await self.schema())
+        return self._watch
+
+    async def watch_kinds(self, kinds: Iterable[str]) -> None:
+        """Add some kinds to the watch, if there is one."""
+        if self._watch is not None:
+            await self._watch.add(self._gateway, kinds)
+
     async def counts(self, kinds: Sequence[str]) -> Mapping[str, int]:
         """Return the current number of objects of each kind."""
+        await self.watch_kinds(kinds)  # In one request, instead of one for each.
         for kind in kinds:
             await self._require_kind(kind)
         counts: dict[str, int] = {}
@@ -225,6 +239,7 @@ class InfrahubReader:
                 found="no such kind",
                 next_action="load the schema that the mapping was made for, or correct the mapping",
             )
+        await self.watch_kinds([kind])  # Every read of objects comes through here.
         return definition
 
     def _build_incomplete_error(self, kind: str, reason: str) -> IncompleteExtractionError:
@@ -241,10 +256,11 @@ async def open_reader(
     factory: TransportFactory | None = None,
     schema_cache: SchemaCache | None = None,
     schema: DestinationSchema | None = None,
+    watch: Watch | None = None,
 ) -> AsyncIterator[InfrahubReader]:
-    """Open a reader for one branch. The schema is fetched on first use, unless ``schema`` is given."""
+    """Open a reader for one branch. The schema is fetched on first use, unless it is given or a ``watch`` has it."""
     async with open_gateway(settings, timeout=settings.read_timeout, factory=factory) as gateway:
-        yield InfrahubReader(gateway, schema_cache, schema=schema)
+        yield InfrahubReader(gateway, schema_cache, schema=schema, watch=watch)
 
 
 def _require_fields(kind: Kind, fields: FieldSelection) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Iterable
 from itertools import count
 
 from ledger.events.catalog import PolicyChanged
@@ -19,6 +20,17 @@ class SourceQueries:
     async def has_other_sources(self, binding_id: int, source: str) -> bool:
         """Return whether any source but ``source`` can have claims."""
         return bool(await self._session.fetch_value("has_other_sources", binding_id, source))
+
+    async def has_relevant_events(
+        self, binding_id: int, position: int, event_hash: bytes, source: str, kinds: Iterable[str]
+    ) -> bool:
+        """Return whether the log has changed since an event in a way that can affect a source's plan for some kinds.
+
+        It has if it no longer has that event, as after a restore.
+        """
+        pattern = f'kind":"({"|".join(kinds)})"'  # This also matches the ``peer_kind`` of a reference.
+        arguments = (binding_id, position, event_hash, source, pattern)
+        return bool(await self._session.fetch_value("has_relevant_events", *arguments))
 
     async def get_last_policy(self, binding_id: int) -> tuple[int, PolicyChanged]:
         """Return the position and body of the last ``policy.changed``, or 0 and the defaults."""

@@ -6,7 +6,6 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from diffsync.enum import DiffSyncFlags
 from pydantic import BaseModel
 
 from ledger.core.errors import ConfigurationError, Finding
@@ -116,6 +115,10 @@ def _unsupported_key_error(key: str, reason: str) -> ConfigurationError:
 
 
 def _check_flags(config: SyncConfiguration) -> Iterator[ConfigurationError]:
+    if not config.diffsync_flags:
+        return
+    from diffsync.enum import DiffSyncFlags  # Slow to import, and few files have flags.
+
     known = DiffSyncFlags.__members__
     for name in config.diffsync_flags:
         if name not in known:

@@ -6,12 +6,14 @@ and ``static: 0`` are valid constants.
 
 from __future__ import annotations
 
-from typing import Annotated, Any, Literal
+from typing import TYPE_CHECKING, Annotated, Any, Literal
 
-from diffsync.enum import DiffSyncFlags
 from pydantic import BaseModel, ConfigDict, Field, StringConstraints, field_validator
 
 from ledger.events.commit import SourceName
+
+if TYPE_CHECKING:
+    from diffsync.enum import DiffSyncFlags
 
 FilterOperation = Literal[
     "==",
@@ -145,6 +147,8 @@ class SyncConfiguration(ConfigTable):
     @property
     def flags(self) -> DiffSyncFlags:
         """``diffsync_flags`` combined into one value."""
+        from diffsync.enum import DiffSyncFlags  # Slow to import, and only the planner needs it.
+
         combined = DiffSyncFlags.NONE
         for name in self.diffsync_flags:
             combined |= DiffSyncFlags[name]

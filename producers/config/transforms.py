@@ -107,6 +107,15 @@ def compile_transform(transform: TransformTable) -> CompiledTransform:
     return CompiledTransform(field=transform.field, _template=template)
 
 
+def is_deterministic(transforms: Iterable[TransformTable]) -> bool:
+    """Return whether the results depend only on the row. A plug-in's filter may read a file, a server or the clock."""
+    text = " ".join(transform.expression for transform in transforms)
+    if not text:
+        return True
+    from_plugins = _load_environment().filters.keys() - FILTERS.keys()
+    return not any(name in text for name in ("random", "lipsum", *from_plugins))
+
+
 def find_transform_paths(transform: TransformTable) -> set[tuple[str, ...]] | None:
     """Return the paths that a valid expression may read, or None if it passes the whole row to a plug-in's filter."""
     environment = _load_environment()

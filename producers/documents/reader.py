@@ -66,6 +66,11 @@ def read_files(path: Path) -> list[DocumentFile]:
         raise DocumentRefusedError(report.findings) from exc
 
 
+def is_stream(path: Path) -> bool:
+    """Return whether a path can be read only once, as standard input and a pipe can."""
+    return path == Path("-") or not (path.is_file() or path.is_dir())
+
+
 def compute_digest(files: list[DocumentFile]) -> str:
     """Return the hexadecimal SHA-256 of the files' contents."""
     return hashlib.sha256(b"\0".join(file.content for file in files)).hexdigest()

@@ -42,6 +42,7 @@ from producers.planner.selection import Selection
 from producers.planner.templates import order_after_templates
 from producers.planner.triage import PlanPart, triage_changes
 from producers.run_directory import (
+    SHORTCUT_FILE,
     EndpointRows,
     RunRecord,
     create_run_directory,
@@ -89,6 +90,7 @@ class PlannedRun:
         filtered_rows: The number of rows that filters excluded, by mapping entry.
         source_rows: Row counts by endpoint.
         destination_read: Whether the destination was read in full.
+        full_read_due_at: When the caches stop serving the next plan. None if the plan was made without them.
         needs_second_pass: Whether there may be more to plan once Infrahub has copied the templates that the plan uses.
         held: The second plan of the pass, with the changes that wait for a person. If no change is safe, there is no
             second plan, and the manifest of this one has the holds.
@@ -108,6 +110,7 @@ class PlannedRun:
     filtered_rows: Mapping[str, int]
     source_rows: Mapping[str, EndpointRows]
     destination_read: ReadMode
+    full_read_due_at: datetime | None = None
     needs_second_pass: bool = False
     held: PlannedRun | None = None
     is_repeatable: bool = True
@@ -283,6 +286,7 @@ class Run:
             filtered_rows=record.filtered_rows,
             source_rows=record.source_rows,
             destination_read=self.cache.mode,
+            full_read_due_at=self.cache.expiry,
             duplicate_of=part.duplicate_of,
             selected=tuple(record.selected),
         )
@@ -304,6 +308,8 @@ def open_run(name: str, request: PlanRequest) -> Iterator[Run]:
     """
     sync_dir = request.root / name
     with reduce_gc_frequency(), lock_sync_directory(sync_dir):
+        # This run may find a change that no revision shows, and may never be applied. The next pass must look too.
+        (sync_dir / SHORTCUT_FILE).unlink(missing_ok=True)
         run = Run(name, request, create_run_directory(sync_dir, request.clock()))
         try:
             yield run

@@ -10,9 +10,9 @@ A plug-in is a class or function that takes ``settings`` and ``base_directory`` 
 - ``YIELDS_TEXT = True`` has text converted to the types of the mapped fields, as for CSV.
 - ``incomplete_read`` on the source says, after the last read, why rows may be missing. Deletes are then held.
 - ``list_endpoints()`` returns the names of all endpoints, so that ``doctor`` can report those that are not mapped.
-- ``read_revision(endpoints)`` returns a text that changes whenever the rows of those endpoints may have changed, or
-  None if it cannot tell. It lets a pass without changes skip the read, so it must be cheap. It is called on an
-  instance of its own, before the rows are read, and not at all by ``plan``.
+- ``read_revision(endpoints)``, if the plug-in is a class, returns a text that changes whenever the rows of those
+  endpoints may have changed, or None if it cannot tell. It lets a pass without changes skip the read, so it must be
+  cheap. It is called on an instance of its own, before the rows are read.
 - ``close()`` is called after the last read.
 
 The adapters of infrahub-sync are not plug-ins. :mod:`producers.sources.bridge` runs them.
@@ -195,6 +195,13 @@ def _translate_exceptions(source: str, action: str, secrets: Collection[str] = (
             f"The source {source!r} failed to {action}: {reason}.",
             next_action="check the plug-in and its settings; `apply-ledger --verbose` shows the traceback",
         ) from exc
+
+
+def has_revision(config: SyncConfiguration) -> bool:
+    """Return whether a configuration's source has ``read_revision``, without opening it."""
+    if config.uses_adapter:
+        return False
+    return hasattr(BUILT_IN_SOURCES.get(config.source.name) or _load_factory(config.source.name), "read_revision")
 
 
 def read_source_revision(source: Source, endpoints: Sequence[str]) -> str | None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import csv
+import hashlib
 import json
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
@@ -43,6 +44,17 @@ class FileSource:
     def list_endpoints(self) -> list[str]:
         """Return the names of the directory's files, without their suffix."""
         return [path.stem for path in self._directory.glob(f"*{self.SUFFIX}")]
+
+    def read_revision(self, endpoints: Sequence[str]) -> str:
+        """Return the hashes of the endpoints' files. Their times would miss an edit, or count a repeated export."""
+        digests = []
+        for path in map(self._resolve_path, endpoints):
+            try:
+                with path.open("rb") as file:
+                    digests.append(hashlib.file_digest(file, "sha256").hexdigest())
+            except OSError as exc:
+                raise _build_os_error(path, exc) from exc
+        return " ".join(digests)
 
     def _resolve_path(self, endpoint: str) -> Path:
         path = (self._directory / f"{endpoint}{self.SUFFIX}").resolve()
@@ -169,7 +181,7 @@ class CsvSource(FileSource):
         Raises:
             SourceUnreadableError: The file is not valid CSV, or a row does not fit the header.
         """
-        path = self._resolve_path(endpoint.removesuffix(self.SUFFIX))
+        path = self._resolve_path(endpoint)
         encoding = self._settings.encoding
         try:
             with path.open(encoding=encoding, newline="") as file:
@@ -191,6 +203,9 @@ class CsvSource(FileSource):
             raise build_setting_error("encoding", f"names the unknown encoding {encoding!r}") from exc
         except OSError as exc:
             raise _build_os_error(path, exc) from exc
+
+    def _resolve_path(self, endpoint: str) -> Path:
+        return super()._resolve_path(endpoint.removesuffix(self.SUFFIX))
 
 
 def _parse_header(cells: Sequence[str]) -> list[str]:

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Collection, Iterator, Mapping
+from collections.abc import Awaitable, Collection, Iterator, Mapping, Sequence
 from functools import cached_property
 from pathlib import Path
 from typing import Any, ClassVar, TypeVar
 
 from ledger.core.errors import ApplyLedgerError
-from ledger.core.schema import Kind
+from ledger.core.schema import DestinationSchema, Kind
 from ledger.core.text import with_close_match
 from ledger.infrahub.objects import FieldSelection, PeerPointer
 from ledger.infrahub.reader import InfrahubReader
@@ -49,8 +49,20 @@ class InfrahubSource:
     def rows(self, endpoint: str) -> Iterator[Mapping[str, Any]]:
         """Yield all objects of a kind, with the fields that the mapping reads."""
         kind = self._get_kind(endpoint)
-        paths = self._context.find_paths(endpoint) or {(name,) for name in (*kind.attributes, *kind.relationships)}
-        return self._read(kind, frozenset(paths))
+        return self._read(kind, self._find_paths(kind))
+
+    def read_revision(self, endpoints: Sequence[str]) -> str | None:
+        """Return the revision of the endpoints' kinds, and of all kinds that the mapping can reach from them."""
+        watch = self._wait(self._reader.start_watch())
+        kinds: set[str] = set()
+        for kind in map(self._get_kind, endpoints):
+            kinds |= _find_reachable_kinds(watch.schema, kind, self._find_paths(kind))
+        self._wait(self._reader.watch_kinds(kinds))
+        return None if watch.revision is None else watch.revision.model_dump_json()
+
+    def _find_paths(self, kind: Kind) -> _Paths:
+        every_field = {(name,) for name in (*kind.attributes, *kind.relationships)}
+        return frozenset(self._context.find_paths(kind.kind) or every_field)
 
     @cached_property
     def _reader(self) -> InfrahubReader:
@@ -110,6 +122,16 @@ def _group_by_field(paths: _Paths) -> dict[str, _Paths]:
         if len(path) > 1:
             groups[path[0]] |= {path[1:]}
     return groups
+
+
+def _find_reachable_kinds(schema: DestinationSchema, kind: Kind, paths: _Paths) -> set[str]:
+    """Return a kind, and the kinds of the peers along the paths."""
+    kinds = {kind.kind}
+    for name, peer_paths in _group_by_field(paths).items():
+        if name in kind.relationships:
+            for peer in schema.concrete_kinds(kind.relationships[name].peer):
+                kinds |= _find_reachable_kinds(schema, schema.kinds[peer], peer_paths)
+    return kinds
 
 
 def _select_fields(kind: Kind, names: Collection[str]) -> FieldSelection:

@@ -9,6 +9,27 @@ select exists (
       and ((select min(source) <> $2 or max(source) <> $2 from ledger.artifact where binding_id = b.id)
            or exists (select from ledger.event where binding_id = b.id and kind = 'ownership.transferred')));
 
+-- name: has_relevant_events
+-- Whether the event at position $2 lacks the hash $3, or a later event can affect the plans of source $4. Every kind of
+-- event can, except those listed here. Another source's run can if its operations or claims match the pattern $5.
+with later as (
+    select distinct kind, run_id from ledger.event
+    where binding_id = $1 and position > $2 and kind not in ('writer.opened', 'checkpoint.published')
+), unrelated_run as materialized (
+    select i.run_id from ledger.inbox i
+    where i.binding_id = $1 and i.kind = 'commit' and i.run_id in (select run_id from later) and i.source <> $4
+      and not exists (
+          select from ledger.artifact a join ledger.plan p on p.checksum = a.plan_checksum
+          where (a.binding_id, a.run_id) = ($1, i.run_id)
+            and (p.claims ~ $5
+                 or exists (select from ledger.plan_operation where plan_checksum = p.checksum and line ~ $5)))
+)
+select $2 > 0 and not exists (select from ledger.event where (binding_id, position, hash) = ($1, $2, $3))
+    or exists (
+        select from later
+        where split_part(kind, '.', 1) not in ('plan', 'run', 'operation', 'approval')
+           or not exists (select from unrelated_run where run_id = later.run_id));
+
 -- name: policy_at
 -- The last policy.changed up to position $2, or of the whole log if that is null.
 select position, body from ledger.event

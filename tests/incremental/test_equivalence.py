@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.live.infrahub import LiveBranch, LiveInfrahub
-from tests.support.harness.hand_edits import HandEdits
+from tests.support.harness.hand_edits import TAG, HandEdits
 from tests.support.harness.real_writer import REAL_SCHEMA, TOKEN
 from tests.support.servers.sandbox import RunningSandbox
 
@@ -43,3 +43,24 @@ async def test_plans_agree_after_edits_arrive_from_another_branch(
     main.query(f'mutation {{ Branch{action}(data: {{name: "{branch.name}"}}) {{ ok }} }}')
 
     await hand.assert_plans_agree(read)
+
+
+@pytest.mark.parametrize("on_main", [True, False])
+async def test_every_edit_moves_the_revision(main: LiveBranch, tmp_path: Path, on_main: bool) -> None:
+    hand = HandEdits(main if on_main else main.infrahub.new_branch(), tmp_path, is_sandbox=True)
+
+    await hand.check_revisions(hand.prepare_edits(all_effective=True))
+
+
+@pytest.mark.parametrize("action", ["Merge", "Rebase"])
+async def test_merge_and_rebase_move_the_revision_even_without_a_new_time(
+    main: LiveBranch, tmp_path: Path, action: str
+) -> None:
+    branch = main.infrahub.new_branch()
+    hand = HandEdits(main if action == "Merge" else branch, tmp_path, is_sandbox=True)
+    hand.create(TAG)
+    before = await hand.plan_and_watch()
+
+    main.query(f'mutation {{ Branch{action}(data: {{name: "{branch.name}"}}) {{ ok }} }}')
+
+    assert await hand.read_revision(before) != before

@@ -111,6 +111,20 @@ async def test_plans_agree_after_edits_of_objects_made_on_a_branch(live_branch: 
     await hand.check(hand.prepare_edits(), seed=2, rounds=1)
 
 
+@pytest.mark.parametrize("on_main", [True, False])
+async def test_every_edit_moves_the_revision(
+    live_infrahub: LiveInfrahub, tmp_path: Path, request: pytest.FixtureRequest, on_main: bool
+) -> None:
+    if on_main and not live_infrahub.is_disposable:
+        pytest.skip("only a disposable server lends its default branch to tests")
+    hand = HandEdits(LiveBranch(live_infrahub, "main") if on_main else request.getfixturevalue("live_branch"), tmp_path)
+    try:
+        await hand.check_revisions([*hand.prepare_edits(all_effective=True), *hand.prepare_profile_edits()])
+    finally:
+        for node_id in reversed(list(hand.kinds)) if on_main else ():
+            hand.delete(node_id)
+
+
 TAG_MAPPING = [entry("BuiltinTag", "tags", ["name"], mapped("name"), mapped("description"))]
 TAG_UPSERT = """mutation($name: String!, $text: String!) {
   BuiltinTagUpsert(data: {name: {value: $name}, description: {value: $text}}) { ok }

@@ -15,6 +15,7 @@ import asyncio
 import json
 from collections import defaultdict
 from collections.abc import AsyncIterator, Collection, Mapping, Sequence
+from datetime import datetime
 from sys import intern
 
 from pydantic import Field
@@ -61,11 +62,13 @@ class CachingReader:
     Attributes:
         mode: ``incremental`` if :meth:`open` found a usable cache.
         cursors: The latest update time of each kind.
+        expiry: When the cache that :meth:`save` has written stops being usable.
     """
 
     def __init__(self, reader: InfrahubReader, policy: CachePolicy | None = None) -> None:
         self.mode: ReadMode = "full"
         self.cursors: dict[str, str | None] = {}
+        self.expiry: datetime | None = None
         self._reader = reader
         self._policy = policy
         self._previous: _Cache | None = None  # What the last read saw. None in a full read.
@@ -122,6 +125,7 @@ class CachingReader:
         """
         if self._policy is not None and self._current is not None:
             await asyncio.to_thread(self._current.save, self._policy)
+            self.expiry = self._current.get_expiry(self._policy)
         self._previous = self._current = None  # Planning needs the memory.
 
     def describe(self) -> str:

@@ -12,7 +12,8 @@ import pytest
 
 from consumers.writer.hooks import Failpoint
 from consumers.writer.writer import BindingWriter
-from ledger.app import Application, apply, sync
+from ledger.app import Application, apply, planning
+from ledger.app.inputs import ResolvedSource
 from ledger.app.planning import plan_source
 from ledger.app.plans import Plan
 from ledger.app.schedules import SyncStatus, get_sync, run_pass
@@ -65,11 +66,11 @@ class ScheduledDelivery:
     def __init__(self, app: Application, admin_dsn: str, monkeypatch: pytest.MonkeyPatch) -> None:
         self._app = app
         self._admin_dsn = admin_dsn
-        self._coverage: list[CoverageLine] = []
+        self._coverage: dict[str, list[CoverageLine]] = {}  # Of the last plan of each source, which a pass may repeat.
         self._failpoint: Failpoint | None = None
         self._is_dead = False
         self._create_writer = apply.create_writer
-        monkeypatch.setattr(sync, "plan_source", self._plan_and_read_coverage)
+        monkeypatch.setattr(planning, "plan_source", self._plan_and_read_coverage)
         monkeypatch.setattr(apply, "create_writer", self._create_mortal_writer)
 
     async def run_pass(self, source: str) -> PassReport:
@@ -79,7 +80,7 @@ class ScheduledDelivery:
             async with self._restarting_after_crash():
                 assert await run_pass(self._app, entry), "The pass found its source busy."
                 is_complete = True
-        return PassReport(await get_sync(self._app, source), self._coverage)
+        return PassReport(await get_sync(self._app, source), self._coverage.get(source, []))
 
     async def apply_queued_runs(self) -> None:
         ledger = await self._app.get_ledger()
@@ -90,12 +91,14 @@ class ScheduledDelivery:
     def crash_at(self, failpoint: Failpoint) -> None:
         self._failpoint = failpoint
 
-    async def _plan_and_read_coverage(self, *arguments: Any, **options: Any) -> Plan:
+    async def _plan_and_read_coverage(
+        self, app: Application, source: ResolvedSource, *arguments: Any, **options: Any
+    ) -> Plan:
         """Read the coverage at once, because a pass removes the files of the plans that it does not commit."""
-        plan = await plan_source(*arguments, **options)
-        self._coverage = []
+        plan = await plan_source(app, source, *arguments, **options)
+        self._coverage[source.name] = []
         for part in plan.parts:
-            self._coverage += read_coverage(part.run_dir)
+            self._coverage[source.name] += read_coverage(part.run_dir)
         return plan
 
     def _create_mortal_writer(self, *arguments: Any) -> BindingWriter:

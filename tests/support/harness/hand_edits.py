@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 from typing import Any
 
 from pydantic import SecretStr
 
-from ledger.infrahub.reader import open_reader
+from ledger.infrahub.reader import InfrahubReader, open_reader
+from ledger.infrahub.revisions import Revision, Watch
 from ledger.infrahub.schema import SchemaCache
 from ledger.infrahub.settings import InfrahubSettings
 from ledger.plan.read import read_raw_artifact
@@ -67,8 +69,9 @@ class HandEdits:
         query = f"mutation($data: {kind}{verb}Input!) {{ result: {kind}{verb}(data: $data) {{ {selection} }} }}"
         return self.branch.query(query, {"data": data})["result"]
 
-    def prepare_edits(self) -> list[Edit]:
-        """Return edits that share no object, so that none can reveal another."""
+    def prepare_edits(self, *, all_effective: bool = False) -> list[Edit]:
+        """Return edits that share no object, so that none can reveal another. By default, one changes nothing."""
+        spare_tag = self.create(TAG)
         tags, groups = ([self.create(kind) for _ in range(4)] for kind in (TAG, GROUP))
         tagged = [self.create(SITE, tags=[{"id": tag}]) for tag in tags[:3]]
         grouped = [self.create(SITE, site_group={"id": group}) for group in groups[:2]]
@@ -80,7 +83,7 @@ class HandEdits:
             lambda: self.update(twice_tagged, tags=pair[:1]),
             lambda: self.update(sites[0], facility={"value": "by hand"}),
             lambda: self.update(sites[1], site_group={"id": groups[2]}),
-            lambda: self.update(sites[2], tags=[]),  # Changes nothing.
+            lambda: self.update(sites[2], tags=[{"id": spare_tag}] if all_effective else []),
             lambda: self.relate("Add", sites[3], "tags", tags[3]),
             lambda: self.relate("Remove", tagged[0], "tags", tags[0]),
             lambda: self.update(tags[1], name={"value": "edited-name"}),
@@ -109,10 +112,13 @@ class HandEdits:
             lambda: self.delete(profiles[2]),
         ]
 
-    async def plan(self, **options: Any) -> PlannedRun:
-        loaded = write_config(self._folder, self._rows, _MAPPING, incremental={"full_resync_every": 0})
+    def _open_reader(self, watch: Watch | None = None) -> AbstractAsyncContextManager[InfrahubReader]:
         settings = InfrahubSettings(url=self.branch.url, branch=self.branch.name, token=SecretStr(self.branch.token))
-        async with open_reader(settings, schema_cache=SchemaCache(self._folder / "schemas")) as reader:
+        return open_reader(settings, schema_cache=SchemaCache(self._folder / "schemas"), watch=watch)
+
+    async def plan(self, watch: Watch | None = None, **options: Any) -> PlannedRun:
+        loaded = write_config(self._folder, self._rows, _MAPPING, incremental={"full_resync_every": 0})
+        async with self._open_reader(watch) as reader:
             # A device type cannot lose its manufacturer.
             request = build_request(reader, self._folder, continue_on_error=True, **options)
             return await make_plan(loaded, request)
@@ -133,3 +139,29 @@ class HandEdits:
             for edit in edits[number::rounds]:
                 edit()
             await self.assert_plans_agree()
+
+    async def plan_and_watch(self) -> Revision:
+        """Plan, and return the revision of all that the planner has read."""
+        async with self._open_reader() as reader:
+            watch = await reader.start_watch()
+        await self.plan(watch)
+        assert watch.revision is not None
+        return watch.revision
+
+    async def read_revision(self, earlier: Revision) -> Revision:
+        """Return the current revision of the same kinds."""
+        async with self._open_reader() as reader:
+            watch = await reader.start_watch()
+            await reader.watch_kinds(earlier.kinds)
+        assert watch.revision is not None
+        return watch.revision
+
+    async def check_revisions(self, edits: list[Edit]) -> None:
+        """Check that the revision stands still without an edit, and moves with each."""
+        before = await self.plan_and_watch()
+        assert await self.read_revision(before) == before
+        for number, edit in enumerate(edits):
+            edit()
+            after = await self.read_revision(before)
+            assert (after.kinds, after.links) != (before.kinds, before.links), f"Edit {number} went unnoticed."
+            before = after

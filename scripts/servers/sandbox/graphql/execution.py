@@ -186,6 +186,9 @@ class Engine:
             filters = context.get_arguments(_get_root_fields(self.schema.query_type)[name], root.selected.node)
             result = proposed_changes.list_proposed_changes(self.store.proposed_changes, filters)
             return proposed_changes.select_fields(result, root.selected, plan.selector)
+        if name == "Relationship":
+            definition = _get_root_fields(self.schema.query_type)[name]
+            return {"count": context.branch.count_links(context.get_arguments(definition, root.selected.node)["ids"])}
         return "Query"
 
     def _parse_mutation(self, root: RootField, variables: dict[str, Any]) -> MutationField:

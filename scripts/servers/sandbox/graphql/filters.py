@@ -12,6 +12,8 @@ from scripts.servers.sandbox.model.records import Node
 Matches = dict[str, Node]
 
 _PAGING = frozenset({"offset", "limit", "order"})
+_NEWEST_FIRST = [{"field": "node_metadata__updated_at", "direction": "DESC"}]
+"""The only value of ``order.by`` that the sandbox knows."""
 
 
 def find(branch: BranchStore, kind_name: str, arguments: Mapping[str, Any]) -> Iterable[Node]:
@@ -44,6 +46,8 @@ def sort_nodes(
 ) -> list[Node]:
     """Sort by the kind's ``order_by`` unless the request disables it, then by id so that pages are stable."""
     by_id = sorted(nodes, key=lambda node: node.id)
+    if (arguments.get("order") or {}).get("by") == _NEWEST_FIRST:
+        return sorted(by_id, key=lambda node: node.get_update_time() or "", reverse=True)
     if kind is None or not kind.order_by or (arguments.get("order") or {}).get("disable"):
         return by_id
     return sorted(by_id, key=lambda node: [_get_sort_key(branch, node, path) for path in kind.order_by])

@@ -215,7 +215,7 @@ class Projector:
 
 def _get_node_time(node: Node, name: str) -> str | None:
     if name == "updated_at":
-        return node.updated_at and max(filter(None, (node.created_at, node.linked_at, *node.changed_at.values())))
+        return node.get_update_time()
     return node.created_at if name == "created_at" else None
 
 

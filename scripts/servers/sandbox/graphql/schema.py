@@ -72,7 +72,11 @@ class _SchemaBuilder:
         self._model = model
         self._order = GraphQLInputObjectType(
             "OrderInput",
-            {"disable": GraphQLInputField(GraphQLBoolean), "node_metadata": GraphQLInputField(GENERIC_SCALAR)},
+            {
+                "disable": GraphQLInputField(GraphQLBoolean),
+                "node_metadata": GraphQLInputField(GENERIC_SCALAR),
+                "by": GraphQLInputField(GENERIC_SCALAR),
+            },
         )
         self._delete_input = _build_input_type("DeleteInput", {"id": GraphQLString})
         self._context_input = GraphQLInputObjectType(
@@ -115,6 +119,10 @@ class _SchemaBuilder:
             name: GraphQLField(GraphQLNonNull(page), self._build_list_arguments(name))
             for name, page in self._pages.items()
         }
+        queries["Relationship"] = GraphQLField(
+            GraphQLObjectType("Relationships", {"count": GraphQLField(GraphQLInt)}),
+            {"ids": _build_string_list(), "limit": GraphQLArgument(GraphQLInt)},
+        )
         mutations: dict[str, GraphQLField] = {}
         for kind in self._model.nodes():
             mutations.update(self._build_mutations(kind))

@@ -60,6 +60,13 @@ class BranchStore:
         """Return the number of objects of a kind or generic."""
         return sum(len(self.by_kind[concrete]) for concrete in self.model.concrete(name))
 
+    def count_links(self, identifiers: Collection[str]) -> int:
+        """Return the number of links whose relationships have one of the identifiers."""
+        ends = 0
+        for node in self.nodes.values():
+            ends += sum(len(peers) for slot, peers in node.peers.items() if slot.rpartition(" ")[0] in identifiers)
+        return ends // 2
+
     def add(self, node: Node) -> None:
         """Add a new object, and create the reverse edges on its peers."""
         self._notify(node)

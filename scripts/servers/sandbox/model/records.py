@@ -77,6 +77,10 @@ class Node:
             return value
         return self.kind.attributes[name].default if value is None or value == NULL_TEXT else value
 
+    def get_update_time(self) -> str | None:
+        """Return the time that ``node_metadata`` shows: that of the last change of an attribute or a link."""
+        return self.updated_at and max(filter(None, (self.created_at, self.linked_at, *self.changed_at.values())))
+
     def is_default(self, name: str) -> bool:
         """Return whether the attribute has its default value, or a null that reads as the default."""
         if name in self.defaults:

@@ -1,0 +1,303 @@
+"""The shortcut of a pass: if nothing that the last plan depended on has changed, its report is repeated (ADR 0043).
+
+A pass that had nothing to commit saves the *revisions* of its inputs, each of which it has read before the input
+itself. The next pass reads them again, at a cost that does not depend on the number of objects. A wrong shortcut would
+stop a sync silently, so whatever cannot be compared counts as changed, and all planning removes what was saved.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import json
+import os
+from dataclasses import asdict, replace
+from importlib.metadata import version
+from pathlib import Path
+from typing import Any
+
+from pydantic import AwareDatetime, BaseModel, SecretStr
+from pydantic_core import to_jsonable_python
+
+from ledger.app.context import Context
+from ledger.app.destinations import get_schema_cache, open_infrahub_connector
+from ledger.app.inputs import ResolvedSource
+from ledger.app.passes import get_sync_target
+from ledger.app.plans import Plan
+from ledger.app.policy import has_unrecorded_policy
+from ledger.core.errors import ApplyLedgerError
+from ledger.events.commit import Policy
+from ledger.infrahub.reader import InfrahubReader, open_reader
+from ledger.infrahub.revisions import Revision, Watch
+from ledger.plan.files import write_durably
+from ledger.retries import RetryPolicy
+from ledger.store.errors import LedgerUnavailableError
+from ledger.store.log import BindingRow
+from producers.config.loader import LoadedConfiguration
+from producers.config.settings import expand_variables
+from producers.config.transforms import is_deterministic
+from producers.documents.reader import compute_digest, is_stream, read_files
+from producers.planner.request import PlanOptions
+from producers.run_directory import SHORTCUT_FILE
+from producers.sources import close_source, has_revision, open_source, read_source_revision
+from producers.sources.context import SourceContext
+
+
+class _Head(BaseModel):
+    """The last event of a log. The defaults stand for an empty one."""
+
+    position: int = 0
+    hash: str = bytes(32).hex()
+
+
+class _Revisions(BaseModel):
+    """What a plan depends on, apart from the destination and the time.
+
+    Attributes:
+        configuration: A hash of the sync's file, its variables, the settings, the options and the product's version.
+        source: A hash of the source's revision, and of the settings with which it was read.
+        heads: Those of the destination's log and of its default branch's log, by branch.
+        approve_deletes: Whether a schedule makes the source's deletes wait. No event records that.
+    """
+
+    configuration: str
+    source: str
+    heads: dict[str, _Head]
+    approve_deletes: bool
+
+
+class _SavedPass(BaseModel):
+    """A pass that had nothing to commit.
+
+    Attributes:
+        postponed: The positions of the failed or unstable writes that were not due for a retry.
+    """
+
+    revisions: _Revisions
+    destination: Revision
+    postponed: list[int]
+    started_at: AwareDatetime
+    full_read_due_at: AwareDatetime
+    plan: Plan
+
+
+class Shortcut:
+    """The shortcut of one pass. Call :meth:`check`. If the pass then plans and commits nothing, call :meth:`save`.
+
+    Attributes:
+        watch: Give this to the planner's reader, so that the destination's revision covers every kind that it reads.
+    """
+
+    def __init__(
+        self, context: Context, source: ResolvedSource, options: PlanOptions, policy: Policy, retry_policy: RetryPolicy
+    ) -> None:
+        self.watch: Watch | None = None
+        self._context = context
+        self._source = source
+        self._options = options
+        self._policy = policy
+        self._retry_policy = retry_policy
+        self._path = context.settings.cache_dir / source.name / SHORTCUT_FILE
+        self._started_at = context.clock()
+        self._revisions: _Revisions | None = None
+        self._postponed: list[int] = []
+
+    async def check(self, *, may_release: bool) -> Plan | None:
+        """Return the last plan if a new one would be the same, or else None. Report which it is, and why.
+
+        With ``may_release``, a person can release held changes, and must be shown a new plan of them.
+
+        Raises:
+            ApplyLedgerError: The destination cannot be read.
+        """
+        if self._options.only or not self._options.use_cache:
+            return None
+        source_revision = await _read_source_revision(self._context, self._source)
+        if source_revision is None:
+            return None
+        settings = self._source.build_infrahub_settings(self._context.settings)
+        try:
+            async with open_reader(settings, schema_cache=get_schema_cache()) as reader:
+                watch = await reader.start_watch()
+                revisions = await self._read_revisions(source_revision, watch.default_branch)
+                saved = _load(self._path)
+                reason = None if saved is None else await self._find_change(saved, revisions, reader, watch)
+            if saved is not None and may_release and _has_held_changes(saved.plan):
+                reason = reason or "changes are held"
+            # A write that is left out is always a problem, so a plan without problems saves these queries.
+            if saved is None or reason or saved.plan.findings:
+                self._postponed = await self._list_postponed()
+        except LedgerUnavailableError:  # Planning reports this.
+            return None
+        self.watch, self._revisions = watch, revisions
+        if saved is None:
+            return None
+        if saved.plan.findings and self._postponed != saved.postponed:
+            reason = reason or "a retry is due"
+        if reason:
+            self._context.reporter.info(f"Planning, because {reason}.")
+            return None
+        if revisions.heads != saved.revisions.heads:  # The next pass need not look at the same events again.
+            _write(self._path, saved.model_copy(update={"revisions": revisions}))
+        return saved.plan
+
+    def save(self, plan: Plan) -> None:
+        """Let later passes repeat a plan that was made after :meth:`check`, and had nothing to commit."""
+        if self._revisions is None or self.watch is None or self.watch.revision is None:
+            return
+        if plan.claims_count is None or plan.full_read_due_at is None:  # It was made without ownership, or the cache.
+            return
+        saved = _SavedPass(
+            revisions=self._revisions,
+            destination=self.watch.revision,
+            postponed=self._postponed,
+            started_at=self._started_at,
+            full_read_due_at=plan.full_read_due_at,
+            plan=plan,
+        )
+        _write(self._path, saved)
+
+    async def _read_revisions(self, source_revision: str, default_branch: str) -> _Revisions:
+        heads = {}
+        for branch in (self._source.destination.binding.branch, default_branch):
+            row = await self._get_binding(branch)
+            heads[branch] = _Head() if row is None else _Head(position=row.head_position, hash=row.head_hash.hex())
+        ledger = await self._context.get_ledger()
+        row = await self._get_binding(self._source.destination.binding.branch)
+        return _Revisions(
+            configuration=self._hash_configuration(),
+            source=source_revision,
+            heads=heads,
+            approve_deletes=row is not None and self._source.name in await ledger.list_approve_deletes(row.id),
+        )
+
+    def _hash_configuration(self) -> str:
+        source = self._source
+        # A pass that was asked for a full read makes the same plan as the next one, which is not.
+        options = asdict(replace(self._options, full_extract=False))
+        declared_policy = self._context.settings.get_declared_policy(source.destination.binding)
+        parts = [version("apply-ledger"), options, self._policy, source.destination, declared_policy]
+        if isinstance(source.content, LoadedConfiguration):
+            settings = source.content.config.destination.settings
+            lineage = expand_variables({role: settings.get(role) for role in ("source", "owner")}, os.environ)
+            parts += [source.content.path, source.content.config_version, lineage]
+        return _hash(parts, salt=source.name)
+
+    async def _find_change(
+        self, saved: _SavedPass, revisions: _Revisions, reader: InfrahubReader, watch: Watch
+    ) -> str | None:
+        """Return why the last plan may be out of date, or None. The destination comes last, because it costs most."""
+        if self._options.full_extract or not saved.started_at <= self._started_at < saved.full_read_due_at:
+            return "a full read is due"
+        if revisions.configuration != saved.revisions.configuration:
+            return "the configuration or the options have changed"
+        if revisions.source != saved.revisions.source:
+            return "the source has changed"
+        if await self._has_ledger_changed(saved, revisions):
+            return "the ledger has changed"
+        if not any(part.run_dir.is_dir() for part in saved.plan.parts):
+            return "the last plan has been removed"
+        await reader.watch_kinds(saved.destination.kinds)
+        if watch.revision != saved.destination:
+            return "the destination has changed"
+        return None
+
+    async def _has_ledger_changed(self, saved: _SavedPass, revisions: _Revisions) -> bool:
+        ledger = await self._context.get_ledger()
+        if revisions.approve_deletes != saved.revisions.approve_deletes:
+            return True
+        for branch, head in saved.revisions.heads.items():
+            if revisions.heads.get(branch) == head:
+                continue
+            row = await self._get_binding(branch)
+            if row is None or await ledger.has_relevant_events(
+                row.id, head.position, bytes.fromhex(head.hash), self._source.name, saved.destination.kinds
+            ):
+                return True
+        return await has_unrecorded_policy(self._context, self._source.destination)
+
+    async def _list_postponed(self) -> list[int]:
+        ledger = await self._context.get_ledger()
+        row = await self._get_binding(self._source.destination.binding.branch)
+        if row is None:
+            return []
+        await ledger.wait_for_ownership(row.id)  # Then the tables have every run that the planner will see.
+        failed = await ledger.list_failed_writes(row.id, self._source.name)
+        unstable = await ledger.list_unstable_writes(row.id, get_sync_target(self._source))
+        attempts = [write.attempts for write in failed] + [write.attempts for write in unstable]
+        return sorted(item.position for item in attempts if self._retry_policy.leaves_out(item, self._started_at))
+
+    async def _get_binding(self, branch: str) -> BindingRow | None:
+        ledger = await self._context.get_ledger()
+        return await ledger.get_binding(self._source.destination.binding.model_copy(update={"branch": branch}))
+
+
+async def _read_source_revision(context: Context, source: ResolvedSource) -> str | None:
+    """Return a hash that changes with the source's rows, or None if there is none. Planning reports any error."""
+    try:
+        if isinstance(source.content, LoadedConfiguration):
+            parts = await _read_configured_source(context, source, source.content)
+        else:
+            parts = _read_document(source.content)
+    except ApplyLedgerError:
+        return None
+    return None if parts is None else _hash(parts, salt=source.name)
+
+
+async def _read_configured_source(
+    context: Context, source: ResolvedSource, loaded: LoadedConfiguration
+) -> list[Any] | None:
+    config = loaded.config
+    if not has_revision(config) or not all(is_deterministic(entry.transforms) for entry in config.schema_mapping):
+        return None
+    settings = expand_variables(config.source.settings, os.environ)
+    endpoints = sorted({entry.mapping for entry in config.schema_mapping if entry.mapping})
+    async with open_infrahub_connector(source.build_infrahub_settings(context.settings)) as connector:
+        opened = open_source(
+            config.source.name,
+            settings=settings,
+            base_directory=loaded.base_directory,
+            overridden=loaded.source_settings,
+            context=SourceContext(os.environ, config.schema_mapping, connector),
+        )
+        try:
+            revision = await asyncio.to_thread(read_source_revision, opened, endpoints)
+            # A source may complete its settings from the environment.
+            completed = [getattr(opened, name, None) for name in ("effective_settings", "location")]
+        finally:
+            close_source(opened)
+    return None if revision is None else [revision, settings, completed]
+
+
+def _read_document(path: Path) -> list[Any] | None:
+    if is_stream(path):  # It can be read only once.
+        return None
+    files = read_files(path)
+    return [[file.name for file in files], compute_digest(files)]
+
+
+def _hash(parts: list[Any], *, salt: str) -> str:
+    """Return a hash of some values. They can include credentials, so it is salted and slow to compute (G12)."""
+    text = json.dumps(parts, default=_encode)
+    return hashlib.scrypt(text.encode(), salt=salt.encode(), n=2**12, r=8, p=1, dklen=16).hex()
+
+
+def _encode(value: Any) -> Any:
+    if isinstance(value, SecretStr):
+        return value.get_secret_value()
+    return to_jsonable_python(value, fallback=repr)
+
+
+def _has_held_changes(plan: Plan) -> bool:
+    return any(part.holds for part in plan.parts)
+
+
+def _load(path: Path) -> _SavedPass | None:
+    try:
+        return _SavedPass.model_validate_json(path.read_bytes())
+    except (OSError, ValueError):  # This includes a file in another version's format.
+        return None
+
+
+def _write(path: Path, saved: _SavedPass) -> None:
+    write_durably(path, saved.model_dump_json().encode())

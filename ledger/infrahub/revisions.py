@@ -1,0 +1,145 @@
+"""Telling whether any object of some kinds has changed, without listing them (ADR 0043).
+
+The revision of a kind is the number of its objects and their newest update times. A create or an edit adds a time, and
+a delete lowers the number. Infrahub moves no time for some changes, so a revision has further parts:
+
+- A merge stamps its objects with the time at which it began, and a rebase brings in old times. Both show in the list of
+  branches.
+- On a branch other than the default one, removing a link that was made there leaves no time. Links are counted there.
+- On the default branch, a new object does not move the times of its peers. Whoever reads a relationship must therefore
+  also watch the kinds of its peers.
+- A branch-agnostic attribute can be edited from another branch, which nothing shows. Its kind has no revision.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, Self
+
+from pydantic import BaseModel
+
+from ledger.core.schema import DestinationSchema, Kind
+from ledger.infrahub import queries
+from ledger.infrahub.errors import DestinationReadError, DestinationUnavailableError
+from ledger.infrahub.gateway import InfrahubGateway
+from ledger.infrahub.nodes import iter_batches
+
+_NEWEST = 10
+"""The number of update times per kind. One is too few: a slow write can become visible after a later one."""
+
+_KINDS_PER_REQUEST = 20
+_NEWEST_FIRST = 'order: { by: [{ field: "node_metadata__updated_at", direction: DESC }] }'
+
+
+class Revision(BaseModel):
+    """The state of some kinds on one branch. It is only good for comparing.
+
+    Attributes:
+        branches: The id, status and base of the branch, and of those that can be merged into it, by name.
+        kinds: The number of objects and their newest update times, by kind.
+        links: The number of links, by the identifier of their relationship.
+    """
+
+    schema_hash: str | None
+    branches: dict[str, str]
+    kinds: dict[str, tuple[int, list[str]]] = {}
+    links: dict[str, int] = {}
+
+
+class Watch:
+    """Collects the revision of each kind before that kind is first read.
+
+    Attributes:
+        schema: The schema that the revision describes.
+        default_branch: The name of the server's default branch.
+        revision: None once a kind has been added whose changes could go unnoticed.
+    """
+
+    def __init__(self, schema: DestinationSchema, default_branch: str, revision: Revision | None) -> None:
+        self.schema = schema
+        self.default_branch = default_branch
+        self.revision = revision
+
+    @classmethod
+    async def start(cls, gateway: InfrahubGateway, schema: DestinationSchema) -> Self:
+        """Read the branches, and return a watch without kinds.
+
+        Raises:
+            DestinationReadError: The request failed.
+        """
+        query = "query Branches { Branch { id name status branched_from is_default } }"
+        data = await gateway.fetch(query, {}, "the branches")
+        own_branch = gateway.settings.binding.branch
+        with gateway.parsing("the branches"):
+            (default_branch,) = [item["name"] for item in data["Branch"] if item["is_default"]]
+            branches = {}
+            for item in data["Branch"]:
+                if own_branch in (item["name"], default_branch):  # Only the default branch receives merges.
+                    branches[item["name"]] = f"{item['id']} {item['status']} {item['branched_from']}"
+            revision = Revision(schema_hash=schema.hash, branches=branches)
+        return cls(schema, default_branch, revision if schema.hash else None)
+
+    async def add(self, gateway: InfrahubGateway, names: Iterable[str]) -> None:
+        """Read the revisions of the kinds that are not watched yet.
+
+        Raises:
+            DestinationUnavailableError: The server cannot be reached.
+        """
+        if self.revision is None:
+            return
+        new_names = sorted(set(names) - self.revision.kinds.keys())
+        kinds = [kind for kind in map(self.schema.node, new_names) if kind is not None]
+        if any(map(_has_agnostic_attribute, kinds)):
+            self.revision = None
+            return
+        try:
+            for batch in iter_batches(kinds, _KINDS_PER_REQUEST):
+                await self._read(gateway, batch, self.revision)
+        except DestinationUnavailableError:
+            raise
+        except DestinationReadError:  # For example, an object has no update time, or the account may not view it.
+            self.revision = None
+
+    async def _read(self, gateway: InfrahubGateway, kinds: Sequence[Kind], revision: Revision) -> None:
+        identifiers = []
+        if gateway.settings.binding.branch != self.default_branch:
+            identifiers = sorted(_list_removable_links(kinds) - revision.links.keys())
+        variables = {f"link{number}": identifier for number, identifier in enumerate(identifiers)}
+        subject = f"the {', '.join(kind.kind for kind in kinds)} objects"
+        data = await gateway.fetch(_build_query(kinds, list(variables)), variables, subject)
+        with gateway.parsing(subject):
+            for kind in kinds:
+                revision.kinds[kind.kind] = (queries.parse_count(data, kind.kind), _parse_times(data[kind.kind]))
+            for alias, identifier in variables.items():
+                revision.links[identifier] = queries.parse_total(data, alias)
+
+
+def _has_agnostic_attribute(kind: Kind) -> bool:
+    return not kind.is_branch_agnostic and any(attribute.is_branch_agnostic for attribute in kind.attributes.values())
+
+
+def _list_removable_links(kinds: Iterable[Kind]) -> set[str]:
+    """Return the identifiers of the relationships that can lose a peer without getting another."""
+    identifiers = set()
+    for kind in kinds:
+        for link in kind.relationships.values():
+            if link.identifier is not None and (link.optional or link.cardinality == "many"):
+                identifiers.add(link.identifier)
+    return identifiers
+
+
+def _build_query(kinds: Iterable[Kind], link_aliases: Sequence[str]) -> str:
+    """Return the query for a revision. Each alias is also the variable that has its identifier."""
+    page = f"(limit: {_NEWEST}, {_NEWEST_FIRST}) {{ count edges {{ node_metadata {{ updated_at }} }} }}"
+    selections = [kind.kind + page for kind in kinds]
+    selections += [f"{alias}: Relationship(ids: [${alias}], limit: 1) {{ count }}" for alias in link_aliases]
+    variables = ", ".join(f"${alias}: String!" for alias in link_aliases)
+    signature = f"({variables})" if variables else ""
+    return f"query Newest{signature} {{ {' '.join(selections)} }}"
+
+
+def _parse_times(page: Mapping[str, Any]) -> list[str]:
+    times = [edge["node_metadata"]["updated_at"] for edge in queries.get_edges(page)]
+    if not all(isinstance(time, str) and time.isascii() for time in times):
+        raise ValueError("not a time")  # Objects without one sort first, and would hide the newest.
+    return times
