@@ -6,6 +6,7 @@ delivery. The log of its own branch has its writes.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from datetime import datetime
 from typing import Literal
 
@@ -13,6 +14,7 @@ from pydantic import Field, computed_field
 
 from ledger.core.models import View
 from ledger.events.catalog import (
+    ApprovalRequested,
     Body,
     BranchRemoved,
     DeliveryStarted,
@@ -21,11 +23,27 @@ from ledger.events.catalog import (
     RunProposed,
     StoredEvent,
 )
+from ledger.plan.model import PlannedOperation
 
 
 def get_branch_name(run_id: str) -> str:
     """Return the name of the branch through which a run is delivered."""
     return f"apply-ledger-{run_id}"
+
+
+def describe_branch(run_id: str) -> str:
+    """Return the description of that branch, which tells it from one of the same name that somebody else made."""
+    return f"Created by apply-ledger for run {run_id}"
+
+
+def must_be_proposed(operations: Iterable[PlannedOperation], approved: ApprovalRequested | None) -> bool:
+    """Return whether a plan needs a Proposed Change where those are asked for. ``approved`` is its approved request.
+
+    A plan without writes has nothing to show there, and a branch cannot contain branch-agnostic writes.
+    """
+    if approved is not None and any(hold.cause == "branch_agnostic" for hold in approved.holds):
+        return False
+    return any(not operation.is_recorded_delete for operation in operations)
 
 
 class Proposal(View):
@@ -35,12 +53,14 @@ class Proposal(View):
     source: str
     server_url: str
     branch: str
+    base: str = Field(description="The name of the default branch.")
     state: Literal["preparing", "open", "closing", "merged", "rejected", "withdrawn"] = Field(
         default="preparing",
         description="It is `preparing` until the run on its branch is complete, and `closing` until Infrahub confirms "
         "a withdrawal. `rejected` means that a person closed it.",
     )
     id: str | None = Field(default=None, description="Infrahub's ID of the Proposed Change, once it is open.")
+    started_at: datetime = Field(description="When the latest attempt to deliver the run began.")
     opened_at: datetime | None = None
     ended_at: datetime | None = Field(default=None, description="When the ledger learned that it was merged or closed.")
     withdrawal: ProposalWithdrawn | None = None
@@ -60,10 +80,17 @@ class Proposal(View):
 
 def advance_proposal(proposal: Proposal | None, event: StoredEvent, body: Body | None) -> Proposal | None:
     """Return a run's proposal after its next event, or None if the run has none."""
+    if isinstance(body, DeliveryStarted):
+        return Proposal(
+            run_id=str(event.run_id),
+            source=body.source,
+            server_url=event.url,
+            branch=body.branch,
+            base=event.branch,
+            started_at=event.recorded_at,
+        )
     if proposal is None:
-        if not isinstance(body, DeliveryStarted):
-            return None
-        return Proposal(run_id=str(event.run_id), source=body.source, server_url=event.url, branch=body.branch)
+        return None
 
     changes: dict[str, object] = {}
     match body:

@@ -92,6 +92,8 @@ class Admission:
         history: What the run has already done.
         max_deletes: The number of objects that one plan may delete, cascades included.
         approved: The run's request, if it has been approved. ``policy`` then cannot relax the checks that it had.
+        is_delivered: Whether the default branch's writer has admitted the plan, and has sent it to this branch. It has
+            then judged the plan's destination and age.
     """
 
     ledger: Ledger
@@ -104,6 +106,7 @@ class Admission:
     freshness: FreshnessMonitor
     max_deletes: int
     approved: ApprovalRequested | None = None
+    is_delivered: bool = False
 
     async def admit(self, raw: RawPlanArtifact) -> AdmittedPlan:
         """Run all checks and return the parsed plan.
@@ -191,7 +194,7 @@ class Admission:
         planned = artifact.manifest.destination_binding
         if planned is None or self.policy.allow_destination_change:  # An old plan names no destination.
             return []
-        if any(planned.same_as(binding) for binding in self.bindings):
+        if self.is_delivered or any(planned.same_as(binding) for binding in self.bindings):
             return []
         return RefusalError(
             f"The plan was created for {planned.normalised()}, not for {self.bindings[0]}.",
@@ -242,7 +245,7 @@ class Admission:
 
     async def _check_staleness(self, artifact: PlanArtifact) -> Sequence[Finding]:
         approval_allows_stale = self.approved is None or self.approved.policy.allow_stale
-        if self.policy.allow_stale and approval_allows_stale:
+        if self.is_delivered or (self.policy.allow_stale and approval_allows_stale):
             return []
         error = await check_staleness(
             self.ledger,

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 from consumers.writer.history import RunHistory
 from consumers.writer.lease import LeaseGuard, read_clock, run_to_completion
 from consumers.writer.log import RunLog
+from consumers.writer.proposal_endings import find_proposal_endings, record_proposal_ending
 from ledger.core.errors import RefusalError, Remedy, UnavailableError
 from ledger.events.catalog import WRITER_ACTOR, BranchClosed, BranchOpened, new_event
 from ledger.infrahub.branches import Branch, BranchClient
@@ -63,30 +64,36 @@ async def find_endings(ledger: Ledger, branches: BranchClient) -> list[Ending]:
 async def record_endings(
     ledger: Ledger, branches: BranchClient, claim: BranchClaimer | None, *, ignored_id: str | None = None
 ) -> None:
-    """Return once every merge and deletion of a server's branches is recorded.
+    """Return once every merge and deletion of a server's branches, and the end of every proposal, is recorded.
 
     Args:
         ledger: The ledger.
         branches: A client for any branch of the server.
         claim: Takes the lease of one of its branches. Without it, this waits for a worker to do the recording.
-        ignored_id: The id of the branch that the caller is writing to.
+        ignored_id: The id of the branch that the caller is writing to. Proposals do not concern such a caller.
 
     Raises:
         UnavailableError: A merge did not finish, or a lease was not released, in time.
     """
     deadline = read_clock() + _MAX_WAIT_SECONDS
     while True:
+        # The order matters: a proposal's ending is known only if no branch has an unrecorded one afterwards.
+        proposals = await find_proposal_endings(ledger, branches) if ignored_id is None else []
         endings = [item for item in await find_endings(ledger, branches) if item.life.branch_id != ignored_id]
-        if not endings:
+        if not endings and not proposals:
             return
+        first = endings[0].life if endings else proposals[0].proposal
         if claim is not None and not any(ending.is_merging for ending in endings):
             with suppress(LeaseHeldError):
-                async with claim(endings[0].life.base) as session:
-                    await _close_lives(session, branches, endings)
+                async with claim(first.base) as session:
+                    if endings:
+                        await _close_lives(session, branches, endings)
+                    else:
+                        await record_proposal_ending(session, proposals[0])
                 continue
         if read_clock() > deadline:
             raise UnavailableError(
-                f"The end of branch '{endings[0].life.branch}' is not recorded yet.",
+                f"The end of branch '{first.branch}' is not recorded yet.",
                 next_action="try again when Infrahub has finished merging and `apply-ledger runs` shows no open run",
             )
         await asyncio.sleep(POLL_SECONDS)
@@ -152,6 +159,12 @@ def _require_same_life(history: RunHistory, branch: Branch, life: BranchLife | N
         )
 
 
+async def record_deletion(session: WriterSession, branches: BranchClient, branch: Branch) -> None:
+    """Close the life of a branch that the default branch's writer has just deleted. ``branch`` is as it was before."""
+    lives = await session.ledger.list_open_lives(session.binding.url)
+    await _close_lives(session, branches, [Ending(life, branch) for life in lives if life.branch_id == branch.id])
+
+
 async def _close_lives(session: WriterSession, branches: BranchClient, endings: Sequence[Ending]) -> None:
     """Append ``branch.closed`` for each life, in the order of the merges. ``session`` is the default branch's."""
     binding = session.binding
@@ -196,14 +209,17 @@ async def _build_closing(
     session: WriterSession, branches: BranchClient, life: BranchLife, branch: Branch | None
 ) -> BranchClosed:
     merge = await branches.find_merge(life.branch, life.branched_from)
-    is_marked_merged = branch is not None and branch.status == "MERGED"
+    if merge is None and (branch is None or branch.status == "DELETING"):
+        is_merged = await _has_reached_default_branch(session, life)
+    else:
+        is_merged = merge is not None or (branch is not None and branch.status == "MERGED")
     return BranchClosed(
         branch=life.branch,
         branch_id=life.branch_id,
         opened_position=life.opened_position,
         head_position=life.head_position,
         head_hash=life.head_hash.hex(),
-        merged=is_marked_merged or merge is not None or await _has_reached_default_branch(session, life),
+        merged=is_merged,
         merged_at=merge.at if merge else None,
         merged_by=merge.by if merge else None,
         proposal_id=merge.proposal_id if merge else None,

@@ -64,9 +64,14 @@ class Signals:
 
 
 class RunControl:
-    """Watches for requests to end one run."""
+    """Watches for requests to end one run.
+
+    Attributes:
+        base_id: For a delivered run, the default branch's binding. A stop command there counts too.
+    """
 
     def __init__(self, ledger: Ledger, keeper: LeaseKeeper, run_id: str, signals: Signals) -> None:
+        self.base_id: int | None = None
         self._ledger = ledger
         self._keeper = keeper
         self._run_id = run_id
@@ -77,9 +82,15 @@ class RunControl:
         """Raise :class:`StopRequested` after a stop command or an interrupt."""
         if self._signals.interrupt.is_set() and self._signals.own_run == self._run_id:
             raise StopRequested(self._signals.actor, "interrupted while waiting for the run")
-        command = await self._poll_stop_command()
-        if command is not None:
+        if read_clock() < self._next_poll_at:
+            return
+        self._next_poll_at = read_clock() + self._keeper.settings.stop_poll_interval
+        if command := await self._poll_stop_command(self._keeper.lease.binding_id):
             raise StopRequested(command.body["actor"], command.body["reason"], command.inbox_id)
+        if self.base_id is None:
+            return
+        if command := await self._poll_stop_command(self.base_id):
+            raise StopRequested(command.body["actor"], command.body["reason"])  # That branch's writer closes it.
 
     async def raise_if_requested(self) -> None:
         """Raise :class:`StopRequested` or :class:`ShutdownRequested` if the run should not go on."""
@@ -124,12 +135,9 @@ class RunControl:
             task.cancel()
             await asyncio.gather(task, return_exceptions=True)
 
-    async def _poll_stop_command(self) -> RunCommand | None:
-        if read_clock() < self._next_poll_at:
-            return None
-        self._next_poll_at = read_clock() + self._keeper.settings.stop_poll_interval
+    async def _poll_stop_command(self, binding_id: int) -> RunCommand | None:
         try:
-            return await self._ledger.get_pending_stop(self._keeper.lease.binding_id, self._run_id)
+            return await self._ledger.get_pending_stop(binding_id, self._run_id)
         except StoreError as error:
             # A failed poll must not stop the run. If the ledger is down, the next append fails.
             _log.warning("could not poll for a stop command", run_id=self._run_id, error=str(error))

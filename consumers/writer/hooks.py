@@ -29,7 +29,12 @@ class Failpoint(StrEnum):
     AT_TAKEOVER = "at_takeover"
     AFTER_TAKEOVER = "after_takeover"
     BEFORE_ADMISSION = "before_admission"
+    BEFORE_PROPOSAL_CLOSED = "before_proposal_closed"
+    AFTER_PROPOSAL_CLOSED = "after_proposal_closed"
     BEFORE_PLAN_STORED = "before_plan_stored"
+    BEFORE_BRANCH_CREATED = "before_branch_created"
+    AFTER_BRANCH_CREATED = "after_branch_created"
+    AFTER_BRANCH_COMMIT = "after_branch_commit"
     BEFORE_RUN_STARTED = "before_run_started"
     AFTER_RUN_STARTED = "after_run_started"
     BEFORE_DISPATCH = "before_dispatch"
@@ -39,6 +44,9 @@ class Failpoint(StrEnum):
     AFTER_APPEND = "after_append"
     BEFORE_TERMINAL = "before_terminal"
     AFTER_TERMINAL = "after_terminal"
+    BEFORE_PROPOSAL_OPENED = "before_proposal_opened"
+    AFTER_PROPOSAL_OPENED = "after_proposal_opened"
+    AFTER_BRANCH_DELETED = "after_branch_deleted"
     BEFORE_RELEASE = "before_release"
 
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
-from contextlib import AbstractAsyncContextManager, AsyncExitStack
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -20,6 +20,7 @@ from consumers.writer.approval import GateResult, check_approval
 from consumers.writer.branches import prepare_branch
 from consumers.writer.commands import build_command_error, is_executed, load_commit, parse_policy
 from consumers.writer.control import ControlledReader, RunControl, ShutdownRequested, Signals, StopRequested
+from consumers.writer.delivery import DeliverySteps, check_delivery
 from consumers.writer.errors import LeaseExpiringError, LeaseLostError, find_exhausted_resource
 from consumers.writer.history import RunHistory, read_history
 from consumers.writer.hooks import Failpoint
@@ -27,6 +28,7 @@ from consumers.writer.lease import LeaseGuard, LeaseKeeper
 from consumers.writer.log import RunLog
 from consumers.writer.narrowing import narrow_rejected, record_withdrawals
 from consumers.writer.policy import record_policy, record_schema
+from consumers.writer.proposals import remove_expired_branches, withdraw_proposal
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding, RefusalError, UnavailableError
 from ledger.core.exit_codes import ExitCode
@@ -36,33 +38,44 @@ from ledger.events.catalog import (
     MAX_DETAIL_BYTES,
     WRITER_ACTOR,
     ApprovalRequested,
+    DeliveryFailed,
+    DeliveryStarted,
     PlanRefused,
     PlanSuperseded,
+    RunProposed,
     RunResumed,
     RunStarted,
     Truncation,
 )
 from ledger.events.commit import PlanCommit, Policy
 from ledger.events.refusals import StoppedBeforeStartError, get_refusal_exit_code
+from ledger.infrahub.branches import BranchClient
 from ledger.infrahub.destination import DestinationOpener, OpenDestination
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.read import RawPlanArtifact
+from ledger.projections.run import Run
+from ledger.proposals import get_branch_name
 from ledger.store.errors import StoreError
 from ledger.store.inbox import RunCommand
 from ledger.store.ledger import Ledger
 from ledger.store.log import BindingRow
+from ledger.store.proposals import RecordedDelivery
 
 _log = structlog.get_logger(__name__)
 
 POSTPONING_ERRORS = (ConfigurationError, UnavailableError)
 """Problems of the writer or its surroundings, not of the plan. The command stays open and is tried again."""
 
-CommandEnding = Literal[Ending, "plan.refused", "approval.requested", "plan.rejected", "plan.superseded"]
+CommandEnding = Literal[
+    Ending, "plan.refused", "approval.requested", "plan.rejected", "plan.superseded", "run.proposed", "delivery.failed"
+]
 
 BranchClaimer = Callable[[str], AbstractAsyncContextManager["WriterSession"]]
 
 _EXIT_CODES = {
     "run.applied": ExitCode.DONE,
+    "run.proposed": ExitCode.DONE,
+    "delivery.failed": ExitCode.STOPPED_UNWRITTEN,
     "run.failed": ExitCode.STOPPED_UNWRITTEN,
     "run.interrupted": ExitCode.STOPPED_MAYBE_WRITTEN,
     "run.stopped": ExitCode.INTERRUPTED,
@@ -115,6 +128,15 @@ class WriterSession:
         """Return the recorded state of a run."""
         return await read_history(run_id, self.ledger.iter_events(self.binding_id, run_id=run_id))
 
+    @asynccontextmanager
+    async def open_branches(self) -> AsyncIterator[BranchClient]:
+        """Connect to a server that is known to have branches. Every request is checked against the lease."""
+        await self.keeper.renew_if_needed()
+        async with self.opener(self.binding, run_id="", guard=LeaseGuard(self.keeper)) as destination:
+            if destination.branches is None:
+                raise TypeError(f"{self.binding} has no branches.")
+            yield destination.branches
+
     async def update_projections(self) -> None:
         """Update the tables for readers who cannot. This happens between runs, so that it slows no write."""
         try:
@@ -133,6 +155,8 @@ async def execute_command(session: WriterSession, command: RunCommand, signals: 
     """
     outcome = await _execute(session, command, signals)
     if outcome.ending != "left_open":
+        if not signals.is_set():
+            await remove_expired_branches(session)
         await session.update_projections()
     return outcome
 
@@ -157,7 +181,7 @@ async def _execute(session: WriterSession, command: RunCommand, signals: Signals
     attributes: Attributes = {"apply_ledger.run_id": command.run_id, "apply_ledger.operations": commit.operations_count}
     with span("apply", parent=commit.traceparent, attributes=attributes) as run_span:
         outcome = await run.execute(commit, policy)
-        if outcome.ending not in ("run.applied", "approval.requested", "plan.superseded"):
+        if outcome.ending not in ("run.applied", "run.proposed", "approval.requested", "plan.superseded"):
             run_span.set_error(outcome.ending)
         return outcome
 
@@ -176,11 +200,23 @@ class _Run:
         self._control = RunControl(session.ledger, session.keeper, command.run_id, signals)
         self._freshness = FreshnessMonitor(history, batch_size=session.keeper.settings.freshness_batch_size)
         self._base: BindingRow | None = None  # On a branch: the default branch's binding, as admission found it.
+        self._signals = signals
+        self._delivery: RecordedDelivery | None = None  # On a run's own branch: the delivery that has sent it here.
 
     async def execute(self, commit: PlanCommit, policy: Policy) -> RunOutcome:
+        if self._history.run.running and self._history.run.proposal is not None:
+            # A refusal now could leave a Proposed Change behind that the ledger does not know.
+            return await self._deliver(commit, is_takeover=True)
+        delivery = await self._ledger.find_delivery(commit)
+        if delivery is not None and delivery.is_running:
+            self._delivery, policy = delivery, delivery.policy
+            self._control.base_id = delivery.binding_id
+        return await self._admit_and_apply(commit, policy)
+
+    async def _admit_and_apply(self, commit: PlanCommit, policy: Policy) -> RunOutcome:
         async with AsyncExitStack() as resources:
             try:
-                plan, gate = await self._admit(commit, policy, resources)
+                plan, gate, needs_delivery = await self._admit(commit, policy, resources)
             except ShutdownRequested:
                 return RunOutcome(commit.run_id, "left_open")
             except (StoreError, LeaseLostError, LeaseExpiringError, *POSTPONING_ERRORS):
@@ -193,10 +229,13 @@ class _Run:
                 return await self._end_at_gate("plan.superseded", gate.duplicate)
             await self._store_plan(plan, commit)
             is_new = self._history.run.approval is None and not self._history.started
-            if is_new:
+            if is_new and self._delivery is None:
                 await record_withdrawals(self._ledger, self._keeper, plan.artifact.manifest, commit.source)
             if gate.request is not None:
                 return await self._end_at_gate("approval.requested", gate.request)
+            if needs_delivery:
+                await self._start_delivery(plan, commit, policy)
+                return await self._deliver(commit, is_takeover=False)
 
             await record_schema(self._ledger, self._keeper, plan.schema, plan.artifact)
             await self._start(commit, policy)
@@ -208,10 +247,15 @@ class _Run:
 
     # Admission
 
+    def _find_deciding_binding(self) -> int | None:
+        """Return the binding whose log has the run's request for approval, or None if it cannot have made one."""
+        if self._delivery is not None:
+            return self._delivery.binding_id
+        return self._session.binding_id if self._history.endings else None  # A request is one of the endings.
+
     async def _read_plan(self, commit: PlanCommit, resources: AsyncExitStack) -> RawPlanArtifact:
-        binding_id = self._session.binding_id
-        # A remainder begins with a request for approval, which is an ending. A new run is spared the query.
-        if self._history.endings and await self._ledger.is_remainder(binding_id, commit.run_id):
+        binding_id = self._find_deciding_binding()
+        if binding_id is not None and await self._ledger.is_remainder(binding_id, commit.run_id):
             return (await self._ledger.read_plan(binding_id, commit.run_id)).raw
         root = self._keeper.settings.artifact_root
         if isinstance(root, Path):
@@ -224,13 +268,16 @@ class _Run:
 
     async def _admit(
         self, commit: PlanCommit, policy: Policy, resources: AsyncExitStack
-    ) -> tuple[AdmittedPlan, GateResult]:
+    ) -> tuple[AdmittedPlan, GateResult, bool]:
+        """Return the plan, what it has to wait for, and whether it is to be delivered through a branch."""
         self._keeper.hooks.on_failpoint(Failpoint.BEFORE_ADMISSION)
         settings, binding_id = self._keeper.settings, self._session.binding_id
         raw = await self._read_plan(commit, resources)
         destination = await self._control.read(partial(self._open_destination, resources))
         await self._prepare_branch(destination)
         recorded_policy = await record_policy(self._ledger, self._keeper, destination.schema)
+        if self._delivery is not None:
+            _, recorded_policy = await self._ledger.get_last_policy(self._delivery.binding_id)
         approval = await self._get_approval(commit)
         admission = Admission(
             ledger=self._ledger,
@@ -243,12 +290,19 @@ class _Run:
             freshness=self._freshness,
             max_deletes=recorded_policy.max_deletes,
             approved=approval,
+            is_delivered=self._delivery is not None,
         )
         plan = await admission.admit(raw)
+        if admission.is_delivered:
+            return plan, GateResult(), False
+
         gate = await check_approval(admission, plan.artifact, recorded_policy.get_approval_policy(commit.source))
-        if gate.request is not None or gate.duplicate is not None:
+        may_start = gate.request is None and gate.duplicate is None
+        if not may_start:
             await self._control.raise_if_stopped()  # Otherwise an approval would undo the stop.
-        return plan, gate
+        if gate.duplicate is None:
+            await withdraw_proposal(self._session, plan.artifact.manifest, commit.source)
+        return plan, gate, may_start and await check_delivery(admission, plan.artifact, recorded_policy.deliver)
 
     async def _open_destination(self, resources: AsyncExitStack) -> OpenDestination:
         opening = self._session.opener(self._session.binding, run_id=self._command.run_id, guard=self._guard)
@@ -272,9 +326,8 @@ class _Run:
 
     async def _get_approval(self, commit: PlanCommit) -> ApprovalRequested | None:
         """Return the run's approved request, or None if the run has never asked for approval."""
-        if not self._history.endings:  # A request for approval is one of the endings.
-            return None
-        approval = await self._ledger.get_approval(self._session.binding_id, commit.run_id)
+        binding_id = self._find_deciding_binding()
+        approval = None if binding_id is None else await self._ledger.get_approval(binding_id, commit.run_id)
         if approval is None:
             return None
         if approval.state != "approved" or approval.request.plan_checksum != commit.plan_checksum:
@@ -318,6 +371,59 @@ class _Run:
         self._log.add_event(kind, body)
         await self._log.finish([self._command.inbox_id])
         return RunOutcome(self._command.run_id, kind)
+
+    # Delivery through a branch
+
+    async def _start_delivery(self, plan: AdmittedPlan, commit: PlanCommit, policy: Policy) -> None:
+        actor, reason = self._get_requester()
+        body = DeliveryStarted(
+            plan_checksum=commit.plan_checksum,
+            source=commit.source,
+            branch=get_branch_name(commit.run_id),
+            policy=policy,
+            reverts=plan.artifact.manifest.reverts,
+            actor=actor,
+            reason=reason,
+            freshness=self._freshness.result,
+        )
+        self._log.add_event("delivery.started", body)
+        await self._log.flush()
+
+    async def _deliver(self, commit: PlanCommit, *, is_takeover: bool) -> RunOutcome:
+        steps = DeliverySteps(self._session, commit, self._control, self._signals)
+        if is_takeover:
+            steps.start_settle_period()
+        attempt = sum(step.kind == "delivery.started" for step in self._history.run.timeline)
+        try:
+            await steps.create_branch()
+            branch_run = await steps.apply_on_branch(execute_command, attempt)
+            if branch_run.state == "refused":
+                return await self.refuse(branch_run.findings)
+            if branch_run.state == "applied":
+                change = await steps.open_proposal()
+                self._log.add_event("run.proposed", RunProposed(proposal_id=change.id))
+            else:
+                self._copy_ending(branch_run)
+        except StopRequested as stop:
+            self._log.add_stop(stop.actor, stop.reason)
+        except ShutdownRequested:
+            return RunOutcome(commit.run_id, "left_open")
+        except (StoreError, LeaseLostError, LeaseExpiringError, *POSTPONING_ERRORS):
+            raise
+        except Exception as exception:  # noqa: BLE001 - unexpected ones are raised again
+            return await self._refuse_after(exception)
+
+        stop_command = await self._ledger.get_pending_stop(self._session.binding_id, commit.run_id)
+        await self._log.finish([command.inbox_id for command in (self._command, stop_command) if command is not None])
+        return RunOutcome.from_history(self._history)
+
+    def _copy_ending(self, branch_run: Run) -> None:
+        """Queue the ending of a delivery whose run has failed or was stopped on its branch."""
+        if branch_run.state != "stopped" and branch_run.failure is not None:
+            self._log.add_event("delivery.failed", DeliveryFailed(**branch_run.failure.model_dump(exclude={"sent"})))
+        else:
+            stop = branch_run.timeline[-1]
+            self._log.add_stop(stop.actor or WRITER_ACTOR, stop.reason or "")
 
     # The start of the run
 

@@ -60,6 +60,8 @@ class WriterSettings(WriterTimeouts):
         max_deletes: The number of objects that one plan may delete, cascades included.
         require_approval: The plans that wait for an approver.
         deliver: Whether every plan must go through a Proposed Change.
+        retention_days: How long the branch of a merged or closed proposal is kept.
+        dashboard_url: The address to which a Proposed Change links.
         max_converge_attempts: Attempts per operation with ``on_unknown: converge``.
         converge_wait: Delay before ``on_unknown: converge`` retries an unsent operation. It doubles each time.
         poll_interval: How often a waiting writer checks for commands.
@@ -76,6 +78,8 @@ class WriterSettings(WriterTimeouts):
     max_deletes: int | None = None
     require_approval: ApprovalPolicy | None = None
     deliver: Delivery | None = None
+    retention_days: float = 30.0
+    dashboard_url: str = ""
 
     # The settings file has no keys for these.
     max_converge_attempts: int = 3

@@ -197,7 +197,7 @@ class _Supervisor:
         fields = {"run_id": outcome.run_id, "ending": outcome.ending}
         if outcome.findings:
             fields["findings"] = " ".join(finding.message for finding in outcome.findings[:_MAX_LOGGED_FINDINGS])
-        if outcome.ending in ("run.applied", "left_open", "plan.superseded"):
+        if outcome.ending in ("run.applied", "run.proposed", "left_open", "plan.superseded"):
             self._log.info("run ended", **fields)
         else:
             self._log.warning("run ended", **fields)

@@ -130,6 +130,8 @@ def create_writer(context: Context, dsn: str, destination: DestinationSettings, 
     writer_settings = WriterSettings(
         artifact_root=settings.artifact_root,
         aliases=destination.alias_bindings,
+        retention_days=settings.retention_days,
+        dashboard_url=settings.dashboard_url,
         **settings.get_declared_policy(binding),
         **settings.writer.model_dump(),
     )

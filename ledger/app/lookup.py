@@ -132,12 +132,14 @@ async def find_run_binding(ledger: Ledger, run_id: str) -> BindingRow:
 async def find_run_bindings(ledger: Ledger, run_id: str) -> list[BindingRow]:
     """Return the bindings of a run in the order of its commits, or raise ``NotFoundError``.
 
-    There are several if a plan was committed again with ``allow_destination_change``.
+    There are several if a plan was committed again with ``allow_destination_change``. A delivered run belongs to the
+    default branch, so its own branch is left out.
     """
     rows = await ledger.list_bindings()
     times = {}
     for row in rows:
-        if commit := await ledger.get_run_commit(row.id, run_id):
+        commit = await ledger.get_run_commit(row.id, run_id)
+        if commit is not None and await ledger.find_delivery(commit) is None:
             times[row.id] = commit.committed_at
     if times:
         return sorted((row for row in rows if row.id in times), key=lambda row: times[row.id])

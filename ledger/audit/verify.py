@@ -27,6 +27,7 @@ from ledger.events.catalog import (
     BODIES,
     OUTCOME_KINDS,
     SCHEMA_VERSION,
+    START_KINDS,
     TERMINAL_KINDS,
     Body,
     Checkpoint,
@@ -44,6 +45,7 @@ from ledger.plan.manifest import artifact_digest, decode_manifest, parse_manifes
 from ledger.plan.model import PlannedOperation
 from ledger.plan.split import PlanContent
 from ledger.plan.verify import check_stored_plan
+from ledger.proposals import get_branch_name, must_be_proposed
 from ledger.store.errors import UnreadableValueError
 from ledger.store.ledger import Ledger
 from ledger.store.log import BindingRow
@@ -51,15 +53,30 @@ from ledger.store.log import BindingRow
 MAX_LISTED_PROBLEMS = 200
 _PROGRESS_INTERVAL = 1000
 
-_START_KINDS = frozenset({"run.started", "run.resumed"})
 _REQUIRED_RUN_STATES = {
-    "plan.committed": "not committed",
-    "run.started": "not started",
-    "run.resumed": "ended",
-    **dict.fromkeys(OUTCOME_KINDS, "running"),
-    **dict.fromkeys(("run.applied", "run.failed", "run.interrupted", "run.stopped"), "running"),
+    "plan.committed": {"not committed"},
+    "run.started": {"not started"},
+    "run.resumed": {"ended"},
+    **{kind: {"running"} for kind in (*OUTCOME_KINDS, "run.applied", "run.failed", "run.interrupted")},
+    "run.stopped": {"running", "being delivered"},
+    "delivery.started": {"not started"},
+    "delivery.failed": {"being delivered"},
+    "run.proposed": {"being delivered"},
+    "proposal.withdrawn": {"proposed"},
+    "proposal.ended": {"proposed"},
+    "branch.removed": {"not started", "merged or closed"},
 }
 """The state that a run must be in for an event. Refusals and approvals can occur at any time after the commit."""
+_RUN_STATES_AFTER = {
+    "plan.committed": "not started",
+    "run.started": "running",
+    "run.resumed": "running",
+    "delivery.started": "being delivered",
+    "run.proposed": "proposed",
+    "proposal.ended": "merged or closed",
+}
+_RUN_STATES_AFTER_ENDING = {"running": "ended", "being delivered": "not started"}
+"""What any other terminal event makes of a state. A delivery writes nothing here, so it can start again."""
 
 
 class Check(StrEnum):
@@ -76,7 +93,8 @@ class Check(StrEnum):
     OUTCOMES = "outcomes"
     """Outcomes follow the plan's operations in order, and an applied run has completed all of them."""
     APPROVALS = "approvals"
-    """A held plan started only after it was approved, and by a second person if an approval rule applied."""
+    """A held plan started only after it was approved, and by a second person if an approval rule applied. No
+    plan bypassed a required Proposed Change."""
 
 
 class AuditProblem(BaseModel):
@@ -132,6 +150,9 @@ class PlanFiles(NamedTuple):
 PlanLoader = Callable[[str], Awaitable[PlanFiles | None]]
 """Returns the plan of a run id, or None if it is not stored."""
 
+DeliveryCheck = Callable[[PlanCommit], Awaitable[bool]]
+"""Returns whether the default branch's log records the delivery of a commit's plan to the commit's branch."""
+
 
 async def verify_binding(
     ledger: Ledger,
@@ -151,10 +172,15 @@ async def verify_binding(
     row = await ledger.get_binding(binding)
     if row is None:
         raise NotFoundError(f"The ledger has no binding {binding}.", next_action="list them with `apply-ledger runs`")
+
+    async def is_delivered(commit: PlanCommit) -> bool:
+        return await ledger.find_delivery(commit) is not None
+
     report = await verify_log(
         LogHead(url=row.url, branch=row.branch, head_position=row.head_position, head_hash=row.head_hash.hex()),
         _iter_stored_events(ledger, row),
         lambda run_id: load_plan_files(ledger, row.id, run_id),
+        is_delivered=is_delivered,
         checkpoints=checkpoints,
         keys=keys,
         progress=progress,
@@ -196,6 +222,7 @@ async def verify_log(
     events: AsyncIterator[StoredEvent],
     load_plan: PlanLoader,
     *,
+    is_delivered: DeliveryCheck | None = None,
     checkpoints: Sequence[Checkpoint] = (),
     keys: Sequence[PublicKey] = (),
     progress: Progress | None = None,
@@ -206,12 +233,13 @@ async def verify_log(
         head: Where the log claims to end.
         events: The events in order. The iterator raises ``TamperingError`` for one that it cannot read.
         load_plan: Reads the plan of a run.
+        is_delivered: Looks at the default branch's log. Without it, the name of a run's own branch has to be trusted.
         checkpoints: Checkpoints that were kept outside the log. Each must be signed by one of ``keys``.
         keys: The trusted public keys.
         progress: Called periodically.
     """
     report = VerifyReport(url=head.url, branch=head.branch, head_position=head.head_position, head_hash=head.head_hash)
-    verifier = _LogVerifier(report, load_plan, keys)
+    verifier = _LogVerifier(report, load_plan, is_delivered, keys)
     try:
         async for event in events:
             await verifier.check_event(event)
@@ -239,10 +267,13 @@ class _Run:
 class _LogVerifier:
     """Checks events in order, and each run once it can have no more events."""
 
-    def __init__(self, report: VerifyReport, load_plan: PlanLoader, keys: Sequence[PublicKey]) -> None:
+    def __init__(
+        self, report: VerifyReport, load_plan: PlanLoader, is_delivered: DeliveryCheck | None, keys: Sequence[PublicKey]
+    ) -> None:
         self.chain = ChainVerifier(report.url, report.branch)
         self._report = report
         self._load_plan = load_plan
+        self._is_delivered = is_delivered
         self._keys = keys
         self._hashes: dict[int, bytes] = {}
         self._epoch = 0
@@ -315,7 +346,7 @@ class _LogVerifier:
         run.events.append(event)
         if isinstance(body, PlanCommitted):
             run.commit = body.commit
-        elif event.kind in _START_KINDS:
+        elif event.kind in START_KINDS:
             run.policies[event.position] = self._policy
         elif event.kind == "run.applied":
             # Only an applied run cannot be resumed. Checking it now keeps its events out of memory.
@@ -333,7 +364,15 @@ class _LogVerifier:
         if files is not None and plan is not None:
             _check_outcomes(run, plan.operations, report)
             holds = parse_manifest(decode_manifest(files.manifest)).holds or ()
-            _check_approvals(run, run.commit, plan, holds, report)
+            if not await self._was_admitted_elsewhere(run.commit):
+                _check_approvals(run, run.commit, plan, holds, report)
+            _check_direct_writes(run, plan, report)
+
+    async def _was_admitted_elsewhere(self, commit: PlanCommit) -> bool:
+        """Return whether this is the branch of a delivered run. The default branch's log then has its approval."""
+        if self._report.branch != get_branch_name(commit.run_id):
+            return False
+        return self._is_delivered is None or await self._is_delivered(commit)
 
 
 def _parse_body(event: StoredEvent) -> Body | None:
@@ -351,7 +390,7 @@ def _check_order(run: _Run, report: VerifyReport) -> None:
     state = "not committed"
     for event in run.events:
         if event.kind in _REQUIRED_RUN_STATES:
-            is_possible = state == _REQUIRED_RUN_STATES[event.kind]
+            is_possible = state in _REQUIRED_RUN_STATES[event.kind]
         else:
             is_possible = state != "not committed"
         if not is_possible:
@@ -359,12 +398,10 @@ def _check_order(run: _Run, report: VerifyReport) -> None:
             found = "not committed, or already applied" if state == "not committed" else state
             report.add_problem(Check.EVENTS, event.position, f"It is {event.kind}, but run {run.id} is {found}.")
             return
-        if event.kind == "plan.committed":
-            state = "not started"
-        elif event.kind in _START_KINDS:
-            state = "running"
-        elif event.kind in TERMINAL_KINDS and state == "running":
-            state = "ended"
+        if event.kind in _RUN_STATES_AFTER:
+            state = _RUN_STATES_AFTER[event.kind]
+        elif event.kind in TERMINAL_KINDS:
+            state = _RUN_STATES_AFTER_ENDING.get(state, state)
 
 
 def _check_plan(run: _Run, commit: PlanCommit, files: PlanFiles | None, report: VerifyReport) -> PlanContent | None:
@@ -372,7 +409,7 @@ def _check_plan(run: _Run, commit: PlanCommit, files: PlanFiles | None, report: 
     position = run.events[0].position
     if files is None:
         # A plan is stored when it passes admission, so a refused or queued run has none.
-        if any(event.kind in ("run.started", "approval.requested") for event in run.events):
+        if any(event.kind in ("run.started", "delivery.started", "approval.requested") for event in run.events):
             report.add_problem(Check.PLANS, position, f"The plan of run {run.id} is missing.")
         return None
 
@@ -447,6 +484,17 @@ def _check_approvals(
         if problem is None:
             continue
         report.add_problem(Check.APPROVALS, position, f"Run {run.id} started without a valid approval: {problem}.")
+
+
+def _check_direct_writes(run: _Run, plan: PlanContent, report: VerifyReport) -> None:
+    """Report each start or resumption that bypassed a required Proposed Change."""
+    for index, event in enumerate(run.events):
+        if event.kind not in ("run.started", "run.resumed") or run.policies[event.position].deliver == "direct":
+            continue
+        approval = fold_approval(earlier for earlier in run.events[:index] if earlier.kind in APPROVAL_KINDS)
+        if must_be_proposed(plan.operations, approval.request if approval else None):
+            message = f"Run {run.id} wrote directly, although the destination requires Proposed Changes."
+            report.add_problem(Check.APPROVALS, event.position, message)
 
 
 def _find_approval_problem(approval: Approval, commit: PlanCommit, *, needs_approver: bool) -> str | None:

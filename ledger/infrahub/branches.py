@@ -1,4 +1,4 @@
-"""The branches of an Infrahub server, and what the server tells about their merges."""
+"""The branches of an Infrahub server, their Proposed Changes, and what the server tells about their merges."""
 
 from __future__ import annotations
 
@@ -24,6 +24,16 @@ _FIRST_ENDING = """query Ending($name: String!, $since: DateTime) {
   InfrahubEvent(event_type: ["infrahub.branch.deleted"], event_type_filter: {branch_merged: {branches: [$name]}},
                 since: $since, order: ASC, limit: 1) {
     edges { node { event occurred_at account_id primary_node { id } } } } }"""
+_PROPOSED_CHANGES = """query ProposedChanges($branches: [String]) {
+  CoreProposedChange(source_branch__values: $branches) {
+    edges { node { id state { value } } node_metadata { updated_by { display_label } } } } }"""
+_DESCRIPTION = """query Description($id: ID!) {
+  CoreProposedChange(ids: [$id]) { edges { node { state { value } description { value } } } } }"""
+_PROPOSE = """mutation Propose($branch: String!, $base: String!, $name: String!, $description: String!) {
+  CoreProposedChangeCreate(data: {source_branch: {value: $branch}, destination_branch: {value: $base},
+                                  name: {value: $name}, description: {value: $description}}) { ok } }"""
+_CLOSE = """mutation Close($id: String!, $description: String!) {
+  CoreProposedChangeUpdate(data: {id: $id, state: {value: "closed"}, description: {value: $description}}) { ok } }"""
 _ACCOUNT = "query Account($id: ID!) { CoreGenericAccount(ids: [$id]) { edges { node { name { value } } } } }"
 
 
@@ -64,8 +74,22 @@ class Merge:
     proposal_id: str | None
 
 
+@dataclass(frozen=True, slots=True)
+class ProposedChange:
+    """A Proposed Change. ``state`` is open, merging, merged, closed or canceled, and ``updated_by`` is an account."""
+
+    id: str
+    state: str
+    updated_by: str | None
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether it is neither open nor being merged. A merge that fails opens it again."""
+        return self.state not in ("open", "merging")
+
+
 class BranchClient:
-    """Reads, creates and deletes branches. A read that fails raises ``DestinationReadError``."""
+    """Reads and changes branches and their Proposed Changes. A read that fails raises ``DestinationReadError``."""
 
     def __init__(self, gateway: InfrahubGateway) -> None:
         self.binding = gateway.settings.binding
@@ -93,6 +117,44 @@ class BranchClient:
     async def delete(self, name: str) -> None:
         """Delete a branch. After an error it may be gone, so call :meth:`find` first."""
         await self._write(_DELETE, {"name": name}, f"delete branch '{name}'")
+
+    async def list_proposed_changes(self, names: Collection[str]) -> list[ProposedChange]:
+        """Return the Proposed Changes of the branches with these names, in any state."""
+        subject = "the Proposed Changes"
+        data = await self._gateway.fetch(_PROPOSED_CHANGES, {"branches": sorted(names)}, subject)
+        changes = []
+        with self._gateway.parsing(subject):
+            for edge in data["CoreProposedChange"]["edges"]:
+                node, account = edge["node"], edge["node_metadata"]["updated_by"]
+                updated_by = self._gateway.redact(account["display_label"]) if account else None
+                changes.append(ProposedChange(self._gateway.redact(node["id"]), node["state"]["value"], updated_by))
+        return changes
+
+    async def propose(self, branch: str, name: str, description: str) -> None:
+        """Open a Proposed Change from a branch into this client's. After an error it may exist, so look first."""
+        variables = {"branch": branch, "base": self.binding.branch, "name": name, "description": description}
+        await self._write(_PROPOSE, variables, f"open a Proposed Change for branch '{branch}'")
+
+    async def close_proposed_change(self, change_id: str, reason: str) -> None:
+        """Close a Proposed Change if it is open, and put the reason above its description in the same request."""
+        description = await self._read_open_description(change_id)
+        if description is None:
+            return
+        variables = {"id": change_id, "description": f"{reason}\n\n{description}"}
+        try:
+            await self._write(_CLOSE, variables, "close the Proposed Change")
+        except ApplyLedgerError:
+            # The response may have been lost, or a person may have been faster.
+            if await self._read_open_description(change_id) is not None:
+                raise
+
+    async def _read_open_description(self, change_id: str) -> str | None:
+        data = await self._gateway.fetch(_DESCRIPTION, {"id": change_id}, "the Proposed Change")
+        with self._gateway.parsing("the Proposed Change"):
+            for edge in data["CoreProposedChange"]["edges"]:
+                if edge["node"]["state"]["value"] == "open":
+                    return str(edge["node"]["description"]["value"] or "")
+        return None
 
     async def find_merge(self, name: str, since: str | None) -> Merge | None:
         """Return the merge of the branch that had a name at a time, or None if Infrahub's events do not show one.

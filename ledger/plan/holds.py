@@ -17,6 +17,7 @@ HoldCause = Literal[
     "similar_key",
     "manual_edit",
     "ledger_behind",
+    "branch_agnostic",
 ]
 """An approval rule, or one of the planner's guards. ``docs/concepts/held-changes.md`` explains each."""
 

@@ -2,10 +2,23 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
+
+from ledger.events.catalog import DeliveryStarted
+from ledger.events.commit import PlanCommit, Policy
 from ledger.projections.page import parse_body
-from ledger.proposals import Proposal, advance_proposal
+from ledger.proposals import Proposal, advance_proposal, get_branch_name
 from ledger.store.database import Session
 from ledger.store.log import parse_event
+
+
+@dataclass(frozen=True, slots=True)
+class RecordedDelivery:
+    """The latest attempt to deliver a run, as the log of the default branch ``binding_id`` records it."""
+
+    binding_id: int
+    policy: Policy
+    is_running: bool
 
 
 class ProposalQueries:
@@ -27,3 +40,32 @@ class ProposalQueries:
         """Return the open proposal of a source, or None. A source has at most one."""
         proposals = await self.list_proposals(binding_id, source)
         return next((proposal for proposal in proposals if proposal.is_open), None)
+
+    async def list_open_proposals(self, url: str) -> list[Proposal]:
+        """Return the open proposals of all sources of a server."""
+        proposals = []
+        for row in await self._session.fetch_all("proposing_bindings", url):
+            proposals += await self.list_proposals(row["id"])
+        return [proposal for proposal in proposals if proposal.is_open]
+
+    async def was_branch_merged(self, proposal: Proposal) -> bool | None:
+        """Return whether the branch of a proposal was merged, or None if the ledger has not recorded its end."""
+        merged: bool | None = await self._session.fetch_value("was_branch_merged", proposal.server_url, proposal.branch)
+        return merged
+
+    async def find_delivery(self, commit: PlanCommit) -> RecordedDelivery | None:
+        """Return the delivery that a commit to a branch belongs to, or None if it is any other commit.
+
+        Anybody can make up a commit. Only the default branch's writer can record that it has admitted this plan of this
+        source for this branch.
+        """
+        binding = commit.binding
+        if binding.branch != get_branch_name(commit.run_id):
+            return None
+        row = await self._session.fetch_one("last_delivery", binding.url, binding.branch, commit.run_id)
+        if row is None:
+            return None
+        started = DeliveryStarted.model_validate_json(row["body"])
+        if (started.plan_checksum, started.source) != (commit.plan_checksum, commit.source):
+            return None
+        return RecordedDelivery(row["binding_id"], started.policy, row["is_running"])

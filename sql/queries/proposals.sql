@@ -10,3 +10,23 @@ where binding_id = $1 and kind in ('delivery.started', 'run.proposed', 'proposal
       except
       select run_id from ledger.event where binding_id = $1 and kind = 'branch.removed')
 order by position;
+
+-- name: proposing_bindings
+-- The bindings of the server with URL $1 that have had a proposal.
+select id from ledger.binding b
+where url = $1 and exists (select from ledger.event where binding_id = b.id and kind = 'run.proposed');
+
+-- name: was_branch_merged
+-- Whether the first branch named $2 of the server with URL $1 was merged, or null if its end is not recorded.
+select merged from ledger.branch_life where (url, branch) = ($1, $2) order by opened_position limit 1;
+
+-- name: last_delivery
+-- The last delivery.started of run $3 that names branch $2 of the server with URL $1, and whether it is still going on.
+select e.binding_id, e.body,
+       not exists (select from ledger.event ending
+                   where (ending.binding_id, ending.run_id) = (e.binding_id, e.run_id) and ending.position > e.position
+                     and ending.kind in ('run.proposed', 'delivery.failed', 'run.stopped', 'plan.refused')) as is_running
+from ledger.binding b
+join ledger.event e on e.binding_id = b.id and e.run_id = $3 and e.kind = 'delivery.started'
+where b.url = $1 and e.body::jsonb ->> 'branch' = $2
+order by e.position desc limit 1;

@@ -79,20 +79,31 @@ select problems::text from ledger.last_pass where (source, url, branch) = ($1, $
 -- name: failed_writes
 -- The operations that have ended a run of source $2 in the last week and were not applied since, oldest first. A
 -- failure that concerns every write, such as a rejected token, says nothing about the operation that met it.
-with failures as (
-    select o.operation_id, o.position, o.recorded_at, o.ordinal, o.error, o.message, r.run_id, r.url, r.branch,
-           d.is_denied
-    from ledger.run r,
-    lateral (select * from ledger.operation where (binding_id, run_id) = (r.binding_id, r.run_id)
+-- A delivered run has its operations in the binding of its branch. Here they count at the position at which it ended.
+with runs as (
+    select r.*, coalesce(own.id, r.binding_id) as written_binding_id,
+           case when own.id is not null then r.ended_position end as delivered_position
+    from ledger.run r
+    left join ledger.binding own on (own.url, own.branch) = (r.url, r.details #>> '{proposal,branch}')
+    where (r.binding_id, r.source) = ($1, $2) and r.committed_at > now() - interval '7 days'
+), failures as (
+    select o.operation_id, coalesce(r.delivered_position, o.position) as position, o.recorded_at, o.ordinal, o.error,
+           o.message, r.run_id, r.url, r.branch, d.is_denied
+    from runs r,
+    lateral (select * from ledger.operation where (binding_id, run_id) = (r.written_binding_id, r.run_id)
              order by ordinal desc, position desc limit 1) o,
     lateral (select (r.details #>> '{failure,server_code}' = 'PERMISSION_DENIED'
                      or r.details #>> '{failure,http_status}' = '403') is true as is_denied) d
-    where (r.binding_id, r.source) = ($1, $2) and r.committed_at > now() - interval '7 days'
-      and r.state in ('failed', 'interrupted') and o.outcome in ('failed', 'unknown')
+    where r.state in ('failed', 'interrupted') and o.outcome in ('failed', 'unknown')
       and (not o.rejected or d.is_denied or r.details #>> '{failure,remedy}' = 'replan')
 ), successes as (
-    select operation_id, max(position) as position from ledger.operation
-    where binding_id = $1 and position > (select min(position) from failures) and outcome = 'applied'
+    select operation_id, max(position) as position
+    from (select operation_id, outcome, position from ledger.operation where binding_id = $1
+          union all
+          select o.operation_id, o.outcome, r.delivered_position
+          from runs r join ledger.operation o on (o.binding_id, o.run_id) = (r.written_binding_id, r.run_id)
+          where r.delivered_position is not null) attempts
+    where position > (select min(position) from failures) and outcome = 'applied'
       and operation_id in (select operation_id from failures)
     group by operation_id
 ), latest as (

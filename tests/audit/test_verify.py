@@ -31,7 +31,15 @@ from ledger.audit.verify import (
 )
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import NotFoundError
-from ledger.events.catalog import ApprovalRequested, Body, Checkpoint, PlanDecided, PolicyChanged, StoredEvent
+from ledger.events.catalog import (
+    ApprovalRequested,
+    Body,
+    Checkpoint,
+    PlanDecided,
+    PolicyChanged,
+    RunProposed,
+    StoredEvent,
+)
 from ledger.events.chain import GENESIS, event_hash
 from ledger.events.commit import Policy
 from ledger.events.policy import ApprovalPolicy, ApprovalRules, Precedence
@@ -461,3 +469,14 @@ async def test_queued_and_refused_runs_need_no_stored_plan(recording: Recorder) 
 async def test_edited_database_is_found(copy: Ledger, copy_dsns: dict[str, str], statement: str, check: Check) -> None:
     await edit(copy_dsns, statement)
     assert check in get_failed_checks(await verify_binding(copy, BINDING))
+
+
+def test_direct_write_is_found_where_proposals_are_required(log: Log) -> None:
+    log.insert(log.find("run-update", "plan.committed"), "policy.changed", PolicyChanged(precedence=Precedence()))
+    log.insert(1, "policy.changed", PolicyChanged(precedence=Precedence(), deliver="proposed_change"))
+    assert "Run run-create wrote directly" in get_only_message(log.rechain().verify(), Check.APPROVALS)
+
+
+def test_proposal_without_a_delivery_is_found(log: Log) -> None:
+    log.insert(log.find("run-create", "run.started"), "run.proposed", RunProposed(proposal_id="1"), "run-create")
+    assert "run.proposed, but run run-create is not started" in get_only_message(log.rechain().verify(), Check.EVENTS)

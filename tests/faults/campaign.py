@@ -28,7 +28,7 @@ from ledger.store.ledger import Ledger
 from scripts.servers.sandbox import FaultAnswer, FaultRule
 from tests.faults.checker import collect_evidence, find_violations
 from tests.faults.scenario import SCHEMA, Scenario
-from tests.faults.writer_process import Fault, start_writer
+from tests.faults.writer_process import DIRECT_POINTS, Fault, start_writer
 from tests.support.harness.processes import RealProcess
 from tests.support.harness.real_writer import TOKEN, RealWriter
 from tests.support.proxies.postgres import PostgresProxy, postgres_proxy
@@ -124,7 +124,7 @@ class Episode:
             worker.clean_up()
         while sum(not worker.is_frozen for worker in self._workers) < 2:
             random = self._random
-            point = random.choice([*Failpoint, *_FREQUENT_POINTS * 8])
+            point = random.choice([*DIRECT_POINTS, *_FREQUENT_POINTS * 8])
             occurrence = random.randint(1, 8) if point in _FREQUENT_POINTS else random.randint(1, 2)
             fault = Fault(point, occurrence, random.choice(("kill", "kill", "freeze")))
             self.actions.append(f"start a worker with {fault}")

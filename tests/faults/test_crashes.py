@@ -17,7 +17,7 @@ from ledger.store.ledger import Ledger
 from tests.faults.campaign import run_campaign
 from tests.faults.checker import Evidence, collect_evidence, find_violations
 from tests.faults.scenario import SCHEMA, Scenario
-from tests.faults.writer_process import WAITING, Fault, start_writer
+from tests.faults.writer_process import DIRECT_POINTS, WAITING, Fault, start_writer
 from tests.support.harness.processes import RealProcess
 from tests.support.harness.real_writer import TOKEN, RealWriter
 from tests.support.ledgers.store import connection_to, expire_lease
@@ -88,7 +88,7 @@ async def site(
 
 
 @pytest.mark.rules("G3", "G4", "G5", "G6", "G7", "P124")
-@pytest.mark.parametrize("point", Failpoint)
+@pytest.mark.parametrize("point", DIRECT_POINTS)
 async def test_successor_recovers_after_a_kill(site: Site, point: Failpoint) -> None:
     if point in TAKEOVER_POINTS:
         await site.kill(AFTER_SECOND_WRITE)

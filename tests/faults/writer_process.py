@@ -37,6 +37,8 @@ from tests.support.harness.processes import RealProcess
 from tests.support.harness.real_writer import RealWriter
 
 WAITING = "waiting"
+DIRECT_POINTS = [point for point in Failpoint if "branch" not in point and "proposal" not in point]
+"""The failpoints that a run reaches without a delivery."""
 
 
 @dataclass(frozen=True)
@@ -67,7 +69,12 @@ def start_writer(
     real: RealWriter, run_id: str | None = None, fault: Fault | None = None, *, dsn: str | None = None
 ) -> RealProcess:
     """Start a writer process for the branch."""
-    return RealProcess(_run, Task(dsn or real.dsn, real.destination, real.settings, run_id, fault))
+    return start_task(Task(dsn or real.dsn, real.destination, real.settings, run_id, fault))
+
+
+def start_task(task: Task) -> RealProcess:
+    """Start a writer process for any destination."""
+    return RealProcess(_run, task)
 
 
 def _run(task: Task, parent: Connection) -> None:
@@ -78,7 +85,10 @@ def _run(task: Task, parent: Connection) -> None:
 
 async def _work(task: Task, parent: Connection) -> str:
     label = _track_attempts()
-    opener = InfrahubOpener(lambda _: task.destination, factory=lambda: _LabellingTransport(label))
+    opener = InfrahubOpener(
+        lambda binding: task.destination.model_copy(update={"branch": binding.branch}),
+        factory=lambda: _LabellingTransport(label),
+    )
     hooks = WriterHooks(on_failpoint=_Trigger(task, parent).reach)
     writer = BindingWriter(task.dsn, task.destination.binding, opener, task.settings, hooks)
     stop = asyncio.Event()

@@ -21,7 +21,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.catalog import StoredEvent
-from ledger.events.commit import PlanCommit, Policy
+from ledger.events.commit import Delivery, PlanCommit, Policy
 from ledger.events.policy import ApprovalPolicy, Precedence
 from ledger.infrahub.destination import InfrahubOpener
 from ledger.infrahub.peers import InfrahubPeerResolver
@@ -65,6 +65,8 @@ class Pipeline:
     precedence: Precedence = field(default_factory=Precedence)
     max_deletes: int | None = None
     require_approval: ApprovalPolicy | None = None
+    deliver: Delivery | None = None
+    retention_days: float = 30.0
     hooks: WriterHooks = field(default_factory=WriterHooks)
 
     @property
@@ -227,8 +229,10 @@ class Pipeline:
             precedence=self.precedence,
             max_deletes=self.max_deletes,
             require_approval=self.require_approval,
+            deliver=self.deliver,
+            retention_days=self.retention_days,
         )
-        opener = InfrahubOpener(build_settings_lookup(self.settings()), factory=self._wire)
+        opener = InfrahubOpener(lambda binding: self.settings(branch=binding.branch), factory=self._wire)
         return BindingWriter(get_shared_dsns()["writer"], self.binding, opener, settings, self.hooks)
 
     async def write_alone(self, operation: PlannedOperation, peers: InfrahubPeerResolver | None = None) -> str:

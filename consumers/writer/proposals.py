@@ -1,0 +1,118 @@
+"""What the default branch's writer does to a proposal later: withdraw it, and remove its branch. It never merges."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime, timedelta
+from typing import TYPE_CHECKING
+
+import structlog
+
+from consumers.writer.branches import record_deletion, record_endings
+from consumers.writer.errors import LeaseLostError
+from consumers.writer.hooks import Failpoint
+from consumers.writer.log import RunLog
+from ledger.core.errors import ApplyLedgerError
+from ledger.core.text import format_count
+from ledger.events.catalog import BranchRemoved, ProposalWithdrawn
+from ledger.events.refusals import StalePlanError
+from ledger.infrahub.branches import BranchClient
+from ledger.infrahub.errors import DestinationUnavailableError
+from ledger.plan.manifest import PlanManifest
+from ledger.proposals import Proposal, describe_branch
+from ledger.store.errors import StoreError
+from ledger.store.ledger import Ledger
+
+if TYPE_CHECKING:
+    from consumers.writer.run import WriterSession
+
+_log = structlog.get_logger(__name__)
+
+
+async def withdraw_proposal(session: WriterSession, manifest: PlanManifest, source: str) -> None:
+    """Close the source's open proposal if ``manifest.withdraws`` names it. Retrying is safe.
+
+    Raises:
+        StalePlanError: A person has merged it first.
+        DestinationUnavailableError: It is still open, or is being merged.
+    """
+    if not manifest.withdraws:
+        return
+    proposal = await session.ledger.get_open_proposal(session.binding_id, source)
+    if proposal is None or proposal.run_id not in manifest.withdraws:
+        return
+    log = RunLog(session.keeper, await session.read_history(proposal.run_id))
+    if log.history.run.reverts is not None:
+        return  # A pass says nothing about a revert.
+
+    changes = format_count(len(manifest.withdraws[proposal.run_id]), "change")
+    reason = f"Source {source} no longer asks for {changes} of this proposal, as its run {manifest.run_id} shows."
+    if proposal.withdrawal is None:  # This comes first, or a crash would make our closing look like a person's.
+        log.add_event("proposal.withdrawn", ProposalWithdrawn(withdrawn_by=manifest.run_id, reason=reason))
+        await log.flush()
+    async with session.open_branches() as branches:
+        session.keeper.hooks.on_failpoint(Failpoint.BEFORE_PROPOSAL_CLOSED)
+        await branches.close_proposed_change(str(proposal.id), f"**Closed by apply-ledger.** {reason}")
+        session.keeper.hooks.on_failpoint(Failpoint.AFTER_PROPOSAL_CLOSED)
+        await record_endings(session.ledger, branches, session.claim_branch)
+
+    after = (await session.read_history(proposal.run_id)).run.proposal
+    if after is None or after.is_open:
+        raise DestinationUnavailableError(f"{proposal.url} is being merged.", next_action="try again afterwards")
+    if after.state == "merged":
+        raise StalePlanError(
+            f"The proposal of source '{source}' was merged after this plan was created.",
+            checked=f"the proposal of run {proposal.run_id}",
+            expected="open",
+            found="merged",
+            next_action="create a new plan",
+        )
+
+
+async def list_expired_proposals(ledger: Ledger, binding_id: int, retention_days: float) -> list[Proposal]:
+    """Return the proposals whose branches are due for removal.
+
+    A delivery that did not complete also expires with the next one of its source. Otherwise a write that keeps failing
+    would leave a branch behind for each attempt.
+    """
+    proposals = await ledger.list_proposals(binding_id)
+    if not proposals:
+        return []
+    queued = {command.run_id for command in await ledger.list_open_commands(binding_id)}
+    latest = {proposal.source: proposal for proposal in sorted(proposals, key=lambda item: item.started_at)}
+    expired = []
+    for proposal in proposals:
+        if proposal.is_open or proposal.run_id in queued:
+            continue
+        is_replaced = proposal.state == "preparing" and proposal is not latest[proposal.source]
+        age = datetime.now(UTC) - (proposal.ended_at or proposal.started_at)
+        if is_replaced or age / timedelta(days=1) >= retention_days:
+            expired.append(proposal)
+    return expired
+
+
+async def remove_expired_branches(session: WriterSession) -> None:
+    """Delete the branches of expired proposals. If Infrahub fails or refuses, the next call tries again."""
+    retention_days = session.keeper.settings.retention_days
+    for proposal in await list_expired_proposals(session.ledger, session.binding_id, retention_days):
+        try:
+            async with session.open_branches() as branches:
+                await _remove_branch(session, branches, proposal)
+        except (StoreError, LeaseLostError):
+            raise
+        except ApplyLedgerError as error:
+            _log.warning("branch not removed", branch=proposal.branch, error=str(error))
+
+
+async def _remove_branch(session: WriterSession, branches: BranchClient, proposal: Proposal) -> None:
+    await record_endings(session.ledger, branches, session.claim_branch)  # A deletion would hide a merge.
+    branch = await branches.find(proposal.branch)
+    if branch is not None and branch.description == describe_branch(proposal.run_id):
+        changes = await branches.list_proposed_changes([branch.name])
+        if not all(change.has_ended for change in changes):
+            return  # A person has proposed the branch again.
+        await branches.delete(branch.name)
+        session.keeper.hooks.on_failpoint(Failpoint.AFTER_BRANCH_DELETED)
+        await record_deletion(session, branches, branch)
+    log = RunLog(session.keeper, await session.read_history(proposal.run_id))
+    log.add_event("branch.removed", BranchRemoved(branch=proposal.branch))
+    await log.flush()

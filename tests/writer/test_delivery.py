@@ -1,0 +1,258 @@
+"""The default branch's writer delivers plans through branches and Proposed Changes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from consumers.writer.errors import LeaseLostError
+from consumers.writer.hooks import Failpoint
+from consumers.writer.run import RunOutcome
+from ledger.core.errors import Remedy
+from ledger.core.exit_codes import ExitCode
+from ledger.events.commit import Policy
+from ledger.events.refusals import ProposalOpenError, StalePlanError
+from ledger.proposals import get_branch_name
+from ledger.store.errors import CommandRefusedError
+from scripts.servers.sandbox import FaultAnswer
+from tests.support.harness.delivery import PROPOSE, DeliveryLab, hosts
+from tests.support.harness.lab import SCHEMA
+from tests.support.harness.pipeline import Pipeline
+from tests.support.servers.sandbox import RunningSandbox
+
+
+@pytest.fixture
+def lab(tmp_path: Path) -> Iterator[DeliveryLab]:
+    with RunningSandbox(SCHEMA, token="delivery-token") as sandbox:
+        yield DeliveryLab(Pipeline(tmp_path, sandbox, "main"))
+
+
+def die() -> None:
+    raise LeaseLostError("Simulated death.", next_action="wait")
+
+
+def get_codes(outcome: RunOutcome) -> list[str]:
+    return [finding.code for finding in outcome.findings]
+
+
+# Proposing
+
+
+async def test_plan_is_applied_to_a_new_branch_and_proposed(lab: DeliveryLab) -> None:
+    outcome = await lab.propose(hosts(a="1", b="1"))
+    run = await lab.get_run(outcome.run_id)
+    [change] = lab.changes
+    assert (run.state, run.exit_code, outcome.exit_code) == ("proposed", ExitCode.DONE, ExitCode.DONE)
+    assert (lab.pipeline.count("LabHost"), lab.on_branch(run.run_id).count("LabHost")) == (0, 2)
+    assert (await lab.read_ownership()).objects == {}
+    assert run.proposal is not None
+    assert run.proposal.url == f"{lab.pipeline.sandbox.url}/proposed-changes/{change.id}"
+    for text in (run.plan_checksum, f"/bindings/{run.binding_id}/runs/{run.run_id}/review", "2 create"):
+        assert text in change.description
+    with pytest.raises(CommandRefusedError):
+        await lab.pipeline.resume(run.run_id)
+
+
+async def test_destination_enforces_delivery_except_for_claims(lab: DeliveryLab) -> None:
+    lab.pipeline.deliver = "proposed_change"
+    lab.pipeline.add("LabHost", name="a", note="1")
+    assert (await lab.pipeline.apply(await lab.plan("netbox", hosts(a="1")))).ending == "run.applied"
+    assert (lab.branches, (await lab.get_state("a")).claimants) == ([], ["netbox"])
+
+    lab.pipeline.deliver = None  # The recorded setting holds.
+    assert (await lab.pipeline.apply(await lab.plan("netbox", hosts(a="2")))).ending == "run.proposed"
+    assert lab.find("a").values["note"] == "1"
+
+
+async def test_direct_run_cannot_go_on_once_delivery_is_enforced(lab: DeliveryLab) -> None:
+    lab.fail(kind="LabHost", nth=2, answer=FaultAnswer.INVALID_VALUE)
+    run_id = (await lab.pipeline.apply(await lab.plan("netbox", hosts(a="1", b="1")))).run_id
+    lab.pipeline.deliver = "proposed_change"
+    assert (await lab.pipeline.resume(run_id)).ending == "plan.refused"
+    assert (lab.pipeline.count("LabHost"), lab.branches) == (1, [])
+
+
+async def test_approval_on_the_default_branch_is_enough(lab: DeliveryLab) -> None:
+    lab.pipeline.require_approval = "always"
+    waiting = await lab.propose(hosts(a="1"))
+    assert (waiting.ending, lab.branches) == ("approval.requested", [])
+    await lab.pipeline.decide("plan.approved", waiting.run_id)
+    assert (await lab.pipeline.drain(waiting.run_id)).ending == "run.proposed"
+    await lab.verify()
+
+
+async def test_commit_to_the_branch_gets_no_privileges(lab: DeliveryLab) -> None:
+    lab.pipeline.require_approval = "always"
+    plan = await lab.plan("netbox", hosts(a="1"))
+    await lab.pipeline.apply(plan, policy=PROPOSE)
+    lab.pipeline.sandbox.store.create_branch(get_branch_name(plan.run_id))
+    branch = lab.on_branch(plan.run_id)
+
+    refusal = await branch.apply(plan, policy=PROPOSE)
+    assert [finding.checked for finding in refusal.findings] == ["the plan's destination"]
+    assert (await branch.resume(plan.run_id, Policy(allow_destination_change=True))).ending == "approval.requested"
+
+    await lab.pipeline.decide("plan.approved", plan.run_id)
+    assert (await lab.pipeline.drain(plan.run_id)).ending == "plan.refused"
+    assert (branch.count("LabHost"), lab.changes) == (0, [])
+
+
+async def test_delivery_covers_only_its_own_plan_and_only_while_it_lasts(lab: DeliveryLab) -> None:
+    plan = await lab.plan("netbox", hosts(a="1"))
+    lab.fail(kind="LabHost", answer=FaultAnswer.INVALID_VALUE)
+    await lab.pipeline.apply(plan, policy=PROPOSE)
+    branch = lab.on_branch(plan.run_id)
+    async with branch.open_ledger() as ledger:
+        assert await ledger.find_delivery(branch.build_commit(plan)) is not None
+        assert await ledger.find_delivery(branch.build_commit(plan, plan_checksum="0" * 64)) is None
+    assert (await branch.resume(plan.run_id)).ending == "plan.refused"
+
+
+async def test_foreign_branch_of_the_same_name_is_neither_used_nor_removed(lab: DeliveryLab) -> None:
+    lab.pipeline.retention_days = 0
+    plan = await lab.plan("netbox", hosts(a="1"))
+    lab.pipeline.sandbox.store.create_branch(get_branch_name(plan.run_id))
+    assert (await lab.pipeline.apply(plan, policy=PROPOSE)).ending == "plan.refused"
+    await lab.admit_anything()
+    assert (lab.on_branch(plan.run_id).count("LabHost"), lab.changes) == (0, [])
+
+
+async def test_source_has_one_open_proposal(lab: DeliveryLab) -> None:
+    await lab.propose(hosts(a="1"))
+    second = await lab.propose(hosts(b="1"))
+    assert (get_codes(second), len(lab.branches)) == ([ProposalOpenError.code], 1)
+    assert (await lab.propose(hosts(c="1"), source="cmdb")).ending == "run.proposed"
+
+
+# Failures on the branch
+
+
+async def test_failed_write_belongs_to_the_source_and_can_be_resumed(lab: DeliveryLab) -> None:
+    lab.fail(kind="LabHost", nth=2, answer=FaultAnswer.PERMISSION_DENIED)
+    outcome = await lab.propose(hosts(a="1", b="1"))
+    run = await lab.get_run(outcome.run_id)
+    assert (run.state, outcome.exit_code, lab.changes) == ("failed", ExitCode.STOPPED_UNWRITTEN, [])
+    assert run.failure is not None
+    assert run.failure.is_about_write
+    async with lab.pipeline.open_ledger() as ledger:
+        [failed] = await ledger.list_failed_writes(run.binding_id, "netbox")
+        assert (failed.operation.identity, failed.attempts.position) == ({"name": "b"}, run.ended_position)
+
+        assert (await lab.pipeline.resume(run.run_id)).ending == "run.proposed"
+        assert await ledger.list_failed_writes(run.binding_id, "netbox") == []
+    assert (len(lab.branches), lab.on_branch(run.run_id).count("LabHost")) == (1, 2)
+    await lab.verify()
+
+
+async def test_next_delivery_removes_the_branch_of_a_failed_one(lab: DeliveryLab) -> None:
+    lab.fail(kind="LabHost", nth=2, answer=FaultAnswer.INVALID_VALUE)
+    failed = await lab.propose(hosts(a="1", b="1"))
+    second = await lab.propose(hosts(a="1"))
+    assert lab.branches == [get_branch_name(second.run_id)]
+    assert [finding.remedy for finding in (await lab.pipeline.resume(failed.run_id)).findings] == [Remedy.REPLAN]
+
+
+async def test_stop_reaches_the_run_on_the_branch(lab: DeliveryLab) -> None:
+    run_id = await lab.pipeline.commit(await lab.plan("netbox", hosts(a="1", b="1")), policy=PROPOSE)
+    lab.at(Failpoint.AFTER_RUN_STARTED, die)
+    with pytest.raises(LeaseLostError):
+        await lab.pipeline.drain(run_id)
+    await lab.pipeline.stop(run_id)
+    assert (await lab.pipeline.drain(run_id)).ending == "run.stopped"
+    assert ((await lab.get_run(run_id)).open_commands, lab.changes) == ([], [])
+    assert (await lab.pipeline.resume(run_id)).ending == "run.proposed"
+    await lab.verify()
+
+
+async def test_refused_proposed_change_can_be_resumed(lab: DeliveryLab) -> None:
+    lab.fail(mutation="CoreProposedChangeCreate", answer=FaultAnswer.PERMISSION_DENIED)
+    refused = await lab.propose(hosts(a="1"))
+    assert refused.ending == "plan.refused"
+    assert (await lab.pipeline.resume(refused.run_id)).ending == "run.proposed"
+
+
+# The end of a proposal
+
+
+async def test_closing_by_a_person_is_a_rejection_that_can_be_lifted(lab: DeliveryLab) -> None:
+    run_id = (await lab.propose(hosts(a="1"))).run_id
+    lab.close()
+    assert "rejected by grace" in (await lab.propose(hosts(a="1"))).findings[0].message
+    assert await lab.get_proposal_state(run_id) == ("rejected", "rejected")
+
+    checksum = (await lab.get_run(run_id)).plan_checksum
+    async with lab.pipeline.open_ledger("committer") as ledger:
+        await ledger.decide_plan(lab.pipeline.binding_id, run_id, "rejection.lifted", checksum, reason="ok", by="ada")
+    assert (await lab.propose(hosts(a="1"))).ending == "run.proposed"
+    await lab.verify()
+
+
+async def test_merge_of_the_branch_alone_is_no_rejection(lab: DeliveryLab) -> None:
+    run_id = (await lab.propose(hosts(a="1"))).run_id
+    lab.pipeline.sandbox.store.merge_branch(get_branch_name(run_id))
+    await lab.admit_anything()
+    assert (lab.changes[0].state, await lab.get_proposal_state(run_id)) == ("canceled", ("proposed", "merged"))
+
+
+@pytest.mark.parametrize("death", [Failpoint.BEFORE_PROPOSAL_CLOSED, Failpoint.AFTER_PROPOSAL_CLOSED])
+async def test_withdrawal_is_no_rejection_even_after_a_crash(lab: DeliveryLab, death: Failpoint) -> None:
+    first = (await lab.propose(hosts(a="1"))).run_id
+    second = await lab.pipeline.commit(await lab.plan_withdrawal(first, hosts(a="2")), policy=PROPOSE)
+    lab.at(death, die)
+    with pytest.raises(LeaseLostError):
+        await lab.pipeline.drain(second)
+    lab.fail(mutation="CoreProposedChangeUpdate", answer=FaultAnswer.DROP)
+    assert (await lab.pipeline.drain(second)).ending == "run.proposed"
+    assert [change.state for change in lab.changes] == ["closed", "open"]
+    assert lab.changes[0].description.count("no longer asks for 1 change") == 1
+    assert await lab.get_proposal_state(first) == ("superseded", "withdrawn")
+    await lab.verify()
+
+
+async def test_merge_during_a_withdrawal_makes_the_plan_stale(lab: DeliveryLab) -> None:
+    first = (await lab.propose(hosts(a="1"))).run_id
+    withdrawal = await lab.plan_withdrawal(first, hosts(b="1"))
+    lab.at(Failpoint.BEFORE_PROPOSAL_CLOSED, lab.merge)
+    assert get_codes(await lab.pipeline.apply(withdrawal, policy=PROPOSE)) == [StalePlanError.code]
+    assert await lab.get_proposal_state(first) == ("proposed", "merged")
+
+
+async def test_branches_of_ended_proposals_are_removed_after_retention(lab: DeliveryLab) -> None:
+    await lab.propose(hosts(a="1"))
+    lab.merge()
+    await lab.propose(hosts(b="1"), source="cmdb")
+    lab.close()
+    still_open = await lab.propose(hosts(c="1"), source="git")
+    assert len(lab.branches) == 3
+
+    lab.pipeline.retention_days = 0
+    lab.pipeline.add("LabHost", name="b", note="1")
+    await lab.admit_anything()
+    assert lab.branches == [get_branch_name(still_open.run_id)]
+    assert [body["merged"] for body in lab.pipeline.events("branch.closed")] == [True, False]
+    await lab.verify()
+
+
+# Crashes and lost responses
+
+
+@pytest.mark.parametrize("is_executed", [True, False])
+@pytest.mark.parametrize("mutation", ["BranchCreate", "CoreProposedChangeCreate"])
+async def test_lost_response_leaves_one_branch_and_one_proposal(
+    lab: DeliveryLab, mutation: str, is_executed: bool
+) -> None:
+    lab.fail(mutation=mutation, answer=FaultAnswer.DROP, write=is_executed)
+    assert (await lab.propose(hosts(a="1"))).ending == "run.proposed"
+    sent = [entry for entry in lab.pipeline.mutations() if entry.mutation == mutation]
+    assert (len(lab.branches), len(lab.changes), len(sent)) == (1, 1, 1 if is_executed else 2)
+
+
+async def test_proposal_that_was_merged_before_recovery_is_not_opened_again(lab: DeliveryLab) -> None:
+    run_id = await lab.pipeline.commit(await lab.plan("netbox", hosts(a="1")), policy=PROPOSE)
+    lab.at(Failpoint.AFTER_PROPOSAL_OPENED, die)
+    with pytest.raises(LeaseLostError):
+        await lab.pipeline.drain(run_id)
+    lab.merge()
+    assert ((await lab.pipeline.drain(run_id)).ending, len(lab.changes)) == ("run.proposed", 1)
