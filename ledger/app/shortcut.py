@@ -11,10 +11,11 @@ import asyncio
 import hashlib
 import json
 import os
-from dataclasses import asdict, replace
+from contextlib import suppress
+from dataclasses import asdict, dataclass, field, replace
 from importlib.metadata import version
 from pathlib import Path
-from typing import Any
+from typing import Any, Self
 
 from pydantic import AwareDatetime, BaseModel, SecretStr
 from pydantic_core import to_jsonable_python
@@ -27,12 +28,12 @@ from ledger.app.plans import Plan
 from ledger.app.policy import has_unrecorded_policy
 from ledger.core.errors import ApplyLedgerError
 from ledger.events.commit import Policy
+from ledger.infrahub.branches import Branch
 from ledger.infrahub.reader import InfrahubReader, open_reader
 from ledger.infrahub.revisions import Revision, Watch
 from ledger.plan.files import write_durably
 from ledger.retries import RetryPolicy
 from ledger.store.errors import LedgerUnavailableError
-from ledger.store.log import BindingRow
 from producers.config.loader import LoadedConfiguration
 from producers.config.settings import expand_variables
 from producers.config.transforms import is_deterministic
@@ -42,27 +43,23 @@ from producers.run_directory import SHORTCUT_FILE
 from producers.sources import close_source, has_revision, open_source, read_source_revision
 from producers.sources.context import SourceContext
 
-
-class _Head(BaseModel):
-    """The last event of a log. The defaults stand for an empty one."""
-
-    position: int = 0
-    hash: str = bytes(32).hex()
+_EMPTY_LOG = (0, bytes(32).hex())
 
 
 class _Revisions(BaseModel):
-    """What a plan depends on, apart from the destination and the time.
+    """What a plan depends on, apart from the destination.
 
     Attributes:
         configuration: A hash of the sync's file, its variables, the settings, the options and the product's version.
         source: A hash of the source's revision, and of the settings with which it was read.
-        heads: Those of the destination's log and of its default branch's log, by branch.
+        heads: The position and hash of the last event of the destination and of its default branch, by branch.
         approve_deletes: Whether a schedule makes the source's deletes wait. No event records that.
     """
 
+    read_at: AwareDatetime
     configuration: str
     source: str
-    heads: dict[str, _Head]
+    heads: dict[str, tuple[int, str]]
     approve_deletes: bool
 
 
@@ -76,70 +73,55 @@ class _SavedPass(BaseModel):
     revisions: _Revisions
     destination: Revision
     postponed: list[int]
-    started_at: AwareDatetime
     full_read_due_at: AwareDatetime
     plan: Plan
 
+    @classmethod
+    def load(cls, path: Path) -> Self | None:
+        try:
+            return cls.model_validate_json(path.read_bytes())
+        except (OSError, ValueError):  # This includes a file in another version's format.
+            return None
 
+    def write(self, path: Path) -> None:
+        write_durably(path, self.model_dump_json().encode())
+
+
+@dataclass
 class Shortcut:
     """The shortcut of one pass. Call :meth:`check`. If the pass then plans and commits nothing, call :meth:`save`.
 
     Attributes:
+        may_release: Whether a person can release held changes. They must then be shown a new plan of them.
         watch: Give this to the planner's reader, so that the destination's revision covers every kind that it reads.
     """
 
-    def __init__(
-        self, context: Context, source: ResolvedSource, options: PlanOptions, policy: Policy, retry_policy: RetryPolicy
-    ) -> None:
-        self.watch: Watch | None = None
-        self._context = context
-        self._source = source
-        self._options = options
-        self._policy = policy
-        self._retry_policy = retry_policy
-        self._path = context.settings.cache_dir / source.name / SHORTCUT_FILE
-        self._started_at = context.clock()
-        self._revisions: _Revisions | None = None
-        self._postponed: list[int] = []
+    context: Context
+    source: ResolvedSource
+    options: PlanOptions
+    policy: Policy
+    retry_policy: RetryPolicy
+    may_release: bool
+    watch: Watch | None = field(default=None, init=False)
+    _revisions: _Revisions | None = field(default=None, init=False)
+    _postponed: list[int] = field(default_factory=list, init=False)
 
-    async def check(self, *, may_release: bool) -> Plan | None:
-        """Return the last plan if a new one would be the same, or else None. Report which it is, and why.
-
-        With ``may_release``, a person can release held changes, and must be shown a new plan of them.
+    async def check(self) -> Plan | None:
+        """Return the last plan if a new one would be the same. Otherwise report why not, and return None.
 
         Raises:
             ApplyLedgerError: The destination cannot be read.
         """
-        if self._options.only or not self._options.use_cache:
+        if self.options.only or not self.options.use_cache:
             return None
-        source_revision = await _read_source_revision(self._context, self._source)
+        source_revision = await _read_source_revision(self.context, self.source)
         if source_revision is None:
             return None
-        settings = self._source.build_infrahub_settings(self._context.settings)
-        try:
+        settings = self.source.build_infrahub_settings(self.context.settings)
+        with suppress(LedgerUnavailableError):  # Planning reports this.
             async with open_reader(settings, schema_cache=get_schema_cache()) as reader:
-                watch = await reader.start_watch()
-                revisions = await self._read_revisions(source_revision, watch.default_branch)
-                saved = _load(self._path)
-                reason = None if saved is None else await self._find_change(saved, revisions, reader, watch)
-            if saved is not None and may_release and _has_held_changes(saved.plan):
-                reason = reason or "changes are held"
-            # A write that is left out is always a problem, so a plan without problems saves these queries.
-            if saved is None or reason or saved.plan.findings:
-                self._postponed = await self._list_postponed()
-        except LedgerUnavailableError:  # Planning reports this.
-            return None
-        self.watch, self._revisions = watch, revisions
-        if saved is None:
-            return None
-        if saved.plan.findings and self._postponed != saved.postponed:
-            reason = reason or "a retry is due"
-        if reason:
-            self._context.reporter.info(f"Planning, because {reason}.")
-            return None
-        if revisions.heads != saved.revisions.heads:  # The next pass need not look at the same events again.
-            _write(self._path, saved.model_copy(update={"revisions": revisions}))
-        return saved.plan
+                return await self._compare(reader, source_revision)
+        return None
 
     def save(self, plan: Plan) -> None:
         """Let later passes repeat a plan that was made after :meth:`check`, and had nothing to commit."""
@@ -151,32 +133,51 @@ class Shortcut:
             revisions=self._revisions,
             destination=self.watch.revision,
             postponed=self._postponed,
-            started_at=self._started_at,
             full_read_due_at=plan.full_read_due_at,
             plan=plan,
         )
-        _write(self._path, saved)
+        saved.write(self._path)
 
-    async def _read_revisions(self, source_revision: str, default_branch: str) -> _Revisions:
+    @property
+    def _path(self) -> Path:
+        return self.context.settings.cache_dir / self.source.name / SHORTCUT_FILE
+
+    async def _compare(self, reader: InfrahubReader, source_revision: str) -> Plan | None:
+        watch = await reader.start_watch()
+        revisions = await self._read_revisions(source_revision, watch.branch)
+        saved = _SavedPass.load(self._path)
+        if saved is not None:
+            reason = await self._find_change(saved, revisions, reader, watch)
+            if reason is None:
+                if revisions.heads != saved.revisions.heads:  # The next pass need not look at the same events again.
+                    saved.model_copy(update={"revisions": revisions}).write(self._path)
+                return saved.plan
+            self.context.reporter.info(f"Planning, because {reason}.")
+        self._postponed = await self._list_postponed()
+        self.watch, self._revisions = watch, revisions
+        return None
+
+    async def _read_revisions(self, source_revision: str, branch: Branch) -> _Revisions:
+        ledger = await self.context.get_ledger()
         heads = {}
-        for branch in (self._source.destination.binding.branch, default_branch):
-            row = await self._get_binding(branch)
-            heads[branch] = _Head() if row is None else _Head(position=row.head_position, hash=row.head_hash.hex())
-        ledger = await self._context.get_ledger()
-        row = await self._get_binding(self._source.destination.binding.branch)
+        for name in {branch.name, branch.base or branch.name}:
+            row = await ledger.get_binding(self.source.destination.binding.with_branch(name))
+            heads[name] = _EMPTY_LOG if row is None else (row.head_position, row.head_hash.hex())
+        row = await ledger.get_binding(self.source.destination.binding)
         return _Revisions(
+            read_at=self.context.clock(),
             configuration=self._hash_configuration(),
             source=source_revision,
             heads=heads,
-            approve_deletes=row is not None and self._source.name in await ledger.list_approve_deletes(row.id),
+            approve_deletes=row is not None and self.source.name in await ledger.list_approve_deletes(row.id),
         )
 
     def _hash_configuration(self) -> str:
-        source = self._source
+        source = self.source
         # A pass that was asked for a full read makes the same plan as the next one, which is not.
-        options = asdict(replace(self._options, full_extract=False))
-        declared_policy = self._context.settings.get_declared_policy(source.destination.binding)
-        parts = [version("apply-ledger"), options, self._policy, source.destination, declared_policy]
+        options = asdict(replace(self.options, full_extract=False))
+        declared_policy = self.context.settings.get_declared_policy(source.destination.binding)
+        parts = [version("apply-ledger"), options, self.policy, source.destination, declared_policy]
         if isinstance(source.content, LoadedConfiguration):
             settings = source.content.config.destination.settings
             lineage = expand_variables({role: settings.get(role) for role in ("source", "owner")}, os.environ)
@@ -187,7 +188,7 @@ class Shortcut:
         self, saved: _SavedPass, revisions: _Revisions, reader: InfrahubReader, watch: Watch
     ) -> str | None:
         """Return why the last plan may be out of date, or None. The destination comes last, because it costs most."""
-        if self._options.full_extract or not saved.started_at <= self._started_at < saved.full_read_due_at:
+        if self.options.full_extract or not saved.revisions.read_at <= revisions.read_at < saved.full_read_due_at:
             return "a full read is due"
         if revisions.configuration != saved.revisions.configuration:
             return "the configuration or the options have changed"
@@ -195,6 +196,11 @@ class Shortcut:
             return "the source has changed"
         if await self._has_ledger_changed(saved, revisions):
             return "the ledger has changed"
+        # A write that is left out is always a problem, so a plan without problems saves these queries.
+        if saved.plan.findings and saved.postponed != await self._list_postponed():
+            return "a retry is due"
+        if self.may_release and any(part.holds for part in saved.plan.parts):
+            return "changes are held"
         if not any(part.run_dir.is_dir() for part in saved.plan.parts):
             return "the last plan has been removed"
         await reader.watch_kinds(saved.destination.kinds)
@@ -203,33 +209,30 @@ class Shortcut:
         return None
 
     async def _has_ledger_changed(self, saved: _SavedPass, revisions: _Revisions) -> bool:
-        ledger = await self._context.get_ledger()
+        ledger = await self.context.get_ledger()
         if revisions.approve_deletes != saved.revisions.approve_deletes:
             return True
-        for branch, head in saved.revisions.heads.items():
-            if revisions.heads.get(branch) == head:
+        for branch, (position, event_hash) in saved.revisions.heads.items():
+            if revisions.heads.get(branch) == (position, event_hash):
                 continue
-            row = await self._get_binding(branch)
+            row = await ledger.get_binding(self.source.destination.binding.with_branch(branch))
             if row is None or await ledger.has_relevant_events(
-                row.id, head.position, bytes.fromhex(head.hash), self._source.name, saved.destination.kinds
+                row.id, position, bytes.fromhex(event_hash), self.source.name, saved.destination.kinds
             ):
                 return True
-        return await has_unrecorded_policy(self._context, self._source.destination)
+        return await has_unrecorded_policy(self.context, self.source.destination)
 
     async def _list_postponed(self) -> list[int]:
-        ledger = await self._context.get_ledger()
-        row = await self._get_binding(self._source.destination.binding.branch)
+        ledger = await self.context.get_ledger()
+        row = await ledger.get_binding(self.source.destination.binding)
         if row is None:
             return []
         await ledger.wait_for_ownership(row.id)  # Then the tables have every run that the planner will see.
-        failed = await ledger.list_failed_writes(row.id, self._source.name)
-        unstable = await ledger.list_unstable_writes(row.id, get_sync_target(self._source))
+        failed = await ledger.list_failed_writes(row.id, self.source.name)
+        unstable = await ledger.list_unstable_writes(row.id, get_sync_target(self.source))
         attempts = [write.attempts for write in failed] + [write.attempts for write in unstable]
-        return sorted(item.position for item in attempts if self._retry_policy.leaves_out(item, self._started_at))
-
-    async def _get_binding(self, branch: str) -> BindingRow | None:
-        ledger = await self._context.get_ledger()
-        return await ledger.get_binding(self._source.destination.binding.model_copy(update={"branch": branch}))
+        now = self.context.clock()
+        return sorted(item.position for item in attempts if self.retry_policy.leaves_out(item, now))
 
 
 async def _read_source_revision(context: Context, source: ResolvedSource) -> str | None:
@@ -286,18 +289,3 @@ def _encode(value: Any) -> Any:
     if isinstance(value, SecretStr):
         return value.get_secret_value()
     return to_jsonable_python(value, fallback=repr)
-
-
-def _has_held_changes(plan: Plan) -> bool:
-    return any(part.holds for part in plan.parts)
-
-
-def _load(path: Path) -> _SavedPass | None:
-    try:
-        return _SavedPass.model_validate_json(path.read_bytes())
-    except (OSError, ValueError):  # This includes a file in another version's format.
-        return None
-
-
-def _write(path: Path, saved: _SavedPass) -> None:
-    write_durably(path, saved.model_dump_json().encode())

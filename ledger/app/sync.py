@@ -145,10 +145,11 @@ class Pass:
 
     async def run(self) -> SyncResult:
         """Run the pass and record it as the status of the sync."""
-        shortcut = Shortcut(self.context, self.source, self.options, self.policy, self._get_retry_policy())
+        may_release = self.prompts.release is not None
+        shortcut = Shortcut(self.context, self.source, self.options, self.policy, self._get_retry_policy(), may_release)
         async with self._recording_failure():
             check_source(self.context, self.source, self.options)
-            last_plan = await shortcut.check(may_release=self.prompts.release is not None)
+            last_plan = await shortcut.check()
         result = None if last_plan is None else await self._repeat(last_plan)
         if result is None:
             result = await self._plan_and_apply(shortcut.watch)

@@ -14,6 +14,9 @@ from ledger.infrahub.errors import DestinationReadError, DestinationUnavailableE
 from ledger.infrahub.gateway import InfrahubGateway
 from ledger.infrahub.responses import Shape
 
+MAX_LISTED_BRANCHES = 1000
+"""The server's limit for a list of all branches."""
+
 _FIELDS = "id name status is_default origin_branch branched_from description"
 _BY_NAME = f"query Branch($name: String!) {{ Branch(name: $name) {{ {_FIELDS} }} }}"
 _BY_IDS = f"query Branches($ids: [ID!]) {{ Branch(ids: $ids) {{ {_FIELDS} }} }}"
@@ -107,7 +110,7 @@ class BranchClient:
         return branch
 
     async def list_branches(self, ids: Collection[str] | None = None) -> list[Branch]:
-        """Return those of some branches that exist. Without ``ids``, return the server's first 1,000."""
+        """Return those of some branches that exist. Without ``ids``, return up to ``MAX_LISTED_BRANCHES``."""
         return await self._fetch(_BY_IDS, {"ids": None if ids is None else sorted(ids)})
 
     async def create(self, name: str, description: str = "") -> None:

@@ -77,7 +77,7 @@ class InfrahubReader:
 
     async def start_watch(self) -> Watch:
         """Return a new watch, to which this reader adds every kind before it reads it."""
-        self._watch = await Watch.start(self._gateway, await self.schema())
+        self._watch = await Watch.start(self.branches, await self.schema())
         return self._watch
 
     async def watch_kinds(self, kinds: Iterable[str]) -> None:

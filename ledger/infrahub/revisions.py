@@ -14,12 +14,14 @@ a delete lowers the number. Infrahub moves no time for some changes, so a revisi
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any, Self
 
 from pydantic import BaseModel
 
 from ledger.core.schema import DestinationSchema, Kind
 from ledger.infrahub import queries
+from ledger.infrahub.branches import MAX_LISTED_BRANCHES, Branch, BranchClient
 from ledger.infrahub.errors import DestinationReadError, DestinationUnavailableError
 from ledger.infrahub.gateway import InfrahubGateway
 from ledger.infrahub.nodes import iter_batches
@@ -40,44 +42,33 @@ class Revision(BaseModel):
         links: The number of links, by the identifier of their relationship.
     """
 
-    schema_hash: str | None
+    schema_hash: str
     branches: dict[str, str]
     kinds: dict[str, tuple[int, list[str]]] = {}
     links: dict[str, int] = {}
 
 
+@dataclass
 class Watch:
     """Collects the revision of each kind before that kind is first read.
 
     Attributes:
-        schema: The schema that the revision describes.
-        default_branch: The name of the server's default branch.
-        revision: None once a kind has been added whose changes could go unnoticed.
+        revision: None if changes could go unnoticed.
     """
 
-    def __init__(self, schema: DestinationSchema, default_branch: str, revision: Revision | None) -> None:
-        self.schema = schema
-        self.default_branch = default_branch
-        self.revision = revision
+    schema: DestinationSchema
+    branch: Branch
+    revision: Revision | None
 
     @classmethod
-    async def start(cls, gateway: InfrahubGateway, schema: DestinationSchema) -> Self:
-        """Read the branches, and return a watch without kinds.
-
-        Raises:
-            DestinationReadError: The request failed.
-        """
-        query = "query Branches { Branch { id name status branched_from is_default } }"
-        data = await gateway.fetch(query, {}, "the branches")
-        own_branch = gateway.settings.binding.branch
-        with gateway.parsing("the branches"):
-            (default_branch,) = [item["name"] for item in data["Branch"] if item["is_default"]]
-            branches = {}
-            for item in data["Branch"]:
-                if own_branch in (item["name"], default_branch):  # Only the default branch receives merges.
-                    branches[item["name"]] = f"{item['id']} {item['status']} {item['branched_from']}"
-            revision = Revision(schema_hash=schema.hash, branches=branches)
-        return cls(schema, default_branch, revision if schema.hash else None)
+    async def start(cls, client: BranchClient, schema: DestinationSchema) -> Self:
+        """Read the branches, and return a watch without kinds."""
+        branch = await client.read_own()
+        branches = await client.list_branches() if branch.is_default else [branch]
+        if schema.hash is None or len(branches) >= MAX_LISTED_BRANCHES:
+            return cls(schema, branch, None)
+        by_name = {item.name: f"{item.id} {item.status} {item.branched_from}" for item in branches}
+        return cls(schema, branch, Revision(schema_hash=schema.hash, branches=by_name))
 
     async def add(self, gateway: InfrahubGateway, names: Iterable[str]) -> None:
         """Read the revisions of the kinds that are not watched yet.
@@ -101,9 +92,7 @@ class Watch:
             self.revision = None
 
     async def _read(self, gateway: InfrahubGateway, kinds: Sequence[Kind], revision: Revision) -> None:
-        identifiers = []
-        if gateway.settings.binding.branch != self.default_branch:
-            identifiers = sorted(_list_removable_links(kinds) - revision.links.keys())
+        identifiers = [] if self.branch.is_default else sorted(_list_removable_links(kinds) - revision.links.keys())
         variables = {f"link{number}": identifier for number, identifier in enumerate(identifiers)}
         subject = f"the {', '.join(kind.kind for kind in kinds)} objects"
         data = await gateway.fetch(_build_query(kinds, list(variables)), variables, subject)
@@ -130,7 +119,8 @@ def _list_removable_links(kinds: Iterable[Kind]) -> set[str]:
 
 def _build_query(kinds: Iterable[Kind], link_aliases: Sequence[str]) -> str:
     """Return the query for a revision. Each alias is also the variable that has its identifier."""
-    page = f"(limit: {_NEWEST}, {_NEWEST_FIRST}) {{ count edges {{ node_metadata {{ updated_at }} }} }}"
+    edges = "edges { node { id } node_metadata { updated_at } }"  # Without ``node``, Infrahub loads every field.
+    page = f"(limit: {_NEWEST}, {_NEWEST_FIRST}) {{ count {edges} }}"
     selections = [kind.kind + page for kind in kinds]
     selections += [f"{alias}: Relationship(ids: [${alias}], limit: 1) {{ count }}" for alias in link_aliases]
     variables = ", ".join(f"${alias}: String!" for alias in link_aliases)

@@ -15,7 +15,7 @@ import pytest
 from ledger.app.lookup import read_plan_origin
 from ledger.core.schema import parse_schema
 from ledger.infrahub.errors import DestinationReadError
-from ledger.infrahub.reader import InfrahubReader
+from ledger.infrahub.reader import InfrahubReader, open_reader
 from producers.planner.extract.cache import CACHE_FILE
 from producers.planner.run import PlannedRun
 from tests.support.harness.documents import DocumentLab, destroy, upsert
@@ -131,6 +131,15 @@ async def test_kind_with_branch_agnostic_attribute_is_always_fetched(lab: Docume
     runs = [await lab.plan("s", {"Host": {"a": {"asset": "1"}}}) for _ in range(2)]
 
     assert describe(runs[1]) == "incremental (3 of 3 objects fetched)"
+
+
+async def test_kind_with_branch_agnostic_attribute_has_no_revision(lab: DocumentLab) -> None:
+    async with open_reader(lab.pipeline.settings()) as reader:
+        watch = await reader.start_watch()
+        assert watch.revision is not None
+        await reader.counts(["LabHost"])
+
+    assert watch.revision is None
 
 
 async def test_kind_is_fetched_if_its_times_are_refused(lab: DocumentLab, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
@@ -64,3 +65,18 @@ async def test_merge_and_rebase_move_the_revision_even_without_a_new_time(
     main.query(f'mutation {{ Branch{action}(data: {{name: "{branch.name}"}}) {{ ok }} }}')
 
     assert await hand.read_revision(before) != before
+
+
+async def test_write_that_is_overtaken_by_a_later_one_moves_the_revision(tmp_path: Path) -> None:
+    now = datetime.now(UTC)
+    with RunningSandbox(REAL_SCHEMA, token=TOKEN, clock=lambda: now) as sandbox:
+        hand = HandEdits(LiveBranch(LiveInfrahub(sandbox.url, TOKEN), "main"), tmp_path, is_sandbox=True)
+        tag = hand.create(TAG)
+        now += timedelta(seconds=2)
+        hand.create(TAG)
+        before = await hand.plan_and_watch()
+
+        now -= timedelta(seconds=1)
+        hand.update(tag, description={"value": "slow"})
+
+        assert await hand.read_revision(before) != before

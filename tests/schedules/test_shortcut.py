@@ -14,6 +14,7 @@ from datetime import UTC, datetime, timedelta
 from importlib.metadata import EntryPoint
 from typing import Any
 
+import asyncpg
 import pytest
 
 from ledger.app import DocumentSource, PlanOptions, Prompts, shortcut
@@ -74,8 +75,11 @@ def write_document(site: Installation, name: str, kind: str, /, **values: str) -
     return DocumentSource(path, name)
 
 
-async def append_unknown_event(site: Installation, branch: str) -> None:
+async def append_unknown_event(site: Installation, admin_dsn: str, branch: str) -> None:
     kind = "future.kind"
+    admin = await asyncpg.connect(admin_dsn)
+    await admin.execute("insert into ledger.event_kind values ($1, false, true)", kind)
+    await admin.close()
     ledger = await site.app.get_ledger()
     binding = DestinationBinding(url=site.cli.sandbox.url, branch=branch)
     event = NewEvent(derive_event_id(kind, url=binding.url, branch=branch, key=1), kind, b"{}", None)
@@ -93,7 +97,7 @@ async def test_shortcut_reads_no_objects_and_leaves_no_files(site: Installation)
 
     status = await site.sync()
 
-    assert queries.fired == 2  # The branches, and the revisions of all kinds.
+    assert queries.fired == 2  # The branch, and the revisions of all kinds.
     assert set(site.cli.folder.rglob("*")) == files
     assert status.state == "in_sync"
     assert status.last_success != before.last_success
@@ -217,7 +221,7 @@ async def test_new_schema_ends_the_shortcut(site: Installation) -> None:
 
 
 @pytest.mark.slow
-async def test_only_relevant_events_end_the_shortcut(site: Installation) -> None:
+async def test_only_relevant_events_end_the_shortcut(site: Installation, private_dsns: dict[str, str]) -> None:
     await site.app.sync(write_document(site, "makers", "OrganizationManufacturer", name="acme"))
     await settle(site)
     await site.app.sync(write_document(site, "makers", "OrganizationManufacturer", name="acme", description="new"))
@@ -238,17 +242,17 @@ async def test_only_relevant_events_end_the_shortcut(site: Installation) -> None
     assert not await takes_shortcut(site)
 
     await settle(site)
-    await append_unknown_event(site, "main")
+    await append_unknown_event(site, private_dsns["admin"], "main")
     assert not await takes_shortcut(site)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("head", [{"position": 1_000}, {"hash": "ab" * 32}], ids=["shorter", "diverged"])
-async def test_restored_ledger_ends_the_shortcut(site: Installation, head: dict[str, Any]) -> None:
+@pytest.mark.parametrize("head", [(1_000, "ab" * 32), (1, "ab" * 32)], ids=["shorter", "diverged"])
+async def test_restored_ledger_ends_the_shortcut(site: Installation, head: tuple[int, str]) -> None:
     await settle(site)
     path = site.cli.folder / "runs/tags" / SHORTCUT_FILE
     saved = json.loads(path.read_text())
-    saved["revisions"]["heads"][site.cli.branch] |= head  # The pass saw an event that the ledger no longer has.
+    saved["revisions"]["heads"][site.cli.branch] = head  # The pass saw an event that the ledger no longer has.
     path.write_text(json.dumps(saved))
     assert not await takes_shortcut(site)
 
