@@ -34,6 +34,62 @@ class Mutant:
 
 MUTANTS = (
     Mutant(
+        "the destination does not enforce delivery",
+        "consumers/writer/delivery.py",
+        "in (required, commit.policy.deliver,",
+        "in (commit.policy.deliver,",
+        "tests/writer/test_delivery.py::test_destination_enforces_delivery_except_for_claims",
+    ),
+    Mutant(
+        "a source can have two open proposals",
+        "consumers/writer/delivery.py",
+        "if blocker is not None:",
+        "if False:",
+        "tests/writer/test_delivery.py::test_source_has_one_open_proposal",
+    ),
+    Mutant(
+        "a delivery uses somebody else's branch",
+        "consumers/writer/delivery.py",
+        "if branch.description != describe_branch(self._commit.run_id):",
+        "if False:",
+        "tests/writer/test_delivery.py::test_foreign_branch_of_the_same_name_is_neither_used_nor_removed",
+    ),
+    Mutant(
+        "retention removes somebody else's branch",
+        "consumers/writer/proposals.py",
+        " and branch.description == describe_branch(proposal.run_id):",
+        ":",
+        "tests/writer/test_delivery.py::test_foreign_branch_of_the_same_name_is_neither_used_nor_removed",
+    ),
+    Mutant(
+        "a delivery sends without looking first",
+        "consumers/writer/delivery.py",
+        "found = await self._find_settled(find)\n        for _",
+        "found = None\n        for _",
+        "tests/writer/test_delivery.py::test_proposal_that_was_merged_before_recovery_is_not_opened_again",
+    ),
+    Mutant(
+        "a delivery covers any plan",
+        "ledger/store/proposals.py",
+        "if (started.plan_checksum, started.source) != (commit.plan_checksum, commit.source):",
+        "if False:",
+        "tests/writer/test_delivery.py::test_delivery_covers_only_its_own_plan_and_only_while_it_lasts",
+    ),
+    Mutant(
+        "a delivery that has ended still covers its branch",
+        "consumers/writer/run.py",
+        "delivery is not None and delivery.is_running:",
+        "delivery is not None:",
+        "tests/writer/test_delivery.py::test_delivery_covers_only_its_own_plan_and_only_while_it_lasts",
+    ),
+    Mutant(
+        "our own closing counts as a rejection",
+        "consumers/writer/proposal_endings.py",
+        "elif run.proposal.withdrawal is not None:",
+        "elif False:",
+        "tests/writer/test_delivery.py::test_withdrawal_is_no_rejection_even_after_a_crash",
+    ),
+    Mutant(
         "the shortcut ignores the source",
         "ledger/app/shortcut.py",
         "if revisions.source != saved.revisions.source:",

@@ -66,6 +66,7 @@ async def test_destination_enforces_delivery_except_for_claims(lab: DeliveryLab)
     assert lab.find("a").values["note"] == "1"
 
 
+@pytest.mark.slow
 async def test_direct_run_cannot_go_on_once_delivery_is_enforced(lab: DeliveryLab) -> None:
     lab.fail(kind="LabHost", nth=2, answer=FaultAnswer.INVALID_VALUE)
     run_id = (await lab.pipeline.apply(await lab.plan("netbox", hosts(a="1", b="1")))).run_id
@@ -115,7 +116,7 @@ async def test_foreign_branch_of_the_same_name_is_neither_used_nor_removed(lab: 
     plan = await lab.plan("netbox", hosts(a="1"))
     lab.pipeline.sandbox.store.create_branch(get_branch_name(plan.run_id))
     assert (await lab.pipeline.apply(plan, policy=PROPOSE)).ending == "plan.refused"
-    await lab.admit_anything()
+    assert lab.pipeline.events("branch.removed")
     assert (lab.on_branch(plan.run_id).count("LabHost"), lab.changes) == (0, [])
 
 
@@ -146,6 +147,7 @@ async def test_failed_write_belongs_to_the_source_and_can_be_resumed(lab: Delive
     await lab.verify()
 
 
+@pytest.mark.slow
 async def test_next_delivery_removes_the_branch_of_a_failed_one(lab: DeliveryLab) -> None:
     lab.fail(kind="LabHost", nth=2, answer=FaultAnswer.INVALID_VALUE)
     failed = await lab.propose(hosts(a="1", b="1"))
@@ -154,6 +156,7 @@ async def test_next_delivery_removes_the_branch_of_a_failed_one(lab: DeliveryLab
     assert [finding.remedy for finding in (await lab.pipeline.resume(failed.run_id)).findings] == [Remedy.REPLAN]
 
 
+@pytest.mark.slow
 async def test_stop_reaches_the_run_on_the_branch(lab: DeliveryLab) -> None:
     run_id = await lab.pipeline.commit(await lab.plan("netbox", hosts(a="1", b="1")), policy=PROPOSE)
     lab.at(Failpoint.AFTER_RUN_STARTED, die)
@@ -166,6 +169,7 @@ async def test_stop_reaches_the_run_on_the_branch(lab: DeliveryLab) -> None:
     await lab.verify()
 
 
+@pytest.mark.slow
 async def test_refused_proposed_change_can_be_resumed(lab: DeliveryLab) -> None:
     lab.fail(mutation="CoreProposedChangeCreate", answer=FaultAnswer.PERMISSION_DENIED)
     refused = await lab.propose(hosts(a="1"))
@@ -197,6 +201,7 @@ async def test_merge_of_the_branch_alone_is_no_rejection(lab: DeliveryLab) -> No
 
 
 @pytest.mark.parametrize("death", [Failpoint.BEFORE_PROPOSAL_CLOSED, Failpoint.AFTER_PROPOSAL_CLOSED])
+@pytest.mark.slow
 async def test_withdrawal_is_no_rejection_even_after_a_crash(lab: DeliveryLab, death: Failpoint) -> None:
     first = (await lab.propose(hosts(a="1"))).run_id
     second = await lab.pipeline.commit(await lab.plan_withdrawal(first, hosts(a="2")), policy=PROPOSE)
@@ -211,6 +216,7 @@ async def test_withdrawal_is_no_rejection_even_after_a_crash(lab: DeliveryLab, d
     await lab.verify()
 
 
+@pytest.mark.slow
 async def test_merge_during_a_withdrawal_makes_the_plan_stale(lab: DeliveryLab) -> None:
     first = (await lab.propose(hosts(a="1"))).run_id
     withdrawal = await lab.plan_withdrawal(first, hosts(b="1"))
@@ -219,6 +225,7 @@ async def test_merge_during_a_withdrawal_makes_the_plan_stale(lab: DeliveryLab) 
     assert await lab.get_proposal_state(first) == ("proposed", "merged")
 
 
+@pytest.mark.slow
 async def test_branches_of_ended_proposals_are_removed_after_retention(lab: DeliveryLab) -> None:
     await lab.propose(hosts(a="1"))
     lab.merge()
@@ -240,6 +247,7 @@ async def test_branches_of_ended_proposals_are_removed_after_retention(lab: Deli
 
 @pytest.mark.parametrize("is_executed", [True, False])
 @pytest.mark.parametrize("mutation", ["BranchCreate", "CoreProposedChangeCreate"])
+@pytest.mark.slow
 async def test_lost_response_leaves_one_branch_and_one_proposal(
     lab: DeliveryLab, mutation: str, is_executed: bool
 ) -> None:
@@ -249,10 +257,23 @@ async def test_lost_response_leaves_one_branch_and_one_proposal(
     assert (len(lab.branches), len(lab.changes), len(sent)) == (1, 1, 1 if is_executed else 2)
 
 
+@pytest.mark.slow
+async def test_lost_response_to_a_deletion_leaves_the_branch_removed(lab: DeliveryLab) -> None:
+    run_id = (await lab.propose(hosts(a="1"))).run_id
+    lab.close()
+    lab.pipeline.retention_days = 0
+    lab.fail(mutation="BranchDelete", answer=FaultAnswer.DROP)
+    for _ in range(2):
+        await lab.admit_anything()
+    assert (lab.branches, lab.pipeline.kinds(run_id)[-1]) == ([], "branch.removed")
+
+
+@pytest.mark.slow
 async def test_proposal_that_was_merged_before_recovery_is_not_opened_again(lab: DeliveryLab) -> None:
     run_id = await lab.pipeline.commit(await lab.plan("netbox", hosts(a="1")), policy=PROPOSE)
     lab.at(Failpoint.AFTER_PROPOSAL_OPENED, die)
     with pytest.raises(LeaseLostError):
         await lab.pipeline.drain(run_id)
     lab.merge()
-    assert ((await lab.pipeline.drain(run_id)).ending, len(lab.changes)) == ("run.proposed", 1)
+    assert (await lab.pipeline.drain(run_id)).ending == "run.proposed"
+    assert [entry.mutation for entry in lab.pipeline.mutations()] == ["BranchCreate", "CoreProposedChangeCreate"]
