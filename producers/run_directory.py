@@ -51,6 +51,7 @@ class RunRecord(BaseModel):
     Attributes:
         mode: Whether the read of the destination was ``full`` or ``incremental``.
         destination_read: The same in words, with the reason or the number of objects fetched.
+        source_read: The same for the source, if it has a change log.
         summary: The plan's counts, replaced by the run summary after an apply.
         document: The path of the document that replaces a configuration, or ``-`` for standard input.
         reverts: The id of the run that the plan undoes.
@@ -70,6 +71,7 @@ class RunRecord(BaseModel):
     status: str
     mode: str = "full"
     destination_read: str | None = None
+    source_read: str | None = None
     summary: dict[str, Any] = {}
     finished_at: str | None = None
     configuration: str | None = None

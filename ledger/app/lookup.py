@@ -90,6 +90,7 @@ def read_plan_origin(run_dir: Path) -> PlanOrigin:
         prune=record.prune,
         only=tuple(record.only),
         selected=tuple(record.selected),
+        source_read=record.source_read,
         destination_read=record.destination_read,
         rows={name: EndpointCount(rows.read, rows.left_out) for name, rows in record.source_rows.items()},
     )

@@ -177,6 +177,8 @@ def describe_plan(planned: PlannedRun) -> Plan:
         claims_count=None if manifest.claims is None else manifest.claims.count,
         filtered_rows=dict(planned.filtered_rows),
         source_rows=dict(planned.source_rows),
+        source_read=planned.source_read,
+        source_read_detail=planned.source_read_detail,
         destination_read=planned.destination_read,
         full_read_due_at=planned.full_read_due_at,
         needs_second_pass=planned.needs_second_pass,

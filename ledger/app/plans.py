@@ -49,6 +49,8 @@ class Plan(BaseModel):
         claims_count: The number of objects whose claim changes, or None if the plan was made without ownership.
         filtered_rows: The number of rows that filters excluded, by mapping entry.
         source_rows: Row counts by endpoint.
+        source_read: ``incremental`` if only the rows that changed since the last plan were fetched.
+        source_read_detail: The same in words, with the reason, if the source has a change log.
         destination_read: ``incremental`` if only the objects that changed since the last plan were fetched.
         full_read_due_at: When the caches stop serving the next plan. None if the plan was made without them.
         findings: What cannot be applied until something changes, by root cause.
@@ -75,6 +77,8 @@ class Plan(BaseModel):
     claims_count: int | None
     filtered_rows: dict[str, int]
     source_rows: dict[str, EndpointRows]
+    source_read: Literal["full", "incremental"] = "full"
+    source_read_detail: SafeText | None = None
     destination_read: Literal["full", "incremental"]
     findings: tuple[Problem, ...]
     warnings: tuple[SafeText, ...] = ()

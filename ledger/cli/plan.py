@@ -136,7 +136,7 @@ class PlanFlags:
     ] = True
     full_extract: Annotated[
         bool,
-        typer.Option("--full-extract/--no-full-extract", help="Read the whole destination, not only its changes."),
+        typer.Option("--full-extract/--no-full-extract", help="Read both sides in full, not only their changes."),
     ] = False
     on_conflict: Annotated[
         Literal["skip", "fail"],

@@ -65,6 +65,7 @@ class PlanOrigin:
         only: The kinds and objects to which the plan was narrowed.
         selected: The result for each of those objects.
         destination_read: Whether the destination was read in full or incrementally, in words.
+        source_read: The same for the source, if it has a change log.
     """
 
     configuration: str | None = None
@@ -80,6 +81,7 @@ class PlanOrigin:
     only: Sequence[str] = ()
     selected: Sequence[SelectedObject] = ()
     destination_read: str | None = None
+    source_read: str | None = None
 
     @property
     def config_file(self) -> Path | None:
@@ -101,6 +103,8 @@ class PlanOrigin:
         header = {"file": escape_name(self.configuration)}
         if self.location is not None:
             header["read from"] = sanitize_message(self.location)
+        if self.source_read is not None:
+            header["source read"] = sanitize_message(self.source_read)
         if self.overrides:
             header["overrides"] = ", ".join(f"{name}={value}" for name, value in self._mask_overrides().items())
         return header | read

@@ -27,8 +27,8 @@ class PlanOptions:
             deletes that exceed ``max_deletes``, for which the writer would refuse it.
         allow_rowcount_drop: Do not hold a prune because it deletes more than half of a kind.
         concurrent_load: Read the source and the destination at the same time.
-        full_extract: Read the whole destination, and refill the cache.
-        use_cache: False neither reads nor fills the cache.
+        full_extract: Read both sides in full, and refill the caches.
+        use_cache: False neither reads nor fills the caches.
         on_conflict: Whether an open conflict is left out of the plan or refuses it.
         force_conflicts: Take over the fields of open conflicts.
         prune: Delete the objects that were created through this ledger and that this source was the last to map.

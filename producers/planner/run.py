@@ -51,6 +51,7 @@ from producers.run_directory import (
     write_json,
     write_run_record,
 )
+from producers.sources.cache import CachingSource
 
 _log = structlog.get_logger(__name__)
 
@@ -89,6 +90,8 @@ class PlannedRun:
         findings: What cannot be applied until something changes, by root cause.
         filtered_rows: The number of rows that filters excluded, by mapping entry.
         source_rows: Row counts by endpoint.
+        source_read: Whether the source was read in full.
+        source_read_detail: The same in words, with the reason, if the source has a change log.
         destination_read: Whether the destination was read in full.
         full_read_due_at: When the caches stop serving the next plan. None if the plan was made without them.
         needs_second_pass: Whether there may be more to plan once Infrahub has copied the templates that the plan uses.
@@ -109,6 +112,8 @@ class PlannedRun:
     warnings: tuple[str, ...]
     filtered_rows: Mapping[str, int]
     source_rows: Mapping[str, EndpointRows]
+    source_read: ReadMode
+    source_read_detail: str | None
     destination_read: ReadMode
     full_read_due_at: datetime | None = None
     needs_second_pass: bool = False
@@ -123,6 +128,8 @@ class Run:
 
     Attributes:
         directory: The run's directory. Its name is the run id.
+        cache_policy: When to read in full. None if the run keeps no caches.
+        source_cache: Reads the source, if it has a change log.
         cache: Reads the destination, incrementally if it can.
         reporter: Runs blocking work in a thread, and forwards its progress.
         warnings: What the user should know about the plan.
@@ -133,6 +140,8 @@ class Run:
         self.name = name
         self.request = request
         self.directory = directory
+        self.cache_policy: CachePolicy | None = None
+        self.source_cache: CachingSource | None = None
         self.cache = CachingReader(request.reader)
         self.reporter = ProgressReporter(request.progress)
         self.warnings: list[str] = []
@@ -141,8 +150,8 @@ class Run:
     async def plan_incrementally(
         self, plan: Callable[[], Awaitable[PlannedRun]], full_resync_every: int = FULL_RESYNC_EVERY
     ) -> PlannedRun:
-        """Call ``plan`` with the source's cache, and once more if the plan turns out to need a full read."""
-        reader, options = self.request.reader, self.request.options
+        """Call ``plan`` with the sync's caches, and once more if the plan turns out to need a full read."""
+        options = self.request.options
         policy = CachePolicy(
             directory=self.directory.parent,
             now=self.request.clock(),
@@ -150,17 +159,26 @@ class Run:
             full_reason="requested" if options.full_extract else None,
         )
         if options.use_cache:
-            self.cache = CachingReader(reader, policy)
+            self._use_caches(policy)
         earlier_warnings = list(self.warnings)
         try:
             return await plan()
         except FullReadRequiredError as exc:
-            self.cache = CachingReader(reader, replace(policy, full_reason=exc.reason))
+            self._use_caches(replace(policy, full_reason=exc.reason))
         # Forget the first attempt.
         self.warnings = earlier_warnings
         for side in (SOURCE_SIDE, DESTINATION_SIDE):
             shutil.rmtree(self.directory / side, ignore_errors=True)
         return await plan()
+
+    def _use_caches(self, policy: CachePolicy) -> None:
+        self.cache_policy = policy
+        self.cache = CachingReader(self.request.reader, policy)
+
+    @property
+    def source_mode(self) -> ReadMode:
+        """Whether the source was read in full."""
+        return self.source_cache.mode if self.source_cache else "full"
 
     def build_context(self, mapping: CompiledMapping, destination: DestinationSide, providers: Providers) -> Context:
         """Return the input of the pipeline. This blocks while it indexes the claims, so call it in a thread."""
@@ -182,7 +200,7 @@ class Run:
 
         Raises:
             PlanRefusedError: The plan has open conflicts, and the options do not allow any.
-            FullReadRequiredError: The plan executes deletes, but the destination was read incrementally.
+            FullReadRequiredError: The plan executes deletes, but a side was read incrementally.
         """
         coverage = await mark_protected(computed.coverage, self.request.reader, context.destination, lineage)
         plan_header = PlanHeader(
@@ -210,6 +228,7 @@ class Run:
         record = RunRecord(
             status=status,
             mode=self.cache.mode,
+            source_read=self.source_cache.describe() if self.source_cache else None,
             destination_read=self.cache.describe(),
             summary=dict(summary),
             finished_at=self.request.clock().astimezone(UTC).isoformat(timespec="microseconds"),
@@ -236,8 +255,9 @@ class Run:
         if not header.reverts:  # Half a revert is of no use, so it waits as a whole if a rule applies.
             parts, write_problems = triage_changes(context, computed, wanted, self.request, selection)
             problems += write_problems
-        # The cache can miss a change. The next full read repairs a wrong update, but not a wrong delete.
-        if self.cache.mode == "incremental" and any(collect_removed(part.content.operations) for part in parts):
+        # A cache can miss a change. The next full read repairs a wrong update, but not a wrong delete.
+        is_incremental = "incremental" in (self.source_mode, self.cache.mode)
+        if is_incremental and any(collect_removed(part.content.operations) for part in parts):
             raise FullReadRequiredError("the plan deletes objects")
         if selection is not None:
             self.details["selected"] = explain_selection(context, computed, selection, parts)
@@ -285,6 +305,8 @@ class Run:
             warnings=tuple(self.warnings),
             filtered_rows=record.filtered_rows,
             source_rows=record.source_rows,
+            source_read=self.source_mode,
+            source_read_detail=record.source_read,
             destination_read=self.cache.mode,
             full_read_due_at=self.cache.expiry,
             duplicate_of=part.duplicate_of,
@@ -292,9 +314,13 @@ class Run:
         )
 
     def _write_sidecars(self, mapping: CompiledMapping) -> None:
-        """Write the cursors and the schema hash. A source is always read in full, so its cursors are null."""
-        cursors = dict.fromkeys(sorted(mapping.kinds))
-        sides = {SOURCE_SIDE: cursors, DESTINATION_SIDE: cursors | self.cache.cursors}
+        """Write the cursors and the schema hash. All kinds of a source share the cursor of its change log."""
+        cursor = self.source_cache.cursor if self.source_cache else None
+        kinds = sorted(mapping.kinds)
+        sides = {
+            SOURCE_SIDE: dict.fromkeys(kinds, cursor.time.isoformat() if cursor else None),
+            DESTINATION_SIDE: dict.fromkeys(kinds) | self.cache.cursors,
+        }
         write_json(self.directory / "cursors.json", sides)
         write_durably(self.directory / "schema-sub-hash.txt", f"{compute_schema_hash(mapping)}\n".encode())
 

@@ -35,7 +35,9 @@ from producers.planner.root_causes import require_valid_rows
 from producers.planner.run import PlannedRun, Run, open_run
 from producers.planner.selection import Selection
 from producers.sources import Source, close_source, get_location, open_configured_source
+from producers.sources.cache import CachingSource
 from producers.sources.context import InfrahubConnector, SourceContext
+from producers.sources.rest import LoggedSource
 
 
 async def make_plan(
@@ -88,10 +90,14 @@ async def _plan(run: Run, loaded: LoadedConfiguration, source: Source, environ: 
         require_prunable(request.ledger, config)
     mapping = compile_mapping(config, await request.reader.schema())
     lineage = await resolve_lineage(config, request.reader, environ, run.warnings.append)
+    fingerprints = compute_fingerprints(loaded, settings, mapping)
+    if isinstance(source, LoggedSource) and run.cache_policy is not None:
+        run.source_cache = CachingSource(source, run.cache_policy)
+        await run.reporter.run_in_thread(run.source_cache.open, {**fingerprints, "mapping": loaded.config_version})
 
     with SnapshotSet(run.directory, mapping, extracted_at=request.clock()) as snapshots:
         extracted, destination = await load_sides(
-            source,
+            run.source_cache or source,
             run.cache,
             mapping,
             snapshots,
@@ -99,10 +105,11 @@ async def _plan(run: Run, loaded: LoadedConfiguration, source: Source, environ: 
             concurrent=options.concurrent_load,
             explain=request.explain,
         )
+        if run.source_cache is not None:
+            await run.reporter.run_in_thread(run.source_cache.save)
         run.details["filtered_rows"] = {entry.label: extracted.filtered[entry.index] for entry in mapping.entries}
         run.details["source_rows"] = extracted.rows
 
-        fingerprints = compute_fingerprints(loaded, settings, mapping)
         context = replace(
             await _build_context(run, config, mapping, destination),
             fingerprints=fingerprints,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -14,6 +15,8 @@ from ledger.core.errors import ConfigurationError
 from ledger.infrahub.reader import InfrahubReader
 from producers.config.model import EntryTable
 from producers.config.transforms import find_transform_paths
+
+_FIELD_NAME = re.compile(r"(?<!custom_fields\.)\b\w+")
 
 
 class SourceSettings(BaseModel):
@@ -107,6 +110,19 @@ class SourceContext:
                     return None
                 paths |= inputs
         return paths or None
+
+    def find_names(self, endpoint: str) -> set[str]:
+        """Return every word that may name a field of an endpoint's rows or of their peers, except custom fields.
+
+        Unlike the paths, this includes the ``name`` in ``tags | map(attribute='name')``.
+        """
+        texts = []
+        for entry in self.entries:
+            if entry.mapping == endpoint:
+                texts += [mapped.mapping for mapped in entry.fields if mapped.mapping]
+                texts += [condition.field for condition in entry.filters]
+                texts += [f"{transform.field} {transform.expression}" for transform in entry.transforms]
+        return set(_FIELD_NAME.findall(" ".join(texts)))
 
 
 def build_setting_error(

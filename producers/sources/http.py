@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import copy
 import logging
 import ssl
 from collections.abc import Collection, Mapping
@@ -105,6 +106,17 @@ class RestClient:
         """Close the connections."""
         self._client.close()
         logging.getLogger("httpx").removeFilter(self._hide_query)
+
+    def without_filters(self) -> RestClient:
+        """Return a client on the same connections that omits those ``params`` which could filter a response."""
+        params = {
+            name: value
+            for name, value in self._settings.params.items()
+            if isinstance(value, SecretStr) or name == "_branch"  # A proxy's key, or a branch of NetBox.
+        }
+        client = copy.copy(self)
+        client._settings = self._settings.model_copy(update={"params": params})
+        return client
 
     def get(self, path: str, params: Mapping[str, Any]) -> httpx.Response:
         """Return the successful response for a path below the API's root, retrying transient failures.

@@ -36,7 +36,13 @@ def is_same_type(first: str, second: str) -> bool:
     second_app, second_stem = _split_type(second)
     if not first_app or not second_app:
         return first_stem == second_stem
-    return _split_type(_IRREGULAR_TYPES.get(first, first)) == _split_type(_IRREGULAR_TYPES.get(second, second))
+    return normalize_type(first) == normalize_type(second)
+
+
+@lru_cache(maxsize=1024)
+def normalize_type(name: str) -> tuple[str, str]:
+    """Return an app and a model that are the same for a content type, its endpoint and that endpoint's path."""
+    return _split_type(_IRREGULAR_TYPES.get(name, name))
 
 
 def _split_type(name: str) -> tuple[str, str]:

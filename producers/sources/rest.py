@@ -2,18 +2,27 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from abc import ABC, abstractmethod
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, ClassVar
 
+from producers.cache import FullReadRequiredError
 from producers.errors import SourceUnreadableError
+from producers.sources import side_effects
+from producers.sources.change_log import NAUTOBOT_LOG, NETBOX_LOG, ChangeLog, LogApi
 from producers.sources.context import SourceContext
 from producers.sources.http import RestClient, RestSettings
+from producers.sources.object_types import normalize_type
 from producers.sources.pager import Pager, Row, SourcePage
 
 _NOT_APPS = ("status", "graphql", "installed-plugins")
 """What the root of a Django REST framework API lists besides the groups of endpoints."""
+
+_NOT_FILTERS = frozenset(
+    ("api_version", "brief", "depth", "exclude", "exclude_m2m", "fields", "format", "include", "omit", "sort")
+)
 
 
 def _build_preset(prefix: str) -> dict[str, Any]:
@@ -135,34 +144,102 @@ class PeeringManagerSource(_DjangoSource):
     PRESET = _build_preset("PEERING_MANAGER")
 
 
-class NetBoxSource(_DjangoSource):
+class LoggedSource(_DjangoSource, ABC):
+    """Base class for the servers whose change log allows :mod:`incremental reads <producers.sources.cache>`."""
+
+    LOG_API: ClassVar[LogApi]
+    IDS_PER_REQUEST: ClassVar[int]  # As many as fit in the 4 kB that web servers allow for a URL.
+
+    @property
+    def change_log(self) -> ChangeLog:
+        """The server's change log."""
+        return ChangeLog(self.LOG_API, self._client, self._settings)
+
+    def read_revision(self, endpoints: Sequence[str]) -> str | None:
+        """Return the end of the change log, or None if it is unreadable or does not cover all endpoints."""
+        if not all(self.is_logged(endpoint) for endpoint in endpoints):
+            return None
+        try:
+            return self.change_log.read_revision()
+        except FullReadRequiredError:
+            return None
+
+    def rows(self, endpoint: str) -> Iterator[Row]:
+        """Yield all rows in order of id."""
+        return self._read_rows(endpoint, {})
+
+    def fetch_rows(self, endpoint: str, ids: Collection[str]) -> Iterator[Row]:
+        """Yield those of the rows with the given ids that exist and pass the endpoint's filters."""
+        ordered = sorted(ids)
+        for start in range(0, len(ordered), self.IDS_PER_REQUEST):
+            yield from self._read_rows(endpoint, {"id": ordered[start : start + self.IDS_PER_REQUEST]})
+
+    def get_type(self, endpoint: str) -> tuple[str, str]:
+        """Return the normalized type of an endpoint's rows."""
+        return normalize_type(self._get_resource(endpoint))
+
+    def is_logged(self, endpoint: str) -> bool:
+        """Return whether the log reveals changes to what the mapping reads from an endpoint."""
+        return side_effects.is_logged(self._get_resource(endpoint), self.find_field_names(endpoint))
+
+    def has_known_fields(self, endpoint: str) -> bool:
+        """Return whether the mapping reads only the fields of :meth:`find_field_names`."""
+        return self._context.find_paths(endpoint) is not None
+
+    def find_field_names(self, endpoint: str) -> set[str]:
+        """Return the names of the fields that the mapping or a filter may read, in rows or in their peers."""
+        return {"id", "url"} | self._context.find_names(endpoint) | self.find_filtered_fields(endpoint)
+
+    def find_filtered_fields(self, endpoint: str) -> set[str]:
+        """Return the fields on which the server filters an endpoint, such as ``site`` for ``site_id__n=1``."""
+        fields = set()
+        for param in self._client.get_configured_params(self._build_path(endpoint)):
+            is_custom_field = param.startswith("cf_")  # Its value changes only with the row itself.
+            if param not in _NOT_FILTERS and not is_custom_field:
+                name = param.partition("__")[0].removesuffix("_id")
+                fields.add("tags" if name == "tag" else name)
+        return fields
+
+    def _get_resource(self, endpoint: str) -> str:
+        return self._build_path(endpoint).partition("?")[0].rstrip("/")
+
+    @abstractmethod
+    def _read_rows(self, endpoint: str, filters: Mapping[str, Any]) -> Iterator[Row]: ...
+
+
+class NetBoxSource(LoggedSource):
     """Rows from NetBox."""
 
     PRESET = _build_preset("NETBOX")
+    LOG_API = NETBOX_LOG
+    IDS_PER_REQUEST = 200
 
     def count(self, endpoint: str) -> int | None:
         """Return the current number of rows. Asking for ids alone saves NetBox the queries for related objects."""
         return self._create_pager(endpoint, {"ordering": "id", "fields": "id"}).fetch({"limit": 1}).hints.total
 
-    def rows(self, endpoint: str) -> Iterator[Row]:
-        """Yield all rows in order of id, with only the fields that the mapping reads."""
-        params = {"ordering": "id"}
+    def _read_rows(self, endpoint: str, filters: Mapping[str, Any]) -> Iterator[Row]:
+        """Yield rows with only the fields that the mapping or a filter reads."""
+        params = {"ordering": "id", **filters}
         paths = self._context.find_paths(endpoint)
         if paths and not self._context.needs_all_columns:
-            params["fields"] = ",".join(sorted({"id", "url", *(path[0] for path in paths)}))
+            fields = {"id", "url", *(path[0] for path in paths), *self.find_filtered_fields(endpoint)}
+            params["fields"] = ",".join(sorted(fields))
         return self._create_pager(endpoint, params).read_by_id()
 
 
-class NautobotSource(_DjangoSource):
+class NautobotSource(LoggedSource):
     """Rows from Nautobot."""
 
     PRESET = _build_preset("NAUTOBOT")
+    LOG_API = NAUTOBOT_LOG
+    IDS_PER_REQUEST = 50
     _OPT_IN_FIELDS = frozenset({"computed_fields", "config_context", "relationships"})
     _JSON_FIELDS = _OPT_IN_FIELDS | {"custom_fields", "local_config_context_data"}
     _major_version: int | None = None
 
-    def rows(self, endpoint: str) -> Iterator[Row]:
-        """Yield all rows, with peers nested as deeply as the mapping reads them."""
+    def _read_rows(self, endpoint: str, filters: Mapping[str, Any]) -> Iterator[Row]:
+        """Yield rows with their peers nested as deeply as the mapping reads them."""
         paths = self._context.find_paths(endpoint) or set()
         params: dict[str, Any] = {"include": sorted(self._OPT_IN_FIELDS & {path[0] for path in paths})}
         # Nautobot rejects parameters that its version does not know.
@@ -175,7 +252,7 @@ class NautobotSource(_DjangoSource):
         # The user's own parameters win, except for the order, on which paging depends.
         configured = self._client.get_configured_params(self._build_path(endpoint))
         params = {name: value for name, value in params.items() if name == "sort" or name not in configured}
-        return self._create_pager(endpoint, params).read_by_offset()
+        return self._create_pager(endpoint, {**params, **filters}).read_by_offset()
 
     def _fetch_major_version(self, endpoint: str) -> int:
         if self._major_version is None:

@@ -109,7 +109,7 @@ def test_netbox_is_asked_for_the_inputs_of_fields_filters_and_transforms(server:
     mapping["filters"] = [{"field": "slug", "operation": "is_not_empty"}]
     mapping["transforms"] = [{"field": "label", "expression": "{{ model.upper() }}"}]
     row, _ = read(server, "netbox", mapping)
-    assert set(row) == {"id", "url", "manufacturer", "slug", "model"}
+    assert set(row) == {"id", "url", "manufacturer", "slug", "model", "tags"}
     assert server.requests[0].url.params["tag"] == "core"
 
 

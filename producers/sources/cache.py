@@ -1,0 +1,214 @@
+"""Incremental reads of NetBox and Nautobot (ADR 0034).
+
+The change log names the objects that have changed. Their rows are fetched again, with the rows in which they are
+nested, and all other rows come from a file that the previous read left. An endpoint is read in full if
+``side_effects`` says that this is not enough, or if the result does not have as many rows as the server counts.
+
+The file holds rows, not differences, and is replaced together with its cursor. So a plan that fails or is never
+applied loses nothing. The cursor is read before the rows, so a change in between is at worst fetched twice.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from pydantic import Field
+
+from ledger.core.text import escape_text
+from ledger.plan.files import translate_write_errors
+from producers.cache import CacheFile, CachePolicy, FullReadRequiredError, ReadMode
+from producers.sources import side_effects
+from producers.sources.change_log import Changes, Cursor
+from producers.sources.object_types import normalize_type
+from producers.sources.pager import Row
+from producers.sources.rest import LoggedSource
+
+_OBJECT_URL = re.compile(r'/api/([a-z_-]+/[a-z0-9_-]+)/([0-9a-f-]+)/"')
+_MIN_ENTRY_LIMIT = 1000  # Up to this many entries, the log is used however few rows there are.
+
+
+class _Cache(CacheFile):
+    """What one read saw.
+
+    Attributes:
+        fingerprints: Those of the settings and the mapping. They reveal no credential.
+        rows: The rows as JSON, by endpoint and id.
+    """
+
+    FILE_NAME = "source-cache.json.gz"
+
+    fingerprints: dict[str, str]
+    cursor: Cursor
+    rows: dict[str, dict[str, str]] = Field(default_factory=dict)
+
+
+class CachingSource:
+    """One read of a source: call :meth:`open`, then :meth:`count` and :meth:`rows` by endpoint, then :meth:`save`.
+
+    Attributes:
+        mode: ``incremental`` if :meth:`open` found a usable cache, and the log says what has changed since.
+        cursor: The end of the log before the rows were read, or None if the log cannot be used.
+        full_read_at: When the last full read began.
+    """
+
+    VERIFIES_READS = True
+
+    def __init__(self, source: LoggedSource, policy: CachePolicy) -> None:
+        self.mode: ReadMode = "full"
+        self.cursor: Cursor | None = None
+        self.full_read_at = policy.now
+        self._source = source
+        self._policy = policy
+        self._current: _Cache | None = None  # What this read sees. None if no cache is kept.
+        self._previous_rows: dict[str, dict[str, str]] = {}
+        self._changes: Changes = {}
+        self._counts: dict[str, int | None] = {}
+        self._full_reason: str | None = None
+        self._full_endpoints: dict[str, list[str]] = defaultdict(list)  # By the reason, in an incremental read.
+        self._rows_read = 0
+        self._rows_reused = 0
+
+    def open(self, fingerprints: Mapping[str, str]) -> None:
+        """Start a new cache. If the previous one has the same fingerprints, load it and the changes since."""
+        try:
+            self.cursor = self._source.change_log.read_cursor()
+            self._current = _Cache(fingerprints=dict(fingerprints), cursor=self.cursor, full_read_at=self._policy.now)
+            self._continue_previous(self._current)
+        except FullReadRequiredError as exc:
+            self._full_reason = exc.reason
+
+    def count(self, endpoint: str) -> int | None:
+        """Return the number of rows that the server counts."""
+        self._counts[endpoint] = self._source.count(endpoint)
+        return self._counts[endpoint]
+
+    def rows(self, endpoint: str) -> Iterator[Row]:
+        """Yield all rows, in the order of a full read."""
+        if self._current is None:
+            yield from self._source.rows(endpoint)
+            return
+        refreshed = self._try_refresh(endpoint) if self.mode == "incremental" else None
+        items = self._encode(endpoint, self._source.rows(endpoint)) if refreshed is None else refreshed.items()
+        saved = self._current.rows[endpoint] = {}
+        for row_id, text in items:
+            saved[row_id] = text
+            self._rows_read += 1
+            yield json.loads(text)
+
+    def save(self) -> None:
+        """Replace the cache file with what was read, or raise ``ApplyLedgerError``."""
+        if self._current is None:  # A later read must not go back to rows that are older than those of this one.
+            path = self._policy.directory / _Cache.FILE_NAME
+            with translate_write_errors(path):
+                path.unlink(missing_ok=True)
+            return
+        self._current.save(self._policy)
+        self._current = None  # Planning needs the memory.
+
+    def describe(self) -> str:
+        """Return which kind of read was made and why, for the review."""
+        if self.mode == "full":
+            return f"full ({self._full_reason})"
+        parts = [f"{self._rows_read - self._rows_reused:,} of {self._rows_read:,} rows fetched"]
+        for reason, endpoints in self._full_endpoints.items():
+            parts.append(f"all of {', '.join(endpoints)}, because {reason}")
+        return f"incremental ({'; '.join(parts)})"
+
+    def _continue_previous(self, current: _Cache) -> None:
+        previous = _Cache.load(self._policy)
+        if previous.fingerprints != current.fingerprints:
+            raise FullReadRequiredError("the configuration or the credentials have changed")
+        size = sum(len(rows) for rows in previous.rows.values())
+        limit = max(_MIN_ENTRY_LIMIT, size // 2)
+        changes = self._source.change_log.read_changes(previous.cursor, current.cursor, limit=limit)
+        for name in sorted(changes):
+            if not side_effects.is_known_type(name):
+                raise FullReadRequiredError(f"a change of {escape_text(name)} may affect any row")
+        current.continue_from(previous)
+        self.mode = "incremental"
+        self.full_read_at = previous.full_read_at
+        self._changes = changes
+        self._previous_rows = previous.rows
+
+    def _try_refresh(self, endpoint: str) -> dict[str, str] | None:
+        """Return the current rows of an endpoint by id. If that takes a full read, note why and return None."""
+        try:
+            return self._refresh(endpoint, self._previous_rows.pop(endpoint, {}))
+        except FullReadRequiredError as exc:
+            self._full_endpoints[exc.reason].append(endpoint.partition("?")[0])
+            return None
+
+    def _refresh(self, endpoint: str, cached: dict[str, str]) -> dict[str, str]:
+        self._require_no_side_effects(endpoint, cached)
+        stale = _find_stale(self._source.get_type(endpoint), cached, self._changes)
+        if len(stale) > max(self._source.IDS_PER_REQUEST, len(cached) // 2):
+            raise FullReadRequiredError("most rows have changed")
+
+        # A stale row that is not returned has been deleted, or has left the endpoint's filter.
+        rows = {row_id: text for row_id, text in cached.items() if row_id not in stale}
+        reused = len(rows)
+        rows.update(self._encode(endpoint, self._source.fetch_rows(endpoint, stale)))
+
+        # Rows can appear without an entry: by entering a filter, or as the components of a new device in Nautobot.
+        if len(rows) != self._counts[endpoint]:
+            raise FullReadRequiredError("the log does not explain the number of rows")
+        self._rows_reused += reused
+        ordered = sorted(rows, key=lambda row_id: (len(row_id), row_id))  # This suits both numbers and UUIDs.
+        return {row_id: rows[row_id] for row_id in ordered}
+
+    def _require_no_side_effects(self, endpoint: str, cached: Mapping[str, str]) -> None:
+        if not self._source.is_logged(endpoint):
+            raise FullReadRequiredError("the log does not cover them")
+        derived = side_effects.find_derived_field(self._source.find_field_names(endpoint), self._changes)
+        if derived is not None:
+            raise FullReadRequiredError(f"{derived} depends on other objects")
+
+        # The count reveals the rows that enter a filter, but only if all rows that leave it are noticed.
+        filters = self._source.find_filtered_fields(endpoint)
+        if not filters or not cached:
+            return
+        sample = json.loads(next(iter(cached.values())))
+        is_indirect = not filters <= sample.keys()  # As a filter on the site of an interface's device is.
+        own_type = self._source.get_type(endpoint)
+        has_other_changes = any(normalize_type(name) != own_type for name in self._changes)
+        if (is_indirect and has_other_changes) or side_effects.has_tree(self._changes):
+            raise FullReadRequiredError("a filter depends on other objects")
+
+    def _encode(self, endpoint: str, rows: Iterator[Row]) -> Iterator[tuple[str, str]]:
+        """Yield the id and JSON of each row. Nautobot also sends what is not mapped, and that may hold secrets."""
+        names = self._source.find_field_names(endpoint)
+        is_complete = self._source.has_known_fields(endpoint)
+        for row in rows:
+            kept = row
+            if is_complete:
+                kept = {name: value for name, value in row.items() if name in names}
+            if is_complete and "local_config_context_data" not in names:
+                _remove_local_contexts(kept)
+            yield str(row["id"]), json.dumps(kept, separators=(",", ":"))
+
+
+def _find_stale(own_type: tuple[str, str], cached: Mapping[str, str], changes: Changes) -> set[str]:
+    """Return the ids of an endpoint's changed objects, and of its cached rows in which a changed object is nested."""
+    if not changes:
+        return set()
+    changed = {normalize_type(name): ids for name, ids in changes.items()}
+    stale = set(changed.get(own_type, ()))
+    for row_id, text in cached.items():
+        for path, peer_id in _OBJECT_URL.findall(text):
+            if peer_id in changed.get(normalize_type(path), ()):
+                stale.add(row_id)
+    return stale
+
+
+def _remove_local_contexts(value: Any) -> None:
+    """Remove the local config contexts that Nautobot includes in nested devices and virtual machines."""
+    if isinstance(value, list):
+        for item in value:
+            _remove_local_contexts(item)
+    elif isinstance(value, dict) and "url" in value:
+        value.pop("local_config_context_data", None)
+        _remove_local_contexts(list(value.values()))

@@ -1,0 +1,94 @@
+"""What the change logs of NetBox and Nautobot leave out.
+
+An entry names one object. That usually changes the object's own row, and the rows in which it is nested as a peer.
+The tables here list the exceptions, as found in NetBox 4.7 and Nautobot 3.2. A name that is listed needlessly only
+costs time. One that is missing leaves a value out of date until the next full read.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection
+
+from producers.sources.object_types import normalize_type
+
+_KNOWN_APPS = frozenset(
+    ("circuits", "cloud", "dcim", "ipam", "loadbalancers", "tenancy", "virtualization", "vpn", "wireless")
+)
+_KNOWN_EXTRAS = frozenset(
+    normalize_type(f"extras.{model}")
+    for model in ("configcontext", "contact", "journalentry", "note", "role", "status", "tag", "team")
+)
+
+_UNLOGGED_ENDPOINTS = re.compile(r".*(-to-.*|-connections|(?<!contact)-assignments)")
+"""Nautobot's tables of links, and its views of other tables."""
+
+_UNLOGGED_FIELDS = frozenset({"computed_fields", "owner", "relationships"})
+
+_CABLING = r"dcim\.(cable.*|frontport|rearport|portmapping)|circuits\.circuittermination|wireless\.wirelesslink"
+
+_DERIVED_FIELDS = {
+    # Computed from any number of other objects.
+    r".*_count|count_.*|allocated_.*|available_power|utilization|tagged_items": r".*",
+    r"display|natural_slug|config_context": r".*",
+    r"_depth|depth|tree_depth|children": r".*",
+    # Found by following cables.
+    r"cable|cable_end|cable_peer.*|link_peers.*|connected_endpoint.*|_occupied|wireless_link": _CABLING,
+    r"front_ports|rear_ports": r"dcim\.(front|rear)?port.*",
+    # The reverse of a link that the other object stores.
+    r"accounts": r"circuits\.provideraccount",
+    r"assignments": r"circuits\.circuitgroupassignment",
+    r"bridge_interfaces": r"dcim\.interface",
+    r"installed_module|is_(bay|module)_compatible": r"dcim\.module.*",
+    r"is_primary": r"dcim\.interface|virtualization\.vminterface",
+    r"l2vpn_termination": r"vpn\.l2vpntermination",
+    r"mac_address|mac_addresses": r"dcim\.macaddress",
+    r"members": r"dcim\.device",
+    r"nat_outside.*": r"ipam\.ipaddress",
+    r"parent_bay|parent_device": r"dcim\.(devicebay|module)",
+    r"rules": r"ipam\.vlantranslationrule",
+    r"sites": r"dcim\.site",
+    r"(circuit_)?termination_[az]": r"circuits\.circuittermination",
+    # Overwritten without an entry when a container changes.
+    r"device": r"dcim\.module",
+    r"disk": r"virtualization\.virtualdisk",
+    r"location": r"dcim\.rack",
+    r"parent|namespace": r"ipam\.prefix",
+    r"site": r"dcim\.(location|rack)|virtualization\.cluster",
+}
+"""Patterns of field names, each with the pattern of the content types whose changes can alter such a field."""
+
+_TREES = re.compile(r".*group|dcim\.(devicerole|location|platform|region)")
+"""The content types that nest. A filter on one of them also selects the rows of its descendants."""
+
+
+def is_known_type(name: str) -> bool:
+    """Return whether a change of such an object has no effects beyond those listed here.
+
+    That is not true of custom fields, permissions or the models of plug-ins, for example.
+    """
+    app, model = normalize_type(name)
+    return app in _KNOWN_APPS or (app, model) in _KNOWN_EXTRAS
+
+
+def is_logged(endpoint: str, fields: Collection[str]) -> bool:
+    """Return whether the log reveals the changes of some fields of an endpoint, such as ``dcim/sites``."""
+    if _UNLOGGED_ENDPOINTS.fullmatch(endpoint):
+        return False
+    return is_known_type(endpoint) and _UNLOGGED_FIELDS.isdisjoint(fields)
+
+
+def find_derived_field(fields: Collection[str], changed_types: Collection[str]) -> str | None:
+    """Return one of the fields that may have changed in any row, as a side effect of changes to other objects."""
+    for pattern, causes in _DERIVED_FIELDS.items():
+        if not any(re.fullmatch(causes, name) for name in changed_types):
+            continue
+        for field in sorted(fields):
+            if re.fullmatch(pattern, field):
+                return field
+    return None
+
+
+def has_tree(types: Collection[str]) -> bool:
+    """Return whether one of the content types nests, as regions do."""
+    return any(_TREES.fullmatch(name) for name in types)

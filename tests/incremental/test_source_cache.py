@@ -1,0 +1,284 @@
+"""Incremental reads of NetBox and Nautobot: what they fetch, and when they give way to a full read."""
+
+from __future__ import annotations
+
+import asyncio
+import gzip
+import json
+import tempfile
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from datetime import timedelta
+from pathlib import Path
+from random import Random
+from typing import Any
+
+import httpx
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from ledger.app.lookup import read_plan_origin
+from producers.errors import SourceUnreadableError
+from producers.sources import open_source
+from tests.support.harness.pipeline import Pipeline
+from tests.support.harness.source_edits import SCHEMA, SourceEdits
+from tests.support.plans.planning import operations
+from tests.support.servers.logged_source import LoggedServer
+from tests.support.servers.rest_source import TOKEN, serve_rows
+from tests.support.servers.sandbox import RunningSandbox
+
+BOTH = pytest.mark.parametrize("name", ["netbox", "nautobot"])
+PORTS = {"dcim.interfaces": "name, description, device.name"}
+GAP = "full (the change log has a gap or a late entry)"
+
+
+@pytest.fixture(scope="module")
+def sandbox() -> Iterator[RunningSandbox]:
+    with RunningSandbox(SCHEMA, token="sandbox-token") as running:
+        yield running
+
+
+@pytest.fixture
+def name() -> str:
+    return "netbox"
+
+
+@pytest.fixture
+def server(name: str) -> Iterator[LoggedServer]:
+    state = LoggedServer(name)
+    with serve_rows(state):
+        yield state
+
+
+@pytest.fixture
+def source(server: LoggedServer, sandbox: RunningSandbox, tmp_path: Path) -> SourceEdits:
+    edits = SourceEdits(server, Pipeline(tmp_path, sandbox, "main"), Random(0))
+    edits.views = dict(PORTS)
+    return edits
+
+
+def commit_late(source: SourceEdits, server: LoggedServer, age: timedelta = timedelta(seconds=5)) -> None:
+    """Edit an interface in a transaction that began before the newest entry."""
+    server.now -= age
+    source.edit_interface()
+    server.now += age
+
+
+def read_revision(server: LoggedServer, endpoint: str = "dcim.interfaces") -> str | None:
+    options = {"url": server.url, "token": TOKEN}
+    source: Any = open_source(server.name, settings=options, base_directory=Path())
+    with closing(source):
+        revision: str | None = source.read_revision([endpoint])
+    return revision
+
+
+@pytest.mark.slow
+@BOTH
+@settings(max_examples=12, deadline=None)
+@given(random=st.randoms(use_true_random=True), data=st.data())
+def test_plans_agree_after_random_edits(sandbox: RunningSandbox, name: str, random: Random, data: Any) -> None:
+    server = LoggedServer(name)
+    with serve_rows(server), tempfile.TemporaryDirectory() as folder:
+        source = SourceEdits(server, Pipeline(Path(folder), sandbox, "main"), random)
+        edits = {edit.__name__: edit for edit in [*source.list_edits(), source.add_custom_field]}
+        rounds = data.draw(st.lists(st.lists(st.sampled_from(sorted(edits)), max_size=4), min_size=2, max_size=3))
+        asyncio.run(source.plan())
+        for chosen in rounds:
+            for edit in chosen:
+                edits[edit]()
+            run = asyncio.run(source.assert_plans_agree())
+            assert run.source_read == ("full" if "add_custom_field" in chosen else "incremental")
+
+
+@pytest.mark.slow
+@BOTH
+async def test_plans_agree_after_each_edit(server: LoggedServer, sandbox: RunningSandbox, tmp_path: Path) -> None:
+    source = SourceEdits(server, Pipeline(tmp_path, sandbox, "main"), Random(1))
+    await source.plan()
+    for edit in source.list_edits():
+        edit()
+        assert (await source.assert_plans_agree()).source_read == "incremental"
+
+
+@pytest.mark.rules("C6")
+@BOTH
+async def test_plan_says_which_read_was_made(source: SourceEdits, server: LoggedServer) -> None:
+    assert (await source.plan()).source_read_detail == "full (no cache yet)"
+    source.edit_interface()
+
+    run = await source.plan()
+
+    assert read_plan_origin(run.run_dir).format_header()["source read"] == "incremental (1 of 9 rows fetched)"
+    assert json.loads((run.run_dir / "cursors.json").read_bytes())["A"] == {"LabView0": server.log[-1]["time"]}
+    assert (await source.plan(full_extract=True)).source_read_detail == "full (requested)"
+
+
+@pytest.mark.parametrize("endpoint", ["dcim.interfaces", "dcim.interfaces?type=1000base-t"])
+async def test_requests_for_one_edit_do_not_depend_on_the_inventory(
+    source: SourceEdits, server: LoggedServer, endpoint: str
+) -> None:
+    source.views = {endpoint: "name, description, device.name", "dcim.devices?tenant_id=1": "name, site.name"}
+    requests = []
+    for added in (0, 60):  # Three pages of rows, and of entries.
+        for _ in range(added):
+            source.add_interface()
+        await source.plan()
+        source.edit_interface()
+        server.requests.clear()
+        await source.plan()
+        requests.append(len(server.requests))
+
+    assert requests == [8, 8]  # Five for the log, one count for each endpoint, and the row.
+
+
+async def test_renamed_peer_of_an_unmapped_endpoint_refreshes_only_its_rows(
+    source: SourceEdits, server: LoggedServer
+) -> None:
+    await source.plan()
+    server.update("dcim.devices", {"id": 1, "name": "renamed"})
+
+    assert (await source.assert_plans_agree()).source_read_detail == "incremental (3 of 9 rows fetched)"
+
+
+@pytest.mark.parametrize(
+    ("name", "endpoint", "facts", "edit", "reason"),
+    [
+        ("netbox", "dcim.devices", "interface_count", "add_interface", "interface_count depends on other objects"),
+        ("netbox", "dcim.interfaces", "cable and cable.label", "connect", "cable depends on other objects"),
+        ("netbox", "dcim.interfaces?site_id=1", "name", "swap_sites", "a filter depends on other objects"),
+        ("nautobot", "dcim.interfaces", "name", "add_device", "the log does not explain the number of rows"),
+        ("netbox", "plugins.bgp.sessions", "name", "edit_interface", "the log does not cover them"),
+    ],
+)
+async def test_endpoint_is_read_in_full_if_its_entries_do_not_suffice(
+    source: SourceEdits, endpoint: str, facts: str, edit: str, reason: str
+) -> None:
+    source.views = {endpoint: facts}
+    await source.plan()
+    getattr(source, edit)()
+
+    run = await source.assert_plans_agree()
+
+    assert f"all of {endpoint.partition('?')[0]}, because {reason})" in str(run.source_read_detail)
+
+
+def prune_past_the_cursor(source: SourceEdits, server: LoggedServer) -> None:
+    source.edit_interface()
+    server.log.clear()
+    source.retag()
+
+
+def replace_token(source: SourceEdits, server: LoggedServer) -> None:
+    source.settings["token"] = server.token = "another-token"
+
+
+def refuse_log(_: SourceEdits, server: LoggedServer) -> None:
+    server.may_view_log = False
+
+
+@pytest.mark.parametrize(
+    ("event", "expected"),
+    [
+        pytest.param(commit_late, GAP, id="late"),
+        pytest.param(lambda source, server: commit_late(source, server, timedelta(days=2)), GAP, id="backdated"),
+        (prune_past_the_cursor, GAP),
+        (lambda source, _: source.add_custom_field(), "full (a change of extras.customfield may affect any row)"),
+        (lambda _, server: server.add_entry("bgp.sessions", 1), "full (a change of bgp.session may affect any row)"),
+        (lambda _, server: server.log[-1].pop("changed_object_id"), "full (the change log has an unknown format)"),
+        (lambda _, server: server.log.clear(), "full (the change log is empty)"),
+        (refuse_log, "full (the change log cannot be read; the token needs to view object changes)"),
+        (replace_token, "full (the configuration or the credentials have changed)"),
+        (lambda source, _: source.views.update({"dcim.interfaces": "tags"}), "full (the configuration or the"),
+        (lambda _, server: setattr(server, "version", "4.8"), "full (the server's version has changed)"),
+    ],
+)
+async def test_read_is_full_if_the_log_or_the_cache_cannot_be_trusted(
+    source: SourceEdits, server: LoggedServer, event: Callable[[SourceEdits, LoggedServer], object], expected: str
+) -> None:
+    await source.plan()
+    event(source, server)
+
+    assert str((await source.plan()).source_read_detail).startswith(expected)
+
+
+async def test_removal_of_old_entries_is_no_gap(source: SourceEdits, server: LoggedServer) -> None:
+    server.now += timedelta(days=90)
+    source.edit_interface()
+    await source.plan()
+    del server.log[:-1]
+
+    assert (await source.plan()).source_read_detail == "incremental (0 of 9 rows fetched)"
+
+
+async def test_failed_read_loses_no_change(source: SourceEdits, server: LoggedServer) -> None:
+    source.views["dcim.devices"] = "name"
+    await source.plan()
+    server.update("dcim.devices", {"id": 1, "name": "renamed"})
+
+    def fail_after_interfaces(_: object) -> None:
+        if "id" in server.requests[-1].url.params:
+            server.responses.append(httpx.Response(400))
+
+    server.edit_page = fail_after_interfaces
+    with pytest.raises(SourceUnreadableError):
+        await source.plan()
+    server.edit_page = lambda _: None
+
+    assert (await source.assert_plans_agree()).source_read_detail == "incremental (4 of 12 rows fetched)"
+
+
+async def test_edit_during_a_read_is_fetched_by_the_next(source: SourceEdits, server: LoggedServer) -> None:
+    def edit_after_rows(page: dict[str, Any]) -> None:
+        if "description" in page["results"][0]:
+            server.update("dcim.interfaces", {"id": 1, "description": "meanwhile"})
+
+    server.edit_page = edit_after_rows
+    await source.plan()
+    server.edit_page = lambda _: None
+
+    assert "meanwhile" in str(operations(await source.plan()))
+
+
+@pytest.mark.rules("G12")
+@pytest.mark.parametrize("name", ["nautobot"])
+async def test_cache_holds_neither_credentials_nor_unmapped_fields(source: SourceEdits, server: LoggedServer) -> None:
+    device, port = server.read("dcim.devices")[0], server.read("dcim.interfaces")[0]
+    server.update("dcim.devices", {"id": device["id"], "local_config_context_data": {"snmp": "hunter2"}})
+    server.update("dcim.interfaces", {"id": port["id"], "auth_psk": "hunter2"})
+
+    run = await source.plan()
+
+    content = gzip.decompress((run.run_dir.parent / "source-cache.json.gz").read_bytes()).decode()
+    assert device["name"] in content
+    assert TOKEN not in content
+    assert "hunter2" not in content
+
+
+async def test_filters_of_the_settings_are_not_sent_to_the_log(source: SourceEdits) -> None:
+    source.settings["params"] = {"type": "1000base-t"}
+    await source.plan()
+    source.edit_interface()
+
+    assert (await source.plan()).source_read_detail == "incremental (1 of 6 rows fetched)"
+
+
+@BOTH
+def test_revision_takes_one_request_and_moves_with_a_late_entry(source: SourceEdits, server: LoggedServer) -> None:
+    before = read_revision(server)
+    assert len(server.requests) == 1
+    assert read_revision(server) == before
+
+    commit_late(source, server)
+
+    assert read_revision(server) not in (before, None)
+
+
+@pytest.mark.usefixtures("source")
+@pytest.mark.parametrize("name", ["nautobot"])
+def test_there_is_no_revision_without_a_complete_log(server: LoggedServer) -> None:
+    assert read_revision(server, "ipam.ip-address-to-interface") is None
+    server.version = "2.4"
+    assert read_revision(server) is None
+    server.version, server.may_view_log = "3.2", False
+    assert read_revision(server) is None

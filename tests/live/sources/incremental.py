@@ -1,0 +1,51 @@
+"""Check that incremental plans from a real source equal full ones after random edits. The destination is a sandbox."""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import random
+import secrets
+import tempfile
+from pathlib import Path
+
+from tests.live.sources.server import SOURCES_HOME, SourceServer, run_source
+from tests.support.harness.pipeline import Pipeline
+from tests.support.harness.source_edits import SCHEMA, SourceEdits
+from tests.support.servers.sandbox import RunningSandbox
+
+
+def main() -> None:
+    """Check one installed source."""
+    parser = argparse.ArgumentParser(prog="python -m tests.live.sources.incremental", description=__doc__)
+    parser.add_argument("source", choices=("netbox", "nautobot"))
+    parser.add_argument("--home", type=Path, default=SOURCES_HOME, help="where the sources are installed")
+    parser.add_argument("--seed", type=int, default=random.randrange(10_000), help="selects the edits")
+    parser.add_argument("--keep", action="store_true", help="use a running source, and leave it running")
+    options = parser.parse_args()
+    print(f"seed {options.seed}", flush=True)
+    with (
+        run_source(options.source, options.home, keep=options.keep, reuse=options.keep) as server,
+        RunningSandbox(SCHEMA, token="sandbox-token") as sandbox,
+        tempfile.TemporaryDirectory(prefix="apply-ledger-incremental-") as folder,
+    ):
+        asyncio.run(check(server, Pipeline(Path(folder), sandbox, "main"), random.Random(options.seed)))
+
+
+async def check(server: SourceServer, pipeline: Pipeline, generator: random.Random) -> None:
+    """Make each edit once, and then several at a time. Raise ``AssertionError`` if the plans differ."""
+    source = SourceEdits(server, pipeline, generator, prefix=f"check_{secrets.token_hex(2)}_")
+    await source.plan()
+    edits = source.list_edits()
+    generator.shuffle(edits)
+    rounds = [[edit] for edit in edits] + [[source.add_custom_field], generator.choices(edits, k=8), []]
+    for chosen in rounds:
+        for edit in chosen:
+            edit()
+        run = await source.assert_plans_agree()
+        print(f"{', '.join(edit.__name__ for edit in chosen) or 'no edit'}: {run.source_read_detail}", flush=True)
+        assert run.source_read == ("full" if source.add_custom_field in chosen else "incremental")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,171 @@
+"""A NetBox or Nautobot that can be edited, and that logs as much and as little as the real ones do."""
+
+from __future__ import annotations
+
+import itertools
+import random
+import uuid
+from collections import defaultdict
+from collections.abc import Sequence
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+import httpx
+
+from tests.support.servers.rest_source import RestServer
+
+Row = dict[str, Any]
+
+_LINKS = {
+    "cable": "dcim.cables",
+    "device": "dcim.devices",
+    "location": "dcim.locations",
+    "parent": "dcim.locations",
+    "rack": "dcim.racks",
+    "region": "dcim.regions",
+    "site": "dcim.sites",
+    "tenant": "tenancy.tenants",
+}
+_COLUMNS: dict[str, Row] = {
+    "dcim.devices": {"rack": None, "tenant": None, "tags": [], "custom_fields": {}},
+    "dcim.interfaces": {"description": "", "cable": None, "tags": []},
+}
+_PAGING = {"limit", "offset", "fields", "ordering", "sort", "depth", "include", "exclude_m2m"}
+
+
+class LoggedServer(RestServer):
+    """The server's state, with the methods of ``SourceServer``. ``name`` is ``netbox`` or ``nautobot``.
+
+    Attributes:
+        log: The entries, oldest first.
+        may_view_log: False makes requests for the log fail with 403.
+    """
+
+    def __init__(self, name: str) -> None:
+        self._is_netbox = name == "netbox"
+        super().__init__(defaultdict(list), version="4.7" if self._is_netbox else "3.2", max_page_size=20)
+        self.name = name
+        self.log: list[Row] = []
+        self.may_view_log = True
+        self.now = datetime(2026, 1, 1, tzinfo=UTC)
+        self._tables: dict[str, dict[Any, Row]] = defaultdict(dict)
+        self._sequences: dict[str, itertools.count[int]] = defaultdict(lambda: itertools.count(1))
+        self._random = random.Random(0)
+
+    def read(self, endpoint: str, **params: Any) -> list[Row]:
+        return [self._render(endpoint, row) for row in self._select(endpoint, httpx.QueryParams(params))]
+
+    def create(self, endpoint: str, rows: Sequence[Row]) -> list[Any]:
+        ids = [self.insert_unlogged(endpoint, row) for row in rows]
+        for row_id, row in zip(ids, rows, strict=True):
+            self.add_entry(endpoint, row_id)
+            if endpoint == "dcim.devices":  # The device type has a template.
+                port = self.insert_unlogged("dcim.interfaces", {"name": "mgmt0", "device": row_id})
+                if self._is_netbox:
+                    self.add_entry("dcim.interfaces", port)
+            elif endpoint == "dcim.cables":
+                for port in self._list_ends(row):
+                    self._tables["dcim.interfaces"][port]["cable"] = row_id
+            elif endpoint == "extras.custom-fields":
+                for device in self._tables["dcim.devices"].values():
+                    device["custom_fields"] = {**device["custom_fields"], row["name"]: row["default"]}
+        return ids
+
+    def update(self, endpoint: str, *rows: Row) -> None:
+        for row in rows:
+            self._tables[endpoint][row["id"]].update(row)
+            self.add_entry(endpoint, row["id"])
+            if endpoint == "dcim.racks":  # Devices follow their rack silently.
+                for device in self._select("dcim.devices", httpx.QueryParams(rack=row["id"])):
+                    device.update({name: row[name] for name in ("site", "location") if name in row})
+
+    def delete(self, endpoint: str, *rows: Row) -> None:
+        for row in rows:
+            if endpoint == "dcim.devices":
+                self.delete("dcim.interfaces", *self.read("dcim.interfaces", device=row["id"]))
+            del self._tables[endpoint][row["id"]]
+            self.add_entry(endpoint, row["id"])
+
+    def insert_unlogged(self, endpoint: str, row: Row) -> Any:
+        """Add a row without an entry, and return its id."""
+        row_id = self._create_id(endpoint)
+        self._tables[endpoint][row_id] = {**_COLUMNS.get(endpoint, {}), **row, "id": row_id}
+        return row_id
+
+    def add_entry(self, endpoint: str, row_id: Any) -> None:
+        """Log a change."""
+        self.now += timedelta(seconds=1)
+        entry = {"id": self._create_id("log"), "time": self.now.isoformat(), "changed_object_id": row_id}
+        self.log.append({**entry, "changed_object_type": endpoint.replace("-", "").removesuffix("s")})
+
+    def respond(self, request: httpx.Request) -> httpx.Response:
+        endpoint = request.url.path.removeprefix("/api/").strip("/").replace("/", ".")
+        query = request.url.params
+        if endpoint == ("core" if self._is_netbox else "extras") + ".object-changes":
+            if not self.may_view_log:
+                return httpx.Response(403, json={"detail": "You do not have permission to perform this action."})
+            self.rows[endpoint] = self._select_entries(query)
+        else:
+            self.rows[endpoint] = [self._render(endpoint, row) for row in self._select(endpoint, query)]
+        return super().respond(request)
+
+    def _create_id(self, table: str) -> Any:
+        return next(self._sequences[table]) if self._is_netbox else str(uuid.UUID(int=self._random.getrandbits(128)))
+
+    def _select_entries(self, query: httpx.QueryParams) -> list[Row]:
+        since, until = ("time_after", "time_before") if self._is_netbox else ("time__gte", "time__lte")
+        assert set(query) <= {*_PAGING, "id__gt", since, until}, "a filter for rows was sent to the log"
+        entries = self.log
+        if since in query:
+            first, last = datetime.fromisoformat(query[since]), datetime.fromisoformat(query[until])
+            entries = [entry for entry in entries if first <= datetime.fromisoformat(entry["time"]) <= last]
+        if "ordering" in query or "sort" in query:
+            return sorted(entries, key=lambda entry: entry["id"])
+        return sorted(entries, key=lambda entry: entry["time"], reverse=True)
+
+    def _select(self, endpoint: str, query: httpx.QueryParams) -> list[Row]:
+        rows = sorted(self._tables[endpoint].values(), key=lambda row: row["id"])
+        for param in set(query) - _PAGING - {"id__gt"}:
+            wanted = set(query.get_list(param))
+            rows = [row for row in rows if wanted & self._find_values(row, param.removesuffix("_id"))]
+        return rows
+
+    def _find_values(self, row: Row, name: str) -> set[str]:
+        """Return the values by which a filter can select a row. An interface is at the site of its device."""
+        if name not in row and "device" in row:
+            row = self._tables["dcim.devices"][row["device"]]
+        return {str(row.get(name))}
+
+    def _render(self, endpoint: str, row: Row) -> Row:
+        rendered = {**row, **self._nest(endpoint, row["id"])}
+        for name in _LINKS.keys() & row.keys():
+            rendered[name] = self._nest(_LINKS[name], row[name]) or None
+        if "tags" in row:
+            tags = [self._nest("extras.tags", tag) for tag in row["tags"]]
+            rendered["tags"] = [tag for tag in tags if tag]
+        if endpoint == "dcim.devices":
+            rendered["interface_count"] = len(self._select("dcim.interfaces", httpx.QueryParams(device=row["id"])))
+        if endpoint == "dcim.cables":
+            for side, port in zip("ab", self._list_ends(row), strict=True):
+                end = self._nest("dcim.interfaces", port)
+                rendered[f"{side}_terminations"] = [{"object": end}] if end else []
+                rendered[f"termination_{side}"] = end or None
+        return rendered
+
+    def _nest(self, endpoint: str, row_id: Any) -> Row:
+        """Return the brief form of an object, which is empty if it has been deleted."""
+        row = self._tables[endpoint].get(row_id)
+        if row is None:
+            return {}
+        brief = {name: row[name] for name in ("id", "name", "label", "local_config_context_data") if name in row}
+        brief["url"] = f"https://source.example/api/{endpoint.replace('.', '/')}/{row_id}/"
+        if "device" in row:
+            brief["device"] = self._nest("dcim.devices", row["device"])
+        if endpoint == "dcim.locations":
+            brief["display"] = f"{self._nest(endpoint, row.get('parent')).get('display')} → {row['name']}"
+        return brief
+
+    def _list_ends(self, cable: Row) -> list[Any]:
+        if self._is_netbox:
+            return [cable[f"{side}_terminations"][0]["object_id"] for side in "ab"]
+        return [cable[f"termination_{side}_id"] for side in "ab"]
