@@ -308,10 +308,17 @@ class Run:
             source_read=self.source_mode,
             source_read_detail=record.source_read,
             destination_read=self.cache.mode,
-            full_read_due_at=self.cache.expiry,
+            full_read_due_at=self._find_expiry(),
             duplicate_of=part.duplicate_of,
             selected=tuple(record.selected),
         )
+
+    def _find_expiry(self) -> datetime | None:
+        """Return when the first of the caches expires, or None if the destination has no cache."""
+        source_expiry = self.source_cache.expiry if self.source_cache else None
+        if self.cache.expiry is None or source_expiry is None:
+            return self.cache.expiry
+        return min(self.cache.expiry, source_expiry)
 
     def _write_sidecars(self, mapping: CompiledMapping) -> None:
         """Write the cursors and the schema hash. All kinds of a source share the cursor of its change log."""

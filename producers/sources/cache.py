@@ -14,6 +14,7 @@ import json
 import re
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
+from datetime import datetime
 from typing import Any
 
 from pydantic import Field
@@ -52,7 +53,7 @@ class CachingSource:
     Attributes:
         mode: ``incremental`` if :meth:`open` found a usable cache, and the log says what has changed since.
         cursor: The end of the log before the rows were read, or None if the log cannot be used.
-        full_read_at: When the last full read began.
+        expiry: When the cache that :meth:`save` has written stops being usable.
     """
 
     VERIFIES_READS = True
@@ -60,7 +61,7 @@ class CachingSource:
     def __init__(self, source: LoggedSource, policy: CachePolicy) -> None:
         self.mode: ReadMode = "full"
         self.cursor: Cursor | None = None
-        self.full_read_at = policy.now
+        self.expiry: datetime | None = None
         self._source = source
         self._policy = policy
         self._current: _Cache | None = None  # What this read sees. None if no cache is kept.
@@ -107,6 +108,7 @@ class CachingSource:
                 path.unlink(missing_ok=True)
             return
         self._current.save(self._policy)
+        self.expiry = self._current.get_expiry(self._policy)
         self._current = None  # Planning needs the memory.
 
     def describe(self) -> str:
@@ -130,7 +132,6 @@ class CachingSource:
                 raise FullReadRequiredError(f"a change of {escape_text(name)} may affect any row")
         current.continue_from(previous)
         self.mode = "incremental"
-        self.full_read_at = previous.full_read_at
         self._changes = changes
         self._previous_rows = previous.rows
 
