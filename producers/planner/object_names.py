@@ -93,8 +93,12 @@ def iter_objects(context: Context, matches: Matches) -> Iterator[NamedObject]:
         if own_row is None or own_row.ref != node.ref:
             name = format_name(node.identity or {"id": node.id})
             yield NamedObject(node.kind, name, (node.id,), node.id, own_row.record if own_row else None)
+    records = [*matches.unidentified, *(row.record for row in matches.rows)]
+    selected = {(record.kind, record.entry.endpoint, record.row_number) for record in records}
     for excluded in context.excluded_rows.values():
-        yield NamedObject(excluded.entry.kind, excluded.name, excluded=excluded)
+        entry = excluded.entry
+        if (entry.kind, entry.endpoint, excluded.row_number) not in selected:  # By another entry of the kind.
+            yield NamedObject(entry.kind, excluded.name, excluded=excluded)
 
 
 def _get_record_key(record: SourceRecord) -> str:
@@ -123,7 +127,7 @@ def _choose_objects(term: str, objects: Sequence[NamedObject]) -> list[NamedObje
             f"--only '{escape_text(term)}' fits {len(choices):,} objects.",
             next_action=f"use one of these instead: {shorten_text(', '.join(map(repr, choices)), 500)}",
         )
-    if any(item.record for item in mapped.values()):  # Another entry may have excluded the row that this one selects.
+    if any(item.record for item in mapped.values()):  # The entry of another kind may have excluded the same row.
         return list(mapped.values())
     excluded = {(item.kind, item.name, item.excluded.filter): item for item in objects if item.excluded}
     return [*excluded.values(), *mapped.values()]

@@ -116,18 +116,22 @@ class ExcludedRow(NamedTuple):
     """A row that a filter of an entry has excluded.
 
     Attributes:
-        url_type: As in a record.
+        row_number, url_type: As in a record.
         name: The object's name, as far as the row gives it without transforms.
+        earlier: The exclusion of the same row by an earlier entry of the same kind.
     """
 
     entry: EntryMapping
     filter: str
+    row_number: int
     url_type: str | None
     name: str
+    earlier: ExcludedRow | None = None
 
     def describe_filter(self) -> str:
-        """Return the filter with its place in the configuration."""
-        return f"the filter `{self.filter}` of schema_mapping.{self.entry.index} ({self.entry.kind})"
+        """Return the filter with its place in the configuration, after those of earlier entries."""
+        text = f"the filter `{self.filter}` of schema_mapping.{self.entry.index} ({self.entry.kind})"
+        return text if self.earlier is None else f"{self.earlier.describe_filter()} and {text}"
 
 
 ExcludedRows = dict[tuple[str, Reference], ExcludedRow]

@@ -216,10 +216,7 @@ def _build_record(
         condition = _find_excluding_filter(entry, row, side, is_text=is_text)
         if condition is not None:
             side.filtered[entry.index] += 1
-            identifiers = mapping.kinds[entry.kind].declared_identifiers
-            excluded = ExcludedRow(entry, condition.text, record.url_type, _guess_name(entry, row, identifiers))
-            for reference in _list_references_to(record, row, identifiers) or [UniqueId(excluded.name)]:
-                side.excluded[entry.kind, reference] = excluded
+            _note_excluded_row(mapping, record, row, condition, side.excluded)
             return None
         # Transforms work on a copy, so other entries of this endpoint see the original row.
         transformed = apply_transforms(entry.transforms, row) if entry.transforms else row
@@ -250,6 +247,25 @@ def _find_excluding_filter(
                 side.seen_filter_paths.add((entry.endpoint, condition.path))
     convert = convert_for_filter if is_text else None
     return next((condition for condition in entry.filters if not condition.matches(row, convert)), None)
+
+
+def _note_excluded_row(
+    mapping: CompiledMapping,
+    record: SourceRecord,
+    row: Mapping[str, Any],
+    condition: CompiledFilter,
+    excluded: ExcludedRows,
+) -> None:
+    entry = record.entry
+    identifiers = mapping.kinds[entry.kind].declared_identifiers
+    name = _guess_name(entry, row, identifiers)
+    for reference in _list_references_to(record, row, identifiers) or [UniqueId(name)]:
+        earlier = excluded.get((entry.kind, reference))
+        if earlier is not None and (earlier.entry.endpoint, earlier.row_number) != (entry.endpoint, record.row_number):
+            earlier = None  # Another row with the same name.
+        excluded[entry.kind, reference] = ExcludedRow(
+            entry, condition.text, record.row_number, record.url_type, name, earlier
+        )
 
 
 def _guess_name(entry: EntryMapping, row: Mapping[str, Any], identifiers: Sequence[str]) -> str:
