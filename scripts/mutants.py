@@ -659,8 +659,8 @@ MUTANTS = (
     Mutant(
         "G5 only a write that never ran is retried",
         "ledger/infrahub/gateway.py",
-        "when=lambda exchange: exchange.never_ran",
-        "when=lambda exchange: exchange.is_transient",
+        "when=lambda failed: failed.never_ran",
+        "when=lambda failed: failed.is_transient",
         "tests/infrahub/test_transport.py::test_write_that_may_have_run_is_not_retried",
     ),
     Mutant(

@@ -1,7 +1,6 @@
 """Requests to one Infrahub branch, with retries and redaction.
 
-infrahub-sdk provides configuration, authentication, URL quoting and the schema, on top of :class:`Transport`. Each
-request holds one operation, with a constant document and all values in variables.
+Each request holds one operation, with a constant document and all values in variables.
 """
 
 from __future__ import annotations
@@ -12,6 +11,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mappin
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import replace
 from typing import Any, TypeVar
+from urllib.parse import quote
 
 import httpx
 import tenacity
@@ -40,19 +40,15 @@ class InfrahubGateway:
     """
 
     def __init__(self, settings: InfrahubSettings, transport: Transport, *, retry_timeout: float) -> None:
-        from ledger.infrahub.sdk import SdkClient  # Importing the SDK is slow, and many commands never connect.
-
         self.settings = settings
         self.transport = transport
-        self._sdk = SdkClient(settings, transport)
+        self._graphql_url = httpx.URL(f"{settings.url}/graphql/{quote(settings.branch, safe='')}")
         self._retry_timeout = retry_timeout
 
     async def write(self, mutation: str, variables: Mapping[str, Any]) -> Exchange:
         """Send a mutation and return the outcome of the last attempt, whether or not it succeeded."""
         try:
-            data = await self._retry(
-                lambda: self._sdk.execute(mutation, variables), when=lambda exchange: exchange.never_ran
-            )
+            data = await self._retry(lambda: self._execute(mutation, variables), when=lambda failed: failed.never_ran)
         except FailedExchange as failure:
             return failure.exchange
         return Exchange(Ending.RESPONDED, status=200, body=ResponseBody(Shape.DATA, data))
@@ -61,7 +57,7 @@ class InfrahubGateway:
         """Send a query and return its ``data``, or raise ``FailedExchange``."""
         if not is_query(query):
             raise ValueError("read() cannot send a document that may write")
-        return await self._retry_read(lambda: self._sdk.execute(query, variables))
+        return await self._retry_read(lambda: self._execute(query, variables))
 
     async def fetch(self, query: str, variables: Mapping[str, Any], subject: str) -> Mapping[str, Any]:
         """Send a query and return its ``data``, or raise a ``DestinationReadError`` about ``subject``."""
@@ -72,17 +68,25 @@ class InfrahubGateway:
 
     async def get(self, path: str) -> httpx.Response:
         """Get a JSON object from the REST API, or raise ``FailedExchange``."""
-        headers = self._build_headers()
-        return await self._retry_read(lambda: self.transport(f"{self.settings.url}{path}", "GET", headers))
+        url, headers = f"{self.settings.url}{path}", self._build_headers()
+        return await self._retry_read(lambda: self.transport(url, "GET", headers))
 
     async def post(self, path: str, payload: dict[str, Any]) -> Exchange:
         """Send JSON to a path of the REST API that changes nothing, and return the outcome of the last attempt."""
-        url, headers = f"{self.settings.url}{path}", self._build_headers() | {"content-type": "application/json"}
+        url, headers = f"{self.settings.url}{path}", self._build_headers()
         try:
-            await self._retry_read(lambda: self.transport(url, "POST", headers, payload=payload))
+            await self._retry_read(lambda: self.transport.send("POST", url, headers, payload))
         except FailedExchange as failure:  # Also on success, because the transport expects GraphQL data from a POST.
             return failure.exchange
         return Exchange(Ending.RESPONDED, status=200)
+
+    async def _execute(self, document: str, variables: Mapping[str, Any]) -> Mapping[str, Any]:
+        payload: dict[str, Any] = {"query": document}
+        if variables:
+            payload["variables"] = dict(variables)
+        body = await self.transport.send("POST", self._graphql_url, self._build_headers(), payload)
+        data: Mapping[str, Any] = body.data
+        return data
 
     def _build_headers(self) -> dict[str, str]:
         token = self.settings.token
@@ -90,9 +94,12 @@ class InfrahubGateway:
 
     async def fetch_schema_document(self) -> Mapping[str, Any]:
         """Fetch the schema in the format of ``GET /api/schema``, or raise ``DestinationReadError``."""
+        # Importing the SDK would take a third of a short sync, which usually finds its schema in the cache.
+        from ledger.infrahub.sdk import download_schema
+
         try:
             with self.parsing("the schema"):
-                return await self._retry_read(self._sdk.fetch_schema_document)
+                return await self._retry_read(lambda: download_schema(self.settings, self.transport))
         except FailedExchange as failure:
             raise self.build_read_error(failure.exchange, "the schema") from None
 

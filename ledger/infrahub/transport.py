@@ -1,7 +1,7 @@
-"""The HTTP transport under infrahub-sdk.
+"""The HTTP transport of all requests to Infrahub.
 
-The SDK's own transport opens a connection per request, and raises the same error whether or not the request was sent.
-This replacement keeps its connection, tells the two cases apart, and passes only successful responses to the SDK.
+That of infrahub-sdk opens a connection per request, and raises the same error whether or not the request was sent.
+This one keeps its connection, tells the two cases apart, and returns only successful responses.
 
 Requests go directly to the httpx transport. ``httpx.AsyncClient`` would add redirects, cookies, and proxies and
 credentials from the environment.
@@ -20,7 +20,7 @@ import httpx
 from ledger.core import tracing
 from ledger.core.errors import ConfigurationError
 from ledger.core.tls import create_tls_context
-from ledger.infrahub.responses import Ending, Exchange, FailedExchange, Shape, parse_body
+from ledger.infrahub.responses import Ending, Exchange, FailedExchange, ResponseBody, Shape, parse_body
 from ledger.infrahub.settings import InfrahubSettings
 
 KEEPALIVE_SECONDS = 1.5
@@ -51,7 +51,7 @@ class DispatchGuard(Protocol):
 
 
 class Transport:
-    """The requester passed to infrahub-sdk. It sends one request at a time, and belongs to one event loop.
+    """A connection to Infrahub. It sends one request at a time, and belongs to one event loop.
 
     Args:
         settings: The destination's settings.
@@ -85,16 +85,24 @@ class Transport:
         timeout: int = 0,  # noqa: ARG002 - part of the SDK's contract for requesters
         payload: dict[str, Any] | None = None,
     ) -> httpx.Response:
-        """Send a request for the SDK. ``timeout`` is ignored in favor of the transport's own.
+        """Send a request as :meth:`send` does, for the SDK. ``timeout`` is ignored in favor of the transport's own."""
+        body = await self.send(method.upper(), url, headers, payload)
+        return httpx.Response(200, content=body.content, request=httpx.Request(method, url))
+
+    async def send(
+        self, method: str, url: httpx.URL | str, headers: dict[str, Any], payload: dict[str, Any] | None = None
+    ) -> ResponseBody:
+        """Send a request, with ``payload`` as JSON, and return the body of the response.
 
         Raises:
             FailedExchange: The result is not HTTP 200 with a JSON object that is free of errors.
         """
-        method = method.upper()
-        content = None if payload is None else _encode(payload)
+        headers, content = _HEADERS | headers, None
+        if payload is not None:
+            headers["content-type"], content = "application/json", _encode(payload)
         may_write = payload is not None and not is_query(payload.get("query", ""))
         with tracing.span("request", attributes={"http.request.method": method}) as span:
-            request = httpx.Request(method, url, headers=_HEADERS | headers | span.headers(), content=content)
+            request = httpx.Request(method, url, headers=headers | span.headers(), content=content)
             exchange = await self._exchange(request, may_write=may_write)
 
             shape = exchange.body.shape
@@ -102,7 +110,7 @@ class Transport:
             is_success = exchange.status == 200 and (shape is Shape.DATA or is_rest_document)
             if not is_success:
                 raise FailedExchange(exchange)
-        return httpx.Response(200, content=exchange.body.content, request=request)
+        return exchange.body
 
     async def reconnect(self) -> None:
         """Make the next request use a new connection, because the server may be about to close this one."""

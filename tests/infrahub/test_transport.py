@@ -265,8 +265,8 @@ def test_setting_that_would_leak_the_token_is_rejected_without_showing_it(settin
 @pytest.mark.rules("G12")
 async def test_setting_that_the_sdk_rejects_is_named_without_its_value() -> None:
     with pytest.raises(ConfigurationError, match="pagination_size") as caught:
-        async with open_gateway(lab_settings().model_copy(update={"page_size": TOKEN})):
-            pass
+        async with open_gateway(lab_settings().model_copy(update={"page_size": TOKEN})) as gateway:
+            await gateway.fetch_schema_document()
     assert TOKEN not in "".join(traceback.format_exception(caught.value))
 
 
