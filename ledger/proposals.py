@@ -77,6 +77,11 @@ class Proposal(View):
         """Whether a person can still merge it, as far as the ledger knows."""
         return self.state in ("open", "closing")
 
+    def is_replaced(self, others: Iterable[Proposal]) -> bool:
+        """Return whether it was never opened, and its source has since begun to deliver another run."""
+        starts = (other.started_at for other in others if other.source == self.source)
+        return self.state == "preparing" and any(start > self.started_at for start in starts)
+
 
 def advance_proposal(proposal: Proposal | None, event: StoredEvent, body: Body | None) -> Proposal | None:
     """Return a run's proposal after its next event, or None if the run has none."""

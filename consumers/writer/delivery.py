@@ -58,7 +58,10 @@ async def check_delivery(admission: Admission, artifact: PlanArtifact, required:
     if run.proposal is not None and run.proposal.is_branch_removed:
         raise _build_refusal(commit, "its branch has been removed")
 
-    blocker = await admission.ledger.get_open_proposal(admission.binding_id, commit.source)
+    proposals = await admission.ledger.list_proposals(admission.binding_id, commit.source)
+    if run.proposal is not None and run.proposal.is_replaced(proposals):
+        raise _build_refusal(commit, "a later run of its source has taken its place")
+    blocker = next((proposal for proposal in proposals if proposal.is_open), None)
     if blocker is not None:
         raise ProposalOpenError(
             f"Source '{commit.source}' already has an open Proposed Change: {blocker.url}",

@@ -78,14 +78,12 @@ async def list_expired_proposals(ledger: Ledger, binding_id: int, retention_days
     if not proposals:
         return []
     queued = {command.run_id for command in await ledger.list_open_commands(binding_id)}
-    latest = {proposal.source: proposal for proposal in sorted(proposals, key=lambda item: item.started_at)}
     expired = []
     for proposal in proposals:
         if proposal.is_open or proposal.run_id in queued:
             continue
-        is_replaced = proposal.state == "preparing" and proposal is not latest[proposal.source]
         age = datetime.now(UTC) - (proposal.ended_at or proposal.started_at)
-        if is_replaced or age / timedelta(days=1) >= retention_days:
+        if proposal.is_replaced(proposals) or age / timedelta(days=1) >= retention_days:
             expired.append(proposal)
     return expired
 
@@ -101,6 +99,7 @@ async def remove_expired_branches(session: WriterSession) -> None:
             raise
         except ApplyLedgerError as error:
             _log.warning("branch not removed", branch=proposal.branch, error=str(error))
+            return  # An outage or a missing permission would stop the others too.
 
 
 async def _remove_branch(session: WriterSession, branches: BranchClient, proposal: Proposal) -> None:

@@ -151,9 +151,11 @@ async def test_failed_write_belongs_to_the_source_and_can_be_resumed(lab: Delive
 async def test_next_delivery_removes_the_branch_of_a_failed_one(lab: DeliveryLab) -> None:
     lab.fail(kind="LabHost", nth=2, answer=FaultAnswer.INVALID_VALUE)
     failed = await lab.propose(hosts(a="1", b="1"))
+    lab.fail(mutation="BranchDelete", answer=FaultAnswer.PERMISSION_DENIED)
     second = await lab.propose(hosts(a="1"))
-    assert lab.branches == [get_branch_name(second.run_id)]
+    assert (second.ending, len(lab.branches)) == ("run.proposed", 2)
     assert [finding.remedy for finding in (await lab.pipeline.resume(failed.run_id)).findings] == [Remedy.REPLAN]
+    assert lab.branches == [get_branch_name(second.run_id)]
 
 
 @pytest.mark.slow
