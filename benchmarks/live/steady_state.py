@@ -108,6 +108,8 @@ class _Comparison:
         if program != _THEIRS_INCREMENTAL:
             self._edit(interfaces)
             await self._time_pass(program, _CHANGES, len(interfaces))
+            if program == _OURS:  # The first pass after a change plans, to see that the values have stayed.
+                await self._run_program(program)
             await self._time_pass(program, _IDLE, 0)
             return
         await self._time_pass(program, _IDLE, 0)
