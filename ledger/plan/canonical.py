@@ -42,8 +42,9 @@ def canonical_value(value: Any, *, kind: str, field: str) -> Any:
     Raises:
         UnserializablePayloadValueError: The value has no canonical form.
     """
-    if type(value) is str and value.isascii() and "\x00" not in value:
-        return value  # By far the most common case.
+    is_plain_text = type(value) is str and value.isascii() and "\x00" not in value
+    if is_plain_text or value is None or type(value) is bool:  # By far the most common cases.
+        return value
     try:
         return _convert(value, MAX_VALUE_NESTING)
     except _NotCanonicalError as exc:
@@ -139,7 +140,7 @@ def parse_json(data: bytes) -> Any:
         ValueError: The data is unusable. The message names what was found, and never quotes the data (G12).
     """
     try:
-        value = json.loads(data.decode("utf-8"), parse_float=_parse_float, parse_constant=_parse_float)
+        value = _DECODER.decode(data.decode("utf-8"))
         # Walking the value is slow, and only an escape or deep nesting can hide a problem from the parser.
         if b"\\u" in data or data.count(b"[") + data.count(b"{") > MAX_DOCUMENT_NESTING:
             _convert(value, MAX_DOCUMENT_NESTING)  # Called only for its errors.
@@ -161,6 +162,9 @@ def _parse_float(text: str) -> float:
     if not math.isfinite(value):
         raise ValueError
     return value
+
+
+_DECODER = json.JSONDecoder(parse_float=_parse_float, parse_constant=_parse_float)
 
 
 def same_bytes(left: Any, right: Any) -> bool:

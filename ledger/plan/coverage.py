@@ -44,8 +44,6 @@ _OPERATION_ACTION: Mapping[CoverageAction, str] = {"create": "create", "update":
 _LINE_PREFIXES = {action: f'{{"action":"{action}"'.encode() for action in COVERAGE_ACTIONS}
 """The start of an encoded line. The key "action" sorts first, so lines can be told apart without decoding them."""
 
-_ABSENT: tuple[object, ...] = (None, [], {})
-
 ConflictStatus = Literal["open", "overruled", "prevails", "forced", "changed"]
 OnConflict = Literal["skip", "fail"]
 
@@ -227,7 +225,8 @@ class CoverageLine(StrictModel):
     def record(self) -> dict[str, Any]:
         """Return the line as a JSON object, without absent or empty fields."""
         # This is several times faster than model_dump, and a report has a line for every object.
-        record = {name: value for name, value in vars(self).items() if value not in _ABSENT}
+        record = {name: value for name, value in vars(self).items() if value}
+        record["tier"] = self.tier
         record["providers"] = vars(self.providers).copy()
         if self.entry is not None:
             record["entry"] = vars(self.entry).copy()

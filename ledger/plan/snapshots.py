@@ -1,7 +1,7 @@
 """Parquet snapshots of the source and the destination, and the digest that binds one to its plan.
 
-Each column has one type, and a value that the type would alter is rejected. Nested and mixed values are stored as
-canonical JSON. Absent and null values are both stored as null.
+Each column has one type. Nested and mixed values are stored as canonical JSON. Absent and null values are both stored
+as null.
 
 The digest is the SHA-256 of the canonical rows in file order, joined by line feeds. ``_extract_ts`` is excluded because
 it differs between runs. ``SnapshotWriter`` digests the rows that it is given, and verification digests those in the
@@ -22,8 +22,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from ledger.core.schema import Attribute
-from ledger.plan.canonical import canonical_identity, canonical_json_bytes, canonical_json_text, canonical_value
-from ledger.plan.describe import short_repr
+from ledger.plan.canonical import canonical_identity, canonical_json_bytes, canonical_json_text
 from ledger.plan.errors import InvalidPlanError, SchemaMismatchError, UnserializablePayloadValueError
 from ledger.plan.files import DurableFile, open_regular, translate_write_errors
 from ledger.plan.manifest import SourceSnapshotRecord
@@ -40,13 +39,12 @@ MAX_ROWS = 2_000_000
 
 
 class ColumnType(Enum):
-    """The type of a snapshot column. ``JSON`` is stored as canonical JSON text."""
+    """The type of a snapshot column, with that of its values. ``JSON`` takes any, and stores them as canonical JSON."""
 
-    TEXT = "text"
-    INTEGER = "integer"
-    NUMBER = "number"
-    BOOLEAN = "boolean"
-    JSON = "json"
+    TEXT = str
+    INTEGER = int
+    BOOLEAN = bool
+    JSON = object
 
 
 _COLUMN_TYPES = {
@@ -58,11 +56,9 @@ _COLUMN_TYPES = {
 _ARROW_TYPES = {
     ColumnType.TEXT: pa.string(),
     ColumnType.INTEGER: pa.int64(),
-    ColumnType.NUMBER: pa.float64(),
     ColumnType.BOOLEAN: pa.bool_(),
     ColumnType.JSON: pa.string(),
 }
-_PYTHON_TYPES = {ColumnType.TEXT: str, ColumnType.INTEGER: int, ColumnType.NUMBER: float, ColumnType.BOOLEAN: bool}
 _INT64 = range(-(2**63), 2**63)
 
 
@@ -92,20 +88,21 @@ class SnapshotWriter:
 
     Args:
         path: The path of the file. Its directory must exist.
-        kind: The kind, for error messages.
-        columns: The type of each field. Rows may not have other fields.
+        columns: The type of each field.
         extracted_at: When the rows were read. Defaults to now.
+
+    Raises:
+        SchemaMismatchError: A field has the name of one of the snapshot's own columns.
     """
 
-    def __init__(
-        self, path: Path, *, kind: str, columns: Mapping[str, ColumnType], extracted_at: datetime | None = None
-    ) -> None:
+    def __init__(self, path: Path, *, columns: Mapping[str, ColumnType], extracted_at: datetime | None = None) -> None:
         reserved = {SOURCE_ID_COLUMN, TOMBSTONE_COLUMN, EXTRACT_COLUMN} & columns.keys()
         if reserved:
-            raise _value_error(kind, ", ".join(sorted(reserved)), "another field name", "a reserved name")
+            raise build_column_error(path.stem, ", ".join(sorted(reserved)), "another field name", "a reserved name")
         self._path = path
-        self._kind = kind
-        self._columns = dict(columns)
+        self._nulls = dict.fromkeys(columns)
+        self._json_columns = [name for name, type_ in columns.items() if type_ is ColumnType.JSON]
+        self._types = {name: type_.value for name, type_ in columns.items() if type_ is not ColumnType.JSON}
         self._extracted_at = extracted_at or datetime.now(UTC)
         self._schema = _build_schema(columns)
         self._rows: list[dict[str, Any]] = []
@@ -122,41 +119,26 @@ class SnapshotWriter:
             self._parquet.close()
         self._durable.discard()
 
-    def write(self, source_id: str, row: Mapping[str, Any], *, tombstone: bool = False) -> None:
-        """Add one row.
+    def list_misfits(self, row: Mapping[str, Any]) -> list[str]:
+        """Return the fields whose values their columns would alter or refuse."""
+        misfits = []
+        for name, value in row.items():
+            if value is None or name not in self._types:
+                continue
+            if type(value) is not self._types[name] or (type(value) is int and value not in _INT64):
+                misfits.append(name)
+        return misfits
 
-        Args:
-            source_id: The row's id in the system that it came from.
-            row: Values by field. Missing fields are stored as null.
-            tombstone: Whether the row marks a deleted object.
-
-        Raises:
-            SchemaMismatchError: A field has no column, or its column cannot store the value.
-            UnserializablePayloadValueError: A value has no canonical form.
-        """
-        unknown = row.keys() - self._columns.keys()
-        if unknown:
-            names = ", ".join(sorted(map(short_repr, unknown)))
-            raise _value_error(self._kind, names, "a field of the model", "a field without a column")
-        stored = {name: self._encode_cell(name, type_, row.get(name)) for name, type_ in self._columns.items()}
-        stored[SOURCE_ID_COLUMN] = self._encode_cell(SOURCE_ID_COLUMN, ColumnType.TEXT, source_id)
-        stored[TOMBSTONE_COLUMN] = tombstone
+    def write(self, source_id: str, row: Mapping[str, Any]) -> None:
+        """Add a row of canonical values without misfits. ``source_id`` is its id in the system that it came from."""
+        stored = {**self._nulls, **row, SOURCE_ID_COLUMN: source_id, TOMBSTONE_COLUMN: False}
+        for name in self._json_columns:
+            if stored[name] is not None:
+                stored[name] = canonical_json_text(stored[name])
         self._digest.add(stored)
         self._rows.append(stored)
         if len(self._rows) >= BATCH_ROWS:
             self._flush()
-
-    def _encode_cell(self, name: str, type_: ColumnType, value: Any) -> Any:
-        if value is None:
-            return None
-        canonical = canonical_value(value, kind=self._kind, field=name)
-        if type_ is ColumnType.JSON:
-            return canonical_json_text(canonical)
-        if type(canonical) is not _PYTHON_TYPES[type_]:
-            raise _value_error(self._kind, name, f"a value of type {type_.value}", type(value).__name__)
-        if type_ is ColumnType.INTEGER and canonical not in _INT64:
-            raise _value_error(self._kind, name, "a 64-bit integer", "a larger integer")
-        return canonical
 
     def _flush(self) -> None:
         columns = []
@@ -195,7 +177,8 @@ def _build_schema(columns: Mapping[str, ColumnType]) -> pa.Schema:
     return pa.schema(fields)
 
 
-def _value_error(kind: str, field: str, expected: str, found: str) -> SchemaMismatchError:
+def build_column_error(kind: str, field: str, expected: str, found: str) -> SchemaMismatchError:
+    """Return the error for a field that a snapshot cannot store."""
     return SchemaMismatchError(
         f"The field {kind}.{field} cannot be stored in a snapshot: expected {expected}, found {found}.",
         checked=f"the value of {kind}.{field}",

@@ -62,7 +62,7 @@ class _ClaimBuilder:
 
     def iter_changes(self) -> Iterator[ClaimChange]:
         """Yield a change for each claim that is new, different or released, or that takes over a field."""
-        for object_id in {*self._objects, *self._links, *self._claims.own}:
+        for object_id in dict.fromkeys([*self._objects, *self._links, *self._claims.own]):
             if object_id in self._claims.inherited and object_id not in self._context.destination.nodes:
                 continue  # It may have been created after the fork, so a merge must not release it.
             previous = self._claims.get_own_claim(object_id)

@@ -187,7 +187,10 @@ class _Resolver:
                 identity[name] = self._build_identity_part(record, name, pending_kinds)
         missing = list_missing_identifiers(mapped, record)
         if not missing:
-            self.rows.add(record, ObjectRef.build(record.kind, identity))
+            ref = ObjectRef.build(record.kind, identity)
+            namesakes = self._context.destination.find(ref)
+            shared_ref = namesakes[0].ref if namesakes else None  # It is equal, and saves the memory of a second one.
+            self.rows.add(record, shared_ref or ref)
             return
         self._unidentifiable.add(record)
         unreported = [name for name in missing if name not in record.invalid_fields]

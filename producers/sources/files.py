@@ -130,7 +130,7 @@ def _read_lines(path: Path) -> Iterator[bytes]:
 def _parse_json_line(line: bytes, position: str) -> Mapping[str, Any]:
     """Return the object on a line. Errors never quote the line, which may hold a secret (G12)."""
     try:
-        value = json.loads(line.decode("utf-8"), object_pairs_hook=_build_object)
+        value = _DECODER.decode(line.decode("utf-8"))
     except json.JSONDecodeError as exc:
         found = f"invalid JSON at column {exc.colno}" if line.strip() else "a blank line"
     except UnicodeDecodeError:
@@ -153,6 +153,9 @@ def _build_object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     if len(row) != len(pairs):
         raise ValueError("repeated key")
     return row
+
+
+_DECODER = json.JSONDecoder(object_pairs_hook=_build_object)
 
 
 class _CsvSettings(SourceSettings):

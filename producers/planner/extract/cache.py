@@ -159,16 +159,19 @@ class CachingReader:
         self, current: _Cache, kind: str, fields: FieldSelection
     ) -> AsyncIterator[ObservedObject]:
         current.selections[kind] = repr(fields)
-        current.objects[kind] = {}
+        cached = current.objects[kind] = {}
         objects = self._reader.read(kind, fields)  # No request is sent until this is iterated.
         previous = self._previous
         if previous is not None and previous.selections.get(kind) == current.selections[kind]:
             stale = await self._find_stale(previous, current, kind, fields)
             is_cheaper_by_id = len(stale) <= max(_OBJECTS_PER_REQUEST, self._counts[kind] // 2)
             if is_cheaper_by_id:
-                objects = self._refresh(kind, fields, current.timestamps[kind], stale, previous.objects.pop(kind))
+                ids = current.timestamps[kind]
+                cached.update({node_id: previous.objects[kind][node_id] for node_id in ids if node_id not in stale})
+                objects = self._refresh(kind, fields, ids, stale, cached)
         async for item in objects:
-            current.objects[kind][item.id] = _encode(item)
+            if item.id not in cached:
+                cached[item.id] = _encode(item)
             yield item
 
     async def _find_stale(self, previous: _Cache, current: _Cache, kind: str, fields: FieldSelection) -> set[str]:
@@ -191,7 +194,7 @@ class CachingReader:
         return stale | (relinked & unchanged.keys())
 
     async def _refresh(
-        self, kind: str, fields: FieldSelection, ids: Collection[str], stale: set[str], cached: dict[str, str]
+        self, kind: str, fields: FieldSelection, ids: Collection[str], stale: set[str], cached: Mapping[str, str]
     ) -> AsyncIterator[ObservedObject]:
         """Yield the objects with the given ids: the stale ones from Infrahub, and the others from the cache."""
         fetched = {item.id: item async for item in _fetch_by_id(self._reader, kind, fields, stale)}
@@ -200,7 +203,7 @@ class CachingReader:
                 self._objects_reused += 1
                 if self._objects_reused % _OBJECTS_PER_REQUEST == 0:
                     await asyncio.sleep(0)  # Let progress and signals through.
-                yield _decode(kind, node_id, cached.pop(node_id))
+                yield _decode(kind, node_id, cached[node_id])
             elif node_id in fetched:  # Otherwise it was just deleted, which the caller's count reveals.
                 yield fetched[node_id]
 

@@ -16,14 +16,11 @@ from ledger.core.schema import Attribute
 from ledger.plan.errors import SchemaMismatchError
 from ledger.plan.files import DESTINATION_SIDE, SOURCE_SIDE
 from ledger.plan.manifest import SourceSnapshotRecord
-from ledger.plan.snapshots import ColumnType, SnapshotWriter, get_column_type
+from ledger.plan.snapshots import SnapshotWriter, build_column_error, get_column_type
 from ledger.plan.validation.attribute_values import check_value
 from producers.planner.extract.mapping import CompiledMapping
 from producers.planner.extract.records import Node, SourceRecord, build_value_error
 from producers.planner.extract.references import encode_reference
-
-_INT64 = range(-(2**63), 2**63)
-_PYTHON_TYPES = {ColumnType.INTEGER: int, ColumnType.BOOLEAN: bool, ColumnType.TEXT: str}
 
 
 class SnapshotSet:
@@ -40,16 +37,10 @@ class SnapshotSet:
         self._extracted_at = extracted_at
         self._stack = ExitStack()
         self._source: dict[str, SnapshotWriter] = {}
-        self._column_types: dict[str, dict[str, type | None]] = {}  # By kind and attribute. None stands for JSON.
         self._destination: dict[str, SnapshotWriter] = {}
-        if not has_source:
-            return
-        for kind in sorted(mapping.kinds):
-            self._source[kind] = self._open(SOURCE_SIDE, kind, mapping.kinds[kind].fields)
-            attributes = mapping.schema.kinds[kind].attributes
-            self._column_types[kind] = {
-                name: _PYTHON_TYPES.get(get_column_type(attribute)) for name, attribute in attributes.items()
-            }
+        if has_source:
+            for kind in sorted(mapping.kinds):
+                self._source[kind] = self._open(SOURCE_SIDE, kind, mapping.kinds[kind].fields)
 
     def __enter__(self) -> Self:
         return self
@@ -65,17 +56,14 @@ class SnapshotSet:
         directory.mkdir(exist_ok=True)
         attributes = self._mapping.schema.kinds[kind].attributes
         columns = {name: get_column_type(attributes.get(name)) for name in fields}
-        writer = SnapshotWriter(
-            directory / f"{kind}.parquet", kind=kind, columns=columns, extracted_at=self._extracted_at
-        )
+        writer = SnapshotWriter(directory / f"{kind}.parquet", columns=columns, extracted_at=self._extracted_at)
         self._stack.push(writer)
         return writer
 
     def add_source_record(self, record: SourceRecord) -> None:
         """Write a source record, or add an error to it for each value of the wrong type."""
         attributes = self._mapping.schema.kinds[record.kind].attributes
-        types = self._column_types[record.kind]
-        invalid = [name for name, value in record.values.items() if value is not None and not _fits(types[name], value)]
+        invalid = self._source[record.kind].list_misfits(record.values)
         for name in invalid:
             record.errors.append(_build_type_error(record, attributes[name], record.values[name]))
             record.invalid_fields |= {name}
@@ -93,6 +81,9 @@ class SnapshotSet:
             selection = self._mapping.select_fields(node.kind)
             fields = (*selection.attributes, *selection.one, *selection.many)
             self._destination[node.kind] = self._open(DESTINATION_SIDE, node.kind, fields)
+        for name in self._destination[node.kind].list_misfits(node.values):
+            found = f"a value of type {type(node.values[name]).__name__} at the destination, id {node.id}"
+            raise build_column_error(node.kind, name, "a value of the attribute's kind, of at most 64 bits", found)
         row: dict[str, Any] = dict(node.values)
         for name, pointer in node.one.items():
             row[name] = None if pointer is None else pointer.id
@@ -105,14 +96,6 @@ class SnapshotSet:
         for writer in self._destination.values():
             writer.close()
         return sorted((writer.close() for writer in self._source.values()), key=lambda record: record.path)
-
-
-def _fits(column_type: type | None, value: Any) -> bool:
-    if column_type is None:  # A JSON column takes any value.
-        return True
-    if type(value) is not column_type:
-        return False
-    return column_type is not int or value in _INT64
 
 
 def _build_type_error(record: SourceRecord, attribute: Attribute, value: Any) -> SchemaMismatchError:

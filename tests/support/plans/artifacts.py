@@ -93,7 +93,7 @@ def write_plan(
 
 def write_snapshot(run_dir: Path, names: Mapping[str, str], kind: str = "BuiltinTag") -> SourceSnapshotRecord:
     """Write a snapshot of tag names by source id."""
-    with SnapshotWriter(run_dir / "A" / f"{kind}.parquet", kind=kind, columns={"name": ColumnType.TEXT}) as writer:
+    with SnapshotWriter(run_dir / "A" / f"{kind}.parquet", columns={"name": ColumnType.TEXT}) as writer:
         for source_id, name in names.items():
             writer.write(source_id, {"name": name})
         return writer.close()
