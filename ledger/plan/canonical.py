@@ -43,7 +43,8 @@ def canonical_value(value: Any, *, kind: str, field: str) -> Any:
         UnserializablePayloadValueError: The value has no canonical form.
     """
     is_plain_text = type(value) is str and value.isascii() and "\x00" not in value
-    if is_plain_text or value is None or type(value) is bool:  # By far the most common cases.
+    is_plain_number = type(value) is int and abs(value) < _INTEGER_LIMIT
+    if is_plain_text or is_plain_number or value is None or type(value) is bool:  # By far the most common cases.
         return value
     try:
         return _convert(value, MAX_VALUE_NESTING)

@@ -61,8 +61,8 @@ def compute_plan(context: Context, extracted: Sequence[SourceRecord] | Declarati
     ]
     return ComputedPlan(
         operations=ordered.operations,
-        coverage=build_coverage(context, diff, ordered, problems),
         claims=build_claim_changes(context, resolution, ordered.untouched, problems),
+        coverage=build_coverage(context, diff, ordered, problems),  # Last, to reuse the memory that the claims needed.
         findings=problems.list_errors(),
         warnings=warnings,
         needs=[*ordered.needs, *other_needs],

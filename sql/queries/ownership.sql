@@ -14,8 +14,9 @@ join ledger.binding b on b.id = $1
 left join ledger.binding base on (base.url, base.branch) = (b.url, opened.base);
 
 -- name: present_ownership
--- The ownership of all nodes.
-select node_id, is_empty, to_json(o) as document from ledger.ownership o
+-- The ownership of all nodes. A planner keeps every document in memory, so they have only the columns that it uses.
+select node_id, is_empty, to_json(o) as document from ledger.ownership,
+lateral (select kind, claims, owners, created_by, orphan_of, dropped_rows, former_identities, former_ids) o
 where binding_id = $1 and to_position is null;
 
 -- name: conflicting_ownership

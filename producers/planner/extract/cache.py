@@ -166,8 +166,8 @@ class CachingReader:
             stale = await self._find_stale(previous, current, kind, fields)
             is_cheaper_by_id = len(stale) <= max(_OBJECTS_PER_REQUEST, self._counts[kind] // 2)
             if is_cheaper_by_id:
-                ids = current.timestamps[kind]
-                cached.update({node_id: previous.objects[kind][node_id] for node_id in ids if node_id not in stale})
+                ids, earlier = current.timestamps[kind], previous.objects.pop(kind)
+                cached.update({node_id: earlier[node_id] for node_id in ids if node_id not in stale})
                 objects = self._refresh(kind, fields, ids, stale, cached)
         async for item in objects:
             if item.id not in cached:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Container, Iterable
 from dataclasses import dataclass, field, replace
-from functools import cached_property
+from functools import cache, cached_property
 from typing import Any
 
 from ledger.core.schema import PROFILES_FIELD
@@ -128,7 +128,7 @@ async def load_destination(
     pending = list(dict.fromkeys([*mapping.kinds, *mapping.find_peer_kinds(), *mapping.find_sibling_kinds()]))
     while pending:  # A peer can be of a kind that the mapping does not name, such as another kind of its generic.
         await extraction.read(pending)
-        pending = sorted({pointer.kind for pointer in extraction.iter_pointers()} - set(side.by_id))
+        pending = sorted({pointer.kind for pointer in extraction.pointers} - set(side.by_id))
     extraction.require_all_peers()
     _mark_inherited_links(side, mapping)
     _identify_nodes(side, mapping)
@@ -149,7 +149,11 @@ def _mark_inherited_links(side: DestinationSide, mapping: CompiledMapping) -> No
 
 
 class _Extraction:
-    """The state of one read of a destination."""
+    """The state of one read of a destination.
+
+    Attributes:
+        pointers: The peers of all objects read so far. Each maps to the one copy of it that the nodes share.
+    """
 
     def __init__(
         self,
@@ -164,9 +168,8 @@ class _Extraction:
         self._snapshots = snapshots
         self._progress = progress
         self._side = side
-        # Each maps a value to the one copy of it that all nodes share, to save memory.
-        self._pointers: dict[PeerPointer | None, PeerPointer | None] = {}
-        self._texts: dict[str, str] = {}
+        self.pointers: dict[PeerPointer, PeerPointer] = {}
+        self._texts: dict[str, str] = {}  # Equal values are shared too, to save memory.
         self._done = 0
         self._total = 0
 
@@ -223,18 +226,16 @@ class _Extraction:
         for name, value in values.items():
             if isinstance(value, str):
                 values[name] = self._texts.setdefault(value, value)
-        one = {name: self._pointers.setdefault(pointer, pointer) for name, pointer in item.one.items()}
-        return Node(item.kind, item.id, values, one, item.many, inherited=item.inherited)
+        one = {name: peer and self._share(peer) for name, peer in item.one.items()}
+        many = {name: tuple(map(self._share, peers)) for name, peers in item.many.items()}
+        return Node(item.kind, item.id, values, one, many, inherited=item.inherited)
 
-    def iter_pointers(self) -> Iterable[PeerPointer]:
-        """Yield the peer pointers of every object read so far."""
-        for nodes in self._side.by_id.values():
-            for node in nodes.values():
-                yield from (pointer for _, pointer in node.iter_links())
+    def _share(self, pointer: PeerPointer) -> PeerPointer:
+        return self.pointers.setdefault(pointer, pointer)
 
     def require_all_peers(self) -> None:
         """Raise ``IncompleteExtractionError`` if a pointer leads to an object that was not read."""
-        for pointer in self.iter_pointers():
+        for pointer in self.pointers:
             if pointer.id not in self._side.by_id.get(pointer.kind, {}):
                 raise _build_incomplete_error(pointer.kind, f"id {pointer.id} is referred to, but did not arrive")
 
@@ -251,9 +252,10 @@ def _identify_nodes(side: DestinationSide, mapping: CompiledMapping) -> None:
 
     This works in rounds because chains of peers can exceed the recursion limit.
     """
+    describe = cache(ObjectRef.to_json)  # The children of a parent share one description of it.
     pending = list(side.nodes.values())
     while pending:
-        waiting = [node for node in pending if not _try_identify(node, side, mapping)]
+        waiting = [node for node in pending if not _try_identify(node, side, mapping, describe)]
         if len(waiting) == len(pending):
             for node in waiting:
                 node.unidentified_reason = "its identity depends on itself"
@@ -264,7 +266,9 @@ def _identify_nodes(side: DestinationSide, mapping: CompiledMapping) -> None:
             side.by_ref.setdefault(node.ref, []).append(node)
 
 
-def _try_identify(node: Node, side: DestinationSide, mapping: CompiledMapping) -> bool:
+def _try_identify(
+    node: Node, side: DestinationSide, mapping: CompiledMapping, describe: Callable[[ObjectRef], Any]
+) -> bool:
     """Identify a node or mark it unidentified. Return False if it must wait for a peer."""
     names = mapping.get_identifiers(node.kind)
     if not names:
@@ -286,6 +290,6 @@ def _try_identify(node: Node, side: DestinationSide, mapping: CompiledMapping) -
         refs = sorted(peer.ref for peer in peers if peer.ref is not None)
         if len(refs) < len(peers):
             return False
-        identity[name] = [ref.to_json() for ref in refs] if name in node.many else refs[0].to_json()
+        identity[name] = [describe(ref) for ref in refs] if name in node.many else describe(refs[0])
     node.ref = ObjectRef.build(node.kind, identity)
     return True
