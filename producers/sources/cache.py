@@ -140,7 +140,7 @@ class CachingSource:
         try:
             return self._refresh(endpoint, self._previous_rows.pop(endpoint, {}))
         except FullReadRequiredError as exc:
-            self._full_endpoints[exc.reason].append(endpoint.partition("?")[0])
+            self._full_endpoints[exc.reason].append(endpoint)
             return None
 
     def _refresh(self, endpoint: str, cached: dict[str, str]) -> dict[str, str]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -9,6 +10,7 @@ from pathlib import Path
 from typing import Any, ClassVar
 
 from producers.cache import FullReadRequiredError
+from producers.config.settings import find_secret_settings
 from producers.errors import SourceUnreadableError
 from producers.sources import side_effects
 from producers.sources.change_log import NAUTOBOT_LOG, NETBOX_LOG, ChangeLog, LogApi
@@ -20,9 +22,7 @@ from producers.sources.pager import Pager, Row, SourcePage
 _NOT_APPS = ("status", "graphql", "installed-plugins")
 """What the root of a Django REST framework API lists besides the groups of endpoints."""
 
-_NOT_FILTERS = frozenset(
-    ("api_version", "brief", "depth", "exclude", "exclude_m2m", "fields", "format", "include", "omit", "sort")
-)
+_NOT_FILTERS = re.compile(r"_branch|api_version|brief|depth|exclude.*|fields|format|include|limit|omit|ordering|sort")
 
 
 def _build_preset(prefix: str) -> dict[str, Any]:
@@ -192,10 +192,11 @@ class LoggedSource(_DjangoSource, ABC):
 
     def find_filtered_fields(self, endpoint: str) -> set[str]:
         """Return the fields on which the server filters an endpoint, such as ``site`` for ``site_id__n=1``."""
+        params = self._client.get_configured_params(self._build_path(endpoint))
         fields = set()
-        for param in self._client.get_configured_params(self._build_path(endpoint)):
+        for param in set(params) - find_secret_settings(params):
             is_custom_field = param.startswith("cf_")  # Its value changes only with the row itself.
-            if param not in _NOT_FILTERS and not is_custom_field:
+            if not is_custom_field and not _NOT_FILTERS.fullmatch(param):
                 name = param.partition("__")[0].removesuffix("_id")
                 fields.add("tags" if name == "tag" else name)
         return fields

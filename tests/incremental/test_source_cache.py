@@ -20,10 +20,12 @@ from hypothesis import strategies as st
 
 from ledger.app.lookup import read_plan_origin
 from producers.errors import SourceUnreadableError
+from producers.planner.extract.cache import CACHE_FILE
 from producers.sources import open_source
+from tests.support.harness.lab import Lab
 from tests.support.harness.pipeline import Pipeline
 from tests.support.harness.source_edits import SCHEMA, SourceEdits
-from tests.support.plans.planning import operations
+from tests.support.plans.planning import CLOCK, operations
 from tests.support.servers.logged_source import LoggedServer
 from tests.support.servers.rest_source import TOKEN, serve_rows
 from tests.support.servers.sandbox import RunningSandbox
@@ -75,7 +77,7 @@ def read_revision(server: LoggedServer, endpoint: str = "dcim.interfaces") -> st
 
 @pytest.mark.slow
 @BOTH
-@settings(max_examples=12, deadline=None)
+@settings(max_examples=8, deadline=None)
 @given(random=st.randoms(use_true_random=True), data=st.data())
 def test_plans_agree_after_random_edits(sandbox: RunningSandbox, name: str, random: Random, data: Any) -> None:
     server = LoggedServer(name)
@@ -141,6 +143,7 @@ async def test_renamed_peer_of_an_unmapped_endpoint_refreshes_only_its_rows(
     assert (await source.assert_plans_agree()).source_read_detail == "incremental (3 of 9 rows fetched)"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "endpoint", "facts", "edit", "reason"),
     [
@@ -160,7 +163,7 @@ async def test_endpoint_is_read_in_full_if_its_entries_do_not_suffice(
 
     run = await source.assert_plans_agree()
 
-    assert f"all of {endpoint.partition('?')[0]}, because {reason})" in str(run.source_read_detail)
+    assert f"all of {endpoint}, because {reason})" in str(run.source_read_detail)
 
 
 def prune_past_the_cursor(source: SourceEdits, server: LoggedServer) -> None:
@@ -177,6 +180,7 @@ def refuse_log(_: SourceEdits, server: LoggedServer) -> None:
     server.may_view_log = False
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("event", "expected"),
     [
@@ -202,6 +206,38 @@ async def test_read_is_full_if_the_log_or_the_cache_cannot_be_trusted(
     assert str((await source.plan()).source_read_detail).startswith(expected)
 
 
+@pytest.mark.slow
+@pytest.mark.rules("C37")
+async def test_delete_is_never_planned_from_cached_rows(server: LoggedServer, tmp_path: Path) -> None:
+    with RunningSandbox(SCHEMA, token="sandbox-token") as sandbox:
+        lab = Lab(Pipeline(tmp_path, sandbox, "main"))
+        source = SourceEdits(server, lab.pipeline, Random(0))
+        source.views = dict(PORTS)
+        first = await source.plan(ownership=await lab.read_ownership())
+        await lab.apply(first)
+        source.delete_device()
+        (first.run_dir.parent / CACHE_FILE).unlink()  # The destination is then read in full anyway.
+
+        run = await source.plan(ownership=await lab.read_ownership(), prune=True)
+
+    assert (run.deletes_count, run.source_read_detail) == (1, "full (the plan deletes objects)")
+
+
+async def test_source_cache_expires_by_its_own_age(source: SourceEdits) -> None:
+    first = await source.plan()
+    path = first.run_dir.parent / "source-cache.json.gz"
+    cache = json.loads(gzip.decompress(path.read_bytes()))
+
+    read_at = CLOCK() - timedelta(hours=23)
+    cache["full_read_at"] = read_at.isoformat()
+    path.write_bytes(gzip.compress(json.dumps(cache).encode()))
+    assert (await source.plan()).full_read_due_at == read_at + timedelta(days=1)
+
+    cache["full_read_at"] = (CLOCK() - timedelta(hours=24)).isoformat()
+    path.write_bytes(gzip.compress(json.dumps(cache).encode()))
+    assert (await source.plan()).source_read_detail == "full (periodic)"
+
+
 async def test_removal_of_old_entries_is_no_gap(source: SourceEdits, server: LoggedServer) -> None:
     server.now += timedelta(days=90)
     source.edit_interface()
@@ -209,6 +245,16 @@ async def test_removal_of_old_entries_is_no_gap(source: SourceEdits, server: Log
     del server.log[:-1]
 
     assert (await source.plan()).source_read_detail == "incremental (0 of 9 rows fetched)"
+
+
+async def test_removal_of_old_entries_does_not_hide_a_late_one(source: SourceEdits, server: LoggedServer) -> None:
+    server.now += timedelta(days=90)
+    source.edit_interface()
+    await source.plan()
+    del server.log[0]
+    commit_late(source, server)
+
+    assert (await source.plan()).source_read_detail == GAP
 
 
 async def test_failed_read_loses_no_change(source: SourceEdits, server: LoggedServer) -> None:

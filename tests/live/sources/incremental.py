@@ -9,6 +9,8 @@ import secrets
 import tempfile
 from pathlib import Path
 
+import structlog
+
 from tests.live.sources.server import SOURCES_HOME, SourceServer, run_source
 from tests.support.harness.pipeline import Pipeline
 from tests.support.harness.source_edits import SCHEMA, SourceEdits
@@ -23,6 +25,7 @@ def main() -> None:
     parser.add_argument("--seed", type=int, default=random.randrange(10_000), help="selects the edits")
     parser.add_argument("--keep", action="store_true", help="use a running source, and leave it running")
     options = parser.parse_args()
+    structlog.configure(logger_factory=structlog.ReturnLoggerFactory())
     print(f"seed {options.seed}", flush=True)
     with (
         run_source(options.source, options.home, keep=options.keep, reuse=options.keep) as server,
