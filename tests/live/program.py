@@ -51,27 +51,27 @@ class LiveProgram:
 
     def plan(self, configuration: Path, *options: str) -> dict[str, Any]:
         """Create a plan and return the command's JSON output."""
-        planned: dict[str, Any] = json.loads(self._run("plan", "--config-file", str(configuration), *options))
+        planned: dict[str, Any] = json.loads(self.run("plan", "--config-file", str(configuration), *options))
         return planned
 
     def sync(self, configuration: Path, *options: str) -> dict[str, Any]:
         """Plan and apply, and return the command's JSON output."""
-        synced: dict[str, Any] = json.loads(self._run("sync", "--config-file", str(configuration), "--yes", *options))
+        synced: dict[str, Any] = json.loads(self.run("sync", "--config-file", str(configuration), "--yes", *options))
         return synced
 
     def sync_document(self, document: Path, name: str, *options: str) -> dict[str, Any]:
         """Plan and apply a document, and return the command's JSON output."""
-        return dict(json.loads(self._run("sync", "--document", str(document), "--name", name, "--yes", *options)))
+        return dict(json.loads(self.run("sync", "--document", str(document), "--name", name, "--yes", *options)))
 
     def revert(self, run: str) -> dict[str, Any]:
         """Plan the revert of a run, apply it, and return the plan."""
-        planned: dict[str, Any] = json.loads(self._run("revert", run))
-        self._run("apply", planned["run"], "--expected-checksum", planned["plan_checksum"], "--allow-deletes")
+        planned: dict[str, Any] = json.loads(self.run("revert", run))
+        self.run("apply", planned["run"], "--expected-checksum", planned["plan_checksum"], "--allow-deletes")
         return planned
 
     def snapshot(self, *options: str) -> str:
         """Return a snapshot of the branch."""
-        return self._run("snapshot", *options, as_json=False)
+        return self.run("snapshot", *options, as_json=False)
 
     def operations(self, planned: dict[str, Any]) -> tuple[PlannedOperation, ...]:
         """Return the operations of a stored plan."""
@@ -81,21 +81,22 @@ class LiveProgram:
         """Load a stored plan."""
         return load_plan_artifact(self._artifacts / planned["run"])
 
-    def apply(self, planned: dict[str, Any], *, code: int = 0) -> dict[str, Any]:
+    def apply(self, planned: dict[str, Any], *options: str, code: int = 0) -> dict[str, Any]:
         """Commit and apply a plan, and return the run summary."""
-        options = ("--expected-checksum", planned["plan_checksum"])
-        summary: dict[str, Any] = json.loads(self._run("apply", planned["run"], *options, code=code))
+        options += ("--expected-checksum", planned["plan_checksum"])
+        summary: dict[str, Any] = json.loads(self.run("apply", planned["run"], *options, code=code))
         return summary
 
     def events(self, planned: dict[str, Any]) -> Iterator[dict[str, Any]]:
         """Yield the recorded events of a run."""
-        yield from json.loads(self._run("replay", "--run", planned["run_id"]))
+        yield from json.loads(self.run("replay", "--run", planned["run_id"]))
 
     def verify(self) -> None:
         """Fail unless the ledger passes verification."""
-        self._run("verify")
+        self.run("verify")
 
-    def _run(self, *arguments: str, code: int = 0, as_json: bool = True) -> str:
+    def run(self, *arguments: str, code: int = 0, as_json: bool = True) -> str:
+        """Run a command, check its exit code and return its standard output."""
         command = (*arguments, "--output", "json") if as_json else arguments
         result = run_main(command, cwd=self.folder, env=self.environment)
         if result.returncode != code:
