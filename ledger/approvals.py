@@ -25,12 +25,15 @@ from ledger.events.catalog import (
     ApprovalRequested,
     PlanDecided,
     PlanNarrowed,
+    PlanRefused,
     PlanSuperseded,
     ProposalEnded,
     RejectionWithdrawn,
     StoredEvent,
 )
+from ledger.events.commit import Policy
 from ledger.events.policy import ApprovalPolicy, ApprovalRules
+from ledger.events.refusals import ProposalOpenError
 from ledger.plan.canonical import canonical_json_bytes, same_bytes
 from ledger.plan.claims import ClaimChange
 from ledger.plan.coverage import read_observed_values
@@ -239,9 +242,16 @@ class Approval(BaseModel):
         default=None, description="The run that waits with the changes that were neither rejected nor withdrawn."
     )
     withdrawn_by: list[str] = Field(default=[], description="The runs that ended the rejection of some changes.")
-    admission: Literal["passed", "refused"] | None = Field(
-        default=None, description="The result of the writer's checks after the approval."
+    admission: Literal["passed", "refused", "deferred"] | None = Field(
+        default=None,
+        description="The result of the writer's checks after the approval. A run is `deferred` while its source has "
+        "an open proposal.",
     )
+
+    @property
+    def is_deferred(self) -> bool:
+        """Whether the plan is approved, and the first pass after the end of the open proposal resumes it."""
+        return self.state == "approved" and self.admission == "deferred"
 
     @property
     def is_pending(self) -> bool:
@@ -325,6 +335,14 @@ class HeldChange:
             return False
         return self.is_repeated_by(later, changed)
 
+    def is_part_of(self, later: PlannedOperation, changed: Container[str]) -> bool:
+        """Return whether a later operation of the same action on the object does all that this change does."""
+        if later.action == "update":
+            return len(self.find_repeated_fields(later, changed)) == len(self.observed or ())
+        if later.action == "create":
+            return same_bytes(later.field_values, self.operation.field_values)
+        return collect_removed([self.operation]).keys() <= collect_removed([later]).keys()
+
     def find_repeated_fields(self, update: PlannedOperation, changed: Container[str]) -> list[str]:
         """Return the fields to which a later update gives the same value as this one, among those that it changes."""
         values, later_values = self.operation.field_values, update.field_values
@@ -371,6 +389,22 @@ def list_binding_rejections(rejected: Sequence[HeldChange]) -> list[HeldChange]:
             continue
         forbidden.append(change)
     return forbidden
+
+
+def describe_as_request(artifact: PlanArtifact, source: str, policy: Policy) -> ApprovalRequested:
+    """Describe a proposed plan as a request. Any committer may lift its rejection, which only leads to a new one."""
+    manifest = artifact.manifest
+    return ApprovalRequested(
+        plan_checksum=manifest.plan_checksum,
+        source=source,
+        holds=[],
+        needs_approver=False,
+        fingerprint=fingerprint_plan(artifact),
+        policy=policy,
+        created_at=manifest.created_at,
+        reverts=manifest.reverts,
+        narrows=manifest.narrows,
+    )
 
 
 def list_held_changes(approval: Approval, artifact: PlanArtifact) -> list[HeldChange]:
@@ -452,8 +486,9 @@ def _get_updates(approval: Approval, event: StoredEvent) -> dict[str, object]:
             return {"state": "superseded", "superseded_by": successor}
         case "approved", "run.started" | "run.resumed" | "delivery.started":
             return {"admission": "passed"}
-        case "approved", "plan.refused":
-            return {"admission": approval.admission or "refused"}
+        case "approved", "plan.refused" if approval.admission != "passed":
+            codes = {finding.code for finding in PlanRefused.model_validate_json(event.body).findings}
+            return {"admission": "deferred" if codes == {ProposalOpenError.code} else "refused"}
     return {}
 
 

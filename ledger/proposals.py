@@ -25,10 +25,12 @@ from ledger.events.catalog import (
 )
 from ledger.plan.model import PlannedOperation
 
+BRANCH_PREFIX = "apply-ledger-"
+
 
 def get_branch_name(run_id: str) -> str:
     """Return the name of the branch through which a run is delivered."""
-    return f"apply-ledger-{run_id}"
+    return BRANCH_PREFIX + run_id
 
 
 def describe_branch(run_id: str) -> str:
@@ -81,6 +83,14 @@ class Proposal(View):
         """Return whether it was never opened, and its source has since begun to deliver another run."""
         starts = (other.started_at for other in others if other.source == self.source)
         return self.state == "preparing" and any(start > self.started_at for start in starts)
+
+
+class Backlog(View):
+    """What is ahead of a source's new changes, and how many of those wait for a later pass."""
+
+    proposal: Proposal | None = Field(default=None, description="The open proposal, unless the plan closes it.")
+    approved_run: str | None = Field(default=None, description="An approved run that is the next to be proposed.")
+    postponed: int = 0
 
 
 def advance_proposal(proposal: Proposal | None, event: StoredEvent, body: Body | None) -> Proposal | None:

@@ -21,7 +21,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ErrorGroup, Finding, RefusalError, Remedy
 from ledger.core.schema import DestinationSchema
 from ledger.events.catalog import ApprovalRequested
-from ledger.events.commit import PlanCommit, Policy
+from ledger.events.commit import Delivery, PlanCommit, Policy
 from ledger.infrahub.destination import OpenDestination
 from ledger.infrahub.write_surface import PlannedWriteDestination
 from ledger.plan.describe import SecretFields, format_object
@@ -107,6 +107,10 @@ class Admission:
     max_deletes: int
     approved: ApprovalRequested | None = None
     is_delivered: bool = False
+
+    def asks_for_proposal(self, required: Delivery) -> bool:
+        """Return whether the commit, the command or the destination's setting ``required`` asks for a proposal."""
+        return "proposed_change" in (required, self.commit.policy.deliver, self.policy.deliver)
 
     async def admit(self, raw: RawPlanArtifact) -> AdmittedPlan:
         """Run all checks and return the parsed plan.

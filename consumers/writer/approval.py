@@ -14,11 +14,12 @@ from dataclasses import dataclass
 from consumers.freshness import ObjectCheck, lacks_observed_values
 from consumers.writer.admission import Admission
 from ledger.approvals import HeldChange, fingerprint_operation, fingerprint_plan, iter_changes, list_approval_reasons
-from ledger.core.text import shorten_text
-from ledger.events.catalog import ApprovalRequested, PlanSuperseded
-from ledger.events.policy import ApprovalPolicy
+from ledger.core.text import format_count, shorten_text
+from ledger.events.catalog import ApprovalRequested, PlanSuperseded, PolicyChanged
+from ledger.plan.agnostic import AGNOSTIC_HOLD, find_agnostic_targets
 from ledger.plan.holds import Hold
 from ledger.plan.read import PlanArtifact
+from ledger.plan.split import PlanContent
 
 _MAX_HOLDS_PER_CAUSE = 5
 _MAX_REASON_LENGTH = 500
@@ -37,27 +38,46 @@ class GateResult:
     duplicate: PlanSuperseded | None = None
 
 
-async def check_approval(admission: Admission, artifact: PlanArtifact, required: ApprovalPolicy) -> GateResult:
-    """Decide whether a run may start. ``required`` is the recorded policy for its source."""
-    commit, approved = admission.commit, admission.approved
-    if approved is not None and approved.needs_approver:
+async def check_approval(admission: Admission, artifact: PlanArtifact, policy: PolicyChanged) -> GateResult:
+    """Decide whether a run may start under the destination's recorded ``policy``."""
+    commit, approved, schema = admission.commit, admission.approved, admission.destination.schema
+    planned = list(artifact.manifest.holds or ())
+    agnostic = set()
+    if admission.asks_for_proposal(policy.deliver):
+        agnostic = find_agnostic_targets(artifact.operations, artifact.coverage or (), schema)
+    if agnostic and AGNOSTIC_HOLD not in planned:
+        planned.append(AGNOSTIC_HOLD)
+
+    # A decision covers a direct write only if it was asked for as one.
+    is_decided = approved is not None and (not agnostic or AGNOSTIC_HOLD in approved.holds)
+    if is_decided and approved is not None and approved.needs_approver:
         return GateResult()
 
-    schema = admission.destination.schema
+    required = policy.get_approval_policy(commit.source)
     reasons = await asyncio.to_thread(list_approval_reasons, artifact, schema, required)
-    if approved is not None and not reasons:  # It was only released, which is enough unless a rule applies by now.
+    if policy.deliver == "proposed_change":
+        reasons += _list_bypass_reasons(artifact, planned, agnostic)
+    if is_decided and not reasons:  # It was only released, which is enough unless a rule applies by now.
         return GateResult()
     is_new = approved is None and not admission.history.started
     if is_new and not reasons:
         waiting = await admission.ledger.list_waiting_changes(admission.binding_id, commit.source)
         reasons = await asyncio.to_thread(_list_inherited_reasons, artifact, waiting)
 
-    holds = _combine_holds(artifact.manifest.holds or (), reasons)
+    holds = _combine_holds(planned, reasons)
     if not holds:
         return GateResult()
     request = await _build_request(admission, artifact, holds)
     duplicate = await _find_duplicate(admission, artifact, request) if is_new else None
     return GateResult(duplicate=duplicate) if duplicate else GateResult(request)
+
+
+def _list_bypass_reasons(artifact: PlanArtifact, holds: Sequence[Hold], agnostic: set[str]) -> list[str]:
+    """Return a reason if a plan that is held as branch-agnostic has other writes, which would not be proposed either."""
+    if not any(hold.cause == "branch_agnostic" for hold in holds):
+        return []
+    others = PlanContent(artifact.operations).written_targets - agnostic
+    return [f"it changes {format_count(len(others), 'ordinary object')} without a Proposed Change"] if others else []
 
 
 def _list_inherited_reasons(artifact: PlanArtifact, waiting: Sequence[HeldChange]) -> list[str]:

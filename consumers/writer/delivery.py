@@ -46,7 +46,7 @@ async def check_delivery(admission: Admission, artifact: PlanArtifact, required:
         RefusalError: It must, but cannot be.
     """
     commit, run = admission.commit, admission.history.run
-    is_requested = "proposed_change" in (required, commit.policy.deliver, admission.policy.deliver)
+    is_requested = admission.asks_for_proposal(required)
     if run.proposal is None and not (is_requested and must_be_proposed(artifact.operations, admission.approved)):
         return False
 

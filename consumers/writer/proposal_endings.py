@@ -7,10 +7,9 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from consumers.writer.log import RunLog
-from ledger.approvals import fingerprint_plan
-from ledger.events.catalog import ApprovalRequested, PlanDecided, PlanSuperseded, ProposalEnded
+from ledger.approvals import describe_as_request
+from ledger.events.catalog import PlanDecided, PlanSuperseded, ProposalEnded
 from ledger.infrahub.branches import BranchClient
-from ledger.projections.run import Run
 from ledger.proposals import Proposal
 from ledger.store.ledger import Ledger
 
@@ -70,23 +69,9 @@ async def record_proposal_ending(session: WriterSession, ending: ProposalEnding)
     else:
         reason = f"closed {run.proposal.url}"
         decision = PlanDecided(plan_checksum=run.plan_checksum, actor=ending.actor, token_id=None, reason=reason)
-        log.add_event("proposal.ended", ProposalEnded(state="rejected", request=await _build_request(session, run)))
+        plan = await session.ledger.read_plan(session.binding_id, run.run_id)
+        request = await asyncio.to_thread(describe_as_request, plan, run.source, run.policy)
+        log.add_event("proposal.ended", ProposalEnded(state="rejected", request=request))
         log.add_event("plan.rejected", decision)
     await log.flush()
     await session.update_projections()
-
-
-async def _build_request(session: WriterSession, run: Run) -> ApprovalRequested:
-    """Describe a proposal as a request. Any committer may lift its rejection, because that leads only to a new one."""
-    plan = await session.ledger.read_plan(session.binding_id, run.run_id)
-    return ApprovalRequested(
-        plan_checksum=run.plan_checksum,
-        source=run.source,
-        holds=[],
-        needs_approver=False,
-        fingerprint=await asyncio.to_thread(fingerprint_plan, plan),
-        policy=run.policy,
-        created_at=plan.manifest.created_at,
-        reverts=plan.manifest.reverts,
-        narrows=plan.manifest.narrows,
-    )

@@ -45,7 +45,9 @@ async def withdraw_proposal(session: WriterSession, manifest: PlanManifest, sour
         return  # A pass says nothing about a revert.
 
     changes = format_count(len(manifest.withdraws[proposal.run_id]), "change")
-    reason = f"Source {source} no longer asks for {changes} of this proposal, as its run {manifest.run_id} shows."
+    reason = (
+        f"Source {source} no longer asks for {changes} of this proposal, or has moved them to run {manifest.run_id}."
+    )
     if proposal.withdrawal is None:  # This comes first, or a crash would make our closing look like a person's.
         log.add_event("proposal.withdrawn", ProposalWithdrawn(withdrawn_by=manifest.run_id, reason=reason))
         await log.flush()

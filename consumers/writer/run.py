@@ -296,7 +296,7 @@ class _Run:
         if admission.is_delivered:
             return plan, GateResult(), False
 
-        gate = await check_approval(admission, plan.artifact, recorded_policy.get_approval_policy(commit.source))
+        gate = await check_approval(admission, plan.artifact, recorded_policy)
         may_start = gate.request is None and gate.duplicate is None
         if not may_start:
             await self._control.raise_if_stopped()  # Otherwise an approval would undo the stop.

@@ -27,8 +27,9 @@ from ledger.app.policy import predict_policy
 from ledger.approvals import validate_approval_kinds
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
+from ledger.events.commit import Delivery
 from ledger.infrahub.errors import IncompleteExtractionError
-from ledger.infrahub.reader import open_reader
+from ledger.infrahub.reader import InfrahubReader, open_reader
 from ledger.infrahub.revisions import Watch
 from ledger.plan.files import write_durably
 from ledger.plan.manifest import SourceRevision
@@ -69,10 +70,12 @@ async def plan_source(
     apply_here: bool = False,
     retry_policy: RetryPolicy = RetryPolicy(),
     watch: Watch | None = None,
+    deliver: Delivery = "direct",
 ) -> Plan:
     """Save a plan as :func:`create_plan` does, after :func:`ledger.app.inputs.check_source`.
 
-    ``apply_here`` says that this process will apply the plan. ``watch`` receives the kinds that are read.
+    ``apply_here`` says that this process will apply the plan, and ``deliver`` what its commit will ask for. ``watch``
+    receives the kinds that are read.
     """
     binding = source.destination.binding
     infrahub = source.build_infrahub_settings(context.settings)
@@ -81,6 +84,9 @@ async def plan_source(
             # A writer with this mistake would leave the run queued, and a scheduled sync would not report it.
             validate_approval_kinds(source.destination.require_approval, await reader.schema())
         state = await read_ledger_state(context, source, apply_here=apply_here)
+        if deliver == "proposed_change":
+            await _require_default_branch(reader)
+            state = replace(state, deliver=deliver)
         with context.reporter.progress("objects") as report:
             request = PlanRequest(
                 reader,
@@ -99,11 +105,21 @@ async def plan_source(
     return plan
 
 
+async def _require_default_branch(reader: InfrahubReader) -> None:
+    if not await reader.is_default_branch():
+        raise ConfigurationError(
+            f"Only plans for the default branch can be proposed, and this one is for '{reader.binding.branch}'.",
+            next_action="sync to the default branch, or without --propose and deliver",
+        )
+
+
 async def read_ledger_state(context: Context, source: ResolvedSource, *, apply_here: bool = False) -> LedgerState:
     """Return what the ledger knows about a source. If it is unreachable, warn and return an empty state."""
     binding = source.destination.binding
     policy = await predict_policy(context, binding)
-    state = LedgerState(approval=policy.get_approval_policy(source.name), max_deletes=policy.max_deletes)
+    state = LedgerState(
+        approval=policy.get_approval_policy(source.name), max_deletes=policy.max_deletes, deliver=policy.deliver
+    )
     try:
         ledger = await context.get_ledger()
         row = await ledger.get_binding(binding)
@@ -128,9 +144,13 @@ async def _add_earlier_runs(state: LedgerState, ledger: Ledger, row: BindingRow,
     fingerprints = baseline.source_fingerprints if baseline else None
     waiting = await ledger.list_waiting_changes(row.id, source.name)
     waiting_claims = await ledger.list_waiting_claims(row.id, source.name)
+    proposal = await ledger.get_open_proposal(row.id, source.name)
+    proposed_run = await ledger.get_run(row.id, proposal.run_id) if proposal else None
     return replace(
         state,
         position=row.head_position,
+        proposal=proposal,
+        proposed=await ledger.list_proposed_changes(proposed_run) if proposed_run and not proposed_run.reverts else (),
         failed_writes=await ledger.list_failed_writes(row.id, source.name),
         unstable_writes=await ledger.list_unstable_writes(row.id, get_sync_target(source)),
         fingerprints=fingerprints or {},
@@ -186,6 +206,7 @@ def describe_plan(planned: PlannedRun) -> Plan:
         warnings=tuple(planned.warnings),
         holds=tuple(manifest.holds or ()),
         duplicate_of=planned.duplicate_of,
+        backlog=planned.backlog,
         selected=planned.selected,
         held=None if planned.held is None else describe_plan(planned.held),
     )

@@ -30,6 +30,7 @@ from ledger.plan.manifest import APPLICABLE_FORMATS, PlanManifest
 from ledger.plan.problems import Problem
 from ledger.plan.saved import verify_stored_plan
 from ledger.plan.selected import SelectedObject
+from ledger.proposals import Backlog
 from ledger.review.context import PlanOrigin, ReviewContext
 from ledger.store.errors import LedgerUnavailableError
 from ledger.store.ledger import Ledger
@@ -61,6 +62,7 @@ class Plan(BaseModel):
             is no second plan, and this one has the ``holds``.
         is_repeatable: False for a document that must not be planned twice: it creates or destroys, or is a stream.
         duplicate_of: A run that already waits with the changes of this held plan, so that it need not be committed.
+        backlog: The source's open proposal, and the number of changes that wait for a later one.
         selected: The result for each object that ``PlanOptions.only`` names, in this plan or the held one.
     """
 
@@ -88,6 +90,7 @@ class Plan(BaseModel):
     needs_second_pass: bool = False
     held: Plan | None = None
     duplicate_of: str | None = None
+    backlog: Backlog = Backlog()
     selected: tuple[SelectedObject, ...] = ()
 
     @property

@@ -33,7 +33,7 @@ from ledger.app.plans import Plan, Review, review_plan
 from ledger.app.policy import has_unrecorded_policy
 from ledger.app.runs import WaitOptions, get_run, wait_for_run
 from ledger.app.shortcut import Shortcut
-from ledger.app.submit import commit_plan, validate_reason
+from ledger.app.submit import commit_plan, resume_run, validate_reason
 from ledger.approvals import fingerprint_plan
 from ledger.core.errors import ApplyLedgerError, UsageError
 from ledger.core.exit_codes import ExitCode
@@ -57,10 +57,11 @@ class SyncResult(BaseModel):
 
     Attributes:
         outcome: ``unchanged`` if there was nothing new to write or record, ``declined`` if a plan was not confirmed,
-            ``duplicate`` if the only changes already wait for a decision, and otherwise ``committed``.
+            ``duplicate`` if the only changes already wait for a decision or a merge, and otherwise ``committed``.
         shortcut: Whether nothing has changed since an earlier pass, so that no rows were read. ``plan`` is its plan.
         plan: The last plan of the pass. Its ``findings`` are the open problems.
-        run: The run of the safe changes, or else of the held ones, or else the last of ``earlier_runs``.
+        run: The run of the safe changes, or else of the held ones, or else the last of ``earlier_runs``, or else that
+            of the open proposal.
         held_run: The run of the held changes, which may be from an earlier pass.
         earlier_runs: The runs after which the pass planned again.
         exit_code: The exit status of ``sync``. Check it, because a failed run raises no error.
@@ -110,7 +111,8 @@ async def run_sync(
         options: How to plan. Deletes are held without ``prune``, and ``continue_on_error`` also covers rejected writes.
         prompts: Whom to show the plans and ask.
         reason: Why the plans are applied.
-        policy: How the writer handles unknown outcomes and crashes. ``allow_deletes`` follows from ``options``.
+        policy: How the writer delivers the plans, and handles unknown outcomes and crashes. ``allow_deletes`` follows
+            from ``options``.
         wait: When to give up waiting for a run.
 
     Raises:
@@ -166,11 +168,12 @@ class Pass:
         self.context.reporter.info(f"Nothing has changed since plan {plan.run_id}, so no rows were read.")
         report_warnings(self.context, self.source, plan.warnings)
         await record_pass(self.context, get_sync_target(self.source), plan, succeeded=True, has_planned=False)
+        run = held_run or await self._find_proposed_run(plan)
         return SyncResult(
-            outcome="unchanged" if held_run is None else "duplicate",
+            outcome="unchanged" if run is None else "duplicate",
             shortcut=True,
             plan=plan,
-            run=held_run,
+            run=run,
             held_run=held_run,
             exit_code=ExitCode.DONE if held_run is None else held_run.exit_code,
         )
@@ -204,7 +207,13 @@ class Pass:
         retry_policy = self._get_retry_policy()
         async with self._recording_failure():
             return await plan_source(
-                self.context, self.source, self.options, apply_here=True, retry_policy=retry_policy, watch=watch
+                self.context,
+                self.source,
+                self.options,
+                apply_here=True,
+                retry_policy=retry_policy,
+                watch=watch,
+                deliver=self.policy.deliver,
             )
 
     def _get_retry_policy(self) -> RetryPolicy:
@@ -273,11 +282,13 @@ class Pass:
         return await wait_for_run(self.context, receipt, self.wait)
 
     async def _finish(self, plan: Plan, safe_run: Run | None) -> SyncResult:
-        """Deal with the held changes of the last plan, and record the pass."""
+        """Deal with the approved and the held changes of the last plan, and record the pass."""
+        if safe_run is None or safe_run.state == "applied":
+            safe_run = await self._resume_approved(plan) or safe_run
         held = plan if plan.holds else plan.held
         if held is None:
             return await self._record(plan, safe_run)
-        if safe_run is not None and safe_run.state != "applied":
+        if safe_run is not None and safe_run.state not in ("applied", "proposed"):
             mark_disposable(held)  # Its changes may need the safe ones.
             return await self._record(plan, safe_run)
         is_new = held.duplicate_of is None
@@ -289,6 +300,22 @@ class Pass:
         held_run = await self._request_decision(held)
         return await self._record(plan, safe_run, held_run, is_new_request=is_new)
 
+    async def _resume_approved(self, plan: Plan) -> Run | None:
+        """Propose a run that was approved while another proposal was open, if that one has ended."""
+        backlog = plan.backlog
+        if backlog.approved_run is None or backlog.proposal is not None or not await self._may_commit():
+            return None
+        binding = self.source.destination.binding
+        target = Target(binding.url, binding.branch)
+        reason = self.reason or "The earlier proposal has ended"
+        async with self._recording_failure():
+            receipt = await resume_run(self.committer, backlog.approved_run, reason=reason, target=target)
+        return await wait_for_run(self.context, receipt, self.wait)
+
+    async def _find_proposed_run(self, plan: Plan) -> Run | None:
+        proposal = plan.backlog.proposal
+        return None if proposal is None else await get_run(self.context, proposal.run_id)
+
     async def _record(
         self, plan: Plan, safe_run: Run | None, held_run: Run | None = None, *, is_new_request: bool = False
     ) -> SyncResult:
@@ -299,10 +326,11 @@ class Pass:
             # After a commit, the state of the sync follows from that run instead of from ``succeeded``.
             await record_pass(self.context, get_sync_target(self.source), plan, succeeded=not has_committed)
 
+        run = safe_run or held_run or next(reversed(self._earlier_runs), None) or await self._find_proposed_run(plan)
         outcome: Outcome = "unchanged"
         if has_committed or self._earlier_runs:
             outcome = "committed"
-        elif held_run is not None:
+        elif run is not None:
             outcome = "duplicate"
         last_run = held_run or safe_run
         exit_code = ExitCode.DONE if last_run is None else last_run.exit_code
@@ -311,7 +339,7 @@ class Pass:
         return SyncResult(
             outcome=outcome,
             plan=plan,
-            run=safe_run or held_run or next(reversed(self._earlier_runs), None),
+            run=run,
             held_run=held_run,
             earlier_runs=tuple(self._earlier_runs),
             exit_code=exit_code,
@@ -367,7 +395,8 @@ async def _needs_commit(context: Context, source: ResolvedSource, plan: Plan, sa
     """Return whether a safe plan has anything to write, or to add to the last applied run of its source."""
     if plan.needs_apply or saved.manifest.withdraws or await has_unrecorded_policy(context, source.destination):
         return True
-    if saved.manifest.only:  # Fingerprints and recorded deletes are left to the next full pass.
+    # Fingerprints and recorded deletes are left to the next full pass, or to the first after the merge.
+    if saved.manifest.only or plan.backlog.proposal is not None:
         return False
     ledger = await context.get_ledger()
     row = await ledger.get_binding(source.destination.binding)

@@ -31,8 +31,12 @@ class PlanContent:
     @property
     def targets(self) -> set[str]:
         """The targets of all changes. A delete that is only recorded is not a change."""
-        written = {operation.target for operation in self.operations if not operation.is_recorded_delete}
-        return written.union(claim.node for claim in self.claims or ())
+        return self.written_targets.union(claim.node for claim in self.claims or ())
+
+    @property
+    def written_targets(self) -> set[str]:
+        """The targets of the changes that write to the destination."""
+        return {operation.target for operation in self.operations if not operation.is_recorded_delete}
 
 
 def find_dependants(content: PlanContent, targets: Iterable[str]) -> dict[str, str]:

@@ -9,9 +9,18 @@ from itertools import groupby
 
 from pydantic import SecretStr
 
-from ledger.approvals import Approval, HeldChange, HeldClaim, fold_approval, list_held_changes, list_standalone_claims
+from ledger.approvals import (
+    Approval,
+    HeldChange,
+    HeldClaim,
+    describe_as_request,
+    fold_approval,
+    list_held_changes,
+    list_standalone_claims,
+)
 from ledger.events.catalog import ApprovalRequested
 from ledger.events.commit import PlanCommit
+from ledger.projections.run import Run
 from ledger.store.log import parse_event
 from ledger.store.plans import PlanQueries
 
@@ -85,6 +94,17 @@ class ApprovalQueries(PlanQueries):
         """Return the changes that a source may not repeat, oldest rejection first."""
         approvals = await self.list_rejections(binding_id, source)
         return [change for approval in approvals for change in await self.list_changes(binding_id, approval)]
+
+    async def list_proposed_changes(self, run: Run) -> list[HeldChange]:
+        """Return the changes of a proposed run, as those of a request that waits in Infrahub."""
+        artifact = await self.read_plan(run.binding_id, run.run_id)
+        approval = Approval(
+            run_id=run.run_id,
+            request=await asyncio.to_thread(describe_as_request, artifact, run.source, run.policy),
+            requested_at=run.committed_at,
+            requested_position=run.committed_position,
+        )
+        return await asyncio.to_thread(list_held_changes, approval, artifact)
 
     async def list_changes(self, binding_id: int, approval: Approval) -> list[HeldChange]:
         """Return the changes of a request or, if it was rejected, those that are still rejected."""

@@ -65,6 +65,9 @@ pass, safe plan, held plan
 request, withdraw
     A committed held plan. A pass withdraws a change of a request or a rejection that the source no longer asks for.
     ``PlanRequest`` is something else: the input of the planner.
+proposal, deferred, postponed
+    A safe or approved plan that waits in Infrahub as a Proposed Change. A run that is approved meanwhile is deferred,
+    and new changes are postponed.
 hold, guard
     The reason why a change waits for a person, and a check that doubts changes which are valid but look accidental.
 template, component

@@ -101,6 +101,19 @@ class EarlierDecisions:
                 holds.append((target, hold))
         return holds
 
+    def list_outdated(self, changes: Iterable[HeldChange]) -> list[HeldChange]:
+        """Return the changes that the source no longer asks for as they are. It may ask for more of an update."""
+        outdated = []
+        for earlier in changes:
+            wanted = self._find_repeat(earlier)
+            if wanted is None:
+                is_outdated = self._could_ask_for(earlier)
+            else:
+                is_outdated = not earlier.is_part_of(wanted.operation, wanted.observed)
+            if is_outdated:
+                outdated.append(earlier)
+        return outdated
+
     def list_withdrawals(self, safe: PlanContent, held: PlanContent) -> Withdrawals:
         """Return what a pass with these two plans withdraws. Changes that it leaves out are in neither."""
         if not (self._waiting or self._waiting_claims or self._context.ledger.rejected):

@@ -8,12 +8,14 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from ledger.approvals import HeldChange, HeldClaim
+from ledger.events.commit import Delivery
 from ledger.events.policy import ApprovalPolicy
 from ledger.infrahub.errors import IncompleteExtractionError
 from ledger.infrahub.reader import InfrahubReader
 from ledger.ownership import Ownership
 from ledger.plan.coverage import OnConflict
 from ledger.plan.manifest import PruneMode, SourceRevision
+from ledger.proposals import Proposal
 from ledger.retries import FailedWrite, RetryPolicy, UnstableWrite
 from producers.planner.progress import PlanProgress
 
@@ -74,6 +76,9 @@ class LedgerState:
         waiting: The source's changes that wait for a decision, oldest request first.
         waiting_claims: Those of them that change only the owners of an object.
         rejected: Its changes that a person has rejected.
+        proposal: Its open Proposed Change.
+        proposed: The changes of that proposal, unless it is a revert.
+        deliver: How the plans of this pass will reach the destination.
         approval: The changes of this source for which the writer will require an approval.
         max_deletes: The number of objects that the writer lets one plan delete.
     """
@@ -88,6 +93,9 @@ class LedgerState:
     waiting: Sequence[HeldChange] = ()
     waiting_claims: Sequence[HeldClaim] = ()
     rejected: Sequence[HeldChange] = ()
+    proposal: Proposal | None = None
+    proposed: Sequence[HeldChange] = ()
+    deliver: Delivery = "direct"
     approval: ApprovalPolicy = "never"
     max_deletes: int | None = None
 

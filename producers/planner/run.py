@@ -7,7 +7,7 @@ import shutil
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -24,6 +24,7 @@ from ledger.plan.problems import Problem, list_occurrences
 from ledger.plan.selected import SelectedObject
 from ledger.plan.table import write_plan_table
 from ledger.plan.write import write_plan_artifact
+from ledger.proposals import Backlog
 from producers.cache import CachePolicy, FullReadRequiredError, ReadMode
 from producers.config.model import FULL_RESYNC_EVERY
 from producers.planner.claim_index import ClaimIndex
@@ -99,6 +100,7 @@ class PlannedRun:
             second plan, and the manifest of this one has the holds.
         is_repeatable: False for a document that must not be planned twice: it creates or destroys, or is a stream.
         duplicate_of: A run that already waits with the changes of this held plan.
+        backlog: The proposals that are ahead of this plan's changes.
         selected: The result for each object that ``PlanOptions.only`` names.
     """
 
@@ -120,6 +122,7 @@ class PlannedRun:
     held: PlannedRun | None = None
     is_repeatable: bool = True
     duplicate_of: str | None = None
+    backlog: Backlog = field(default_factory=Backlog)
     selected: tuple[SelectedObject, ...] = ()
 
 
@@ -253,8 +256,9 @@ class Run:
             require_no_conflicts(self.name, reported.coverage)
         problems = list_problems(self.name, reported)
         if not header.reverts:  # Half a revert is of no use, so it waits as a whole if a rule applies.
-            parts, write_problems = triage_changes(context, computed, wanted, self.request, selection)
+            parts, write_problems, warnings = triage_changes(context, computed, wanted, self.request, selection)
             problems += write_problems
+            self.warnings += warnings
         # A cache can miss a change. The next full read repairs a wrong update, but not a wrong delete.
         is_incremental = "incremental" in (self.source_mode, self.cache.mode)
         if is_incremental and any(collect_removed(part.content.operations) for part in parts):
@@ -310,6 +314,7 @@ class Run:
             destination_read=self.cache.mode,
             full_read_due_at=self._find_expiry(),
             duplicate_of=part.duplicate_of,
+            backlog=part.backlog,
             selected=tuple(record.selected),
         )
 

@@ -83,7 +83,7 @@ class Selection:
         ledger, targets, shared_runs = self._context.ledger, content.targets, self._find_shared_runs()
         waiting = []
         for change in ledger.waiting:
-            is_selected = change.target in targets or self._has_change(change)
+            is_selected = change.target in targets or self.has_change(change)
             if is_selected and change.approval.run_id not in shared_runs:
                 waiting.append(change)
         waiting_claims = []
@@ -102,7 +102,7 @@ class Selection:
     def _find_shared_runs(self) -> set[str]:
         """Return the requests from which a withdrawal could take along changes that this pass does not ask for."""
         waiting = self._context.ledger.waiting
-        return {change.approval.run_id for change in waiting if change.is_dependant and not self._has_change(change)}
+        return {change.approval.run_id for change in waiting if change.is_dependant and not self.has_change(change)}
 
     def _find_excluded(self, content: PlanContent, selected: Set[str]) -> dict[str, str]:
         """Return why some changes cannot be part of this pass, by target. Their dependants are among them."""
@@ -152,5 +152,6 @@ class Selection:
     def _has_line(self, line: CoverageLine) -> bool:
         return self._has(line.kind, get_line_key(line))
 
-    def _has_change(self, change: HeldChange) -> bool:
+    def has_change(self, change: HeldChange) -> bool:
+        """Return whether the object of an earlier change is selected."""
         return self._has(change.operation.kind, change.target)

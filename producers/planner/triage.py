@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from ledger.approvals import match_approval_rules
 from ledger.core.errors import Finding
@@ -17,10 +17,12 @@ from ledger.plan.holds import Hold, HoldCause
 from ledger.plan.model import collect_removed, list_deletes
 from ledger.plan.problems import Problem
 from ledger.plan.split import PlanContent, find_dependants, skip_changes, split_plan
+from ledger.proposals import Backlog
 from producers.errors import PlanningError
 from producers.planner.decisions import Earlier, EarlierDecisions
 from producers.planner.guards import find_holds, select_fingerprints
 from producers.planner.model import ComputedPlan, Context, Matches
+from producers.planner.proposals import ProposalQueue
 from producers.planner.request import LedgerState, PlanRequest
 from producers.planner.retries import find_retries, postpone_retries
 from producers.planner.root_causes import Occurrence, group_occurrences
@@ -50,6 +52,7 @@ class PlanPart:
         fingerprints: The settings that count as confirmed once it is applied.
         withdraws: The waiting and rejected changes that it ends or replaces.
         duplicate_of: A run that already waits with the same changes, so that this plan need not be committed.
+        backlog: The proposals that are ahead of the pass. Only its first plan has them.
     """
 
     content: PlanContent
@@ -57,17 +60,20 @@ class PlanPart:
     fingerprints: Mapping[str, str] | None = None
     withdraws: Sequence[Earlier] = ()
     duplicate_of: str | None = None
+    backlog: Backlog = field(default_factory=Backlog)
 
 
 def triage_changes(
     context: Context, computed: ComputedPlan, wanted: PlanContent, request: PlanRequest, selection: Selection | None
-) -> tuple[list[PlanPart], list[Problem]]:
-    """Return the plans of a pass, and the problems of the changes that it cannot apply.
+) -> tuple[list[PlanPart], list[Problem], list[str]]:
+    """Return the plans of a pass, the problems of the changes that it cannot apply, and warnings.
 
     There is a safe plan, a held plan, or both in that order. The first also lists the objects that do not change.
     """
     decisions = EarlierDecisions(context, computed, wanted)
+    queue = ProposalQueue(context, decisions, selection)
     content = _leave_out(wanted, decisions.find_rejected())
+    content = _leave_out(content, queue.find_queued())
 
     attempted = content if selection is None else selection.narrow_changes(content)
     retries = find_retries(attempted, request)
@@ -76,6 +82,7 @@ def triage_changes(
     content = postpone_retries(content, retries.due)
 
     holds = [*find_holds(context, content), *_collect_stage_holds(computed), *_find_rule_holds(context, content)]
+    holds += queue.find_holds(content)
     holds += decisions.find_lasting_holds(holds)
 
     if selection is not None:  # Guards and rules have judged the full plan, so narrowing gets nothing past them.
@@ -88,8 +95,12 @@ def triage_changes(
     held_back += _count_held_back(content, excess)
     content = _leave_out_problems(content, excess)
 
-    parts = _divide(context, computed.matches, decisions, content, holds)
-    return parts, group_occurrences([*retries.problems, *excess.values()], held_back)
+    ready = _leave_out(content, queue.find_postponed(content, held={target for target, _ in holds}))
+    withdrawn = queue.list_withdrawals(ready)
+    parts = _divide(context, computed.matches, decisions, ready, holds, withdrawn)
+    parts[0] = replace(parts[0], backlog=queue.describe_backlog(content, ready))
+    problems = group_occurrences([*retries.problems, *excess.values()], held_back)
+    return parts, problems, queue.describe_withdrawals(withdrawn)
 
 
 # What is left out
@@ -164,7 +175,12 @@ def _find_rule_holds(context: Context, content: PlanContent) -> _Holds:
 
 
 def _divide(
-    context: Context, matches: Matches, decisions: EarlierDecisions, content: PlanContent, holds: _Holds
+    context: Context,
+    matches: Matches,
+    decisions: EarlierDecisions,
+    content: PlanContent,
+    holds: _Holds,
+    withdrawn_from_proposal: Sequence[Earlier],
 ) -> list[PlanPart]:
     planned = content.targets if holds else set()
     holds = [(target, hold) for target, hold in holds if target in planned]  # The others are left out.
@@ -173,6 +189,7 @@ def _divide(
 
     safe_content, held_content = _split_at_holds(content, holds)
     ended, replaced, duplicate_of = decisions.list_withdrawals(safe_content, held_content)
+    ended = [*ended, *withdrawn_from_proposal]
     safe = PlanPart(safe_content, fingerprints=select_fingerprints(context, matches, holds=()), withdraws=ended)
     if not holds:
         return [safe]
@@ -205,12 +222,12 @@ def _split_at_holds(content: PlanContent, holds: _Holds) -> tuple[PlanContent, P
     return split_plan(content, targets.union(find_dependants(content, targets)))
 
 
-def _mark_lines(content: PlanContent, field: str, values: Mapping[str, str]) -> PlanContent:
+def _mark_lines(content: PlanContent, name: str, values: Mapping[str, str]) -> PlanContent:
     """Return a plan in which a field of some coverage lines is set. ``values`` are by target."""
     if not values:
         return content
     coverage = []
     for line in content.coverage:
         value = values.get(line.target or "")
-        coverage.append(line if value is None else line.model_copy(update={field: value}))
+        coverage.append(line if value is None else line.model_copy(update={name: value}))
     return replace(content, coverage=coverage)
