@@ -53,6 +53,7 @@ nav:
       - how-to/revert.md
       - how-to/schedules.md
       - how-to/approvals.md
+      - how-to/proposed-changes.md
       - how-to/notifications.md
       - how-to/dashboard.md
       - how-to/conflicts-and-drift.md

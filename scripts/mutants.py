@@ -35,10 +35,17 @@ class Mutant:
 MUTANTS = (
     Mutant(
         "the destination does not enforce delivery",
-        "consumers/writer/delivery.py",
-        "in (required, commit.policy.deliver,",
-        "in (commit.policy.deliver,",
+        "consumers/writer/admission.py",
+        "in (required, self.commit.policy.deliver,",
+        "in (self.commit.policy.deliver,",
         "tests/writer/test_delivery.py::test_destination_enforces_delivery_except_for_claims",
+    ),
+    Mutant(
+        "a committer releases ordinary writes along with branch-agnostic ones",
+        "consumers/writer/approval.py",
+        "reasons += _list_bypass_reasons(artifact, planned, agnostic)",
+        "pass",
+        "tests/schedules/test_proposals.py::test_plan_that_mixes_in_agnostic_writes_needs_an_approver",
     ),
     Mutant(
         "a source can have two open proposals",
@@ -645,15 +652,15 @@ MUTANTS = (
     Mutant(
         "a plan with holds waits",
         "consumers/writer/approval.py",
-        "_combine_holds(artifact.manifest.holds or (), reasons)",
+        "_combine_holds(planned, reasons)",
         "_combine_holds((), reasons)",
         "tests/writer/test_holds.py::test_held_plan_waits_until_its_own_committer_releases_it",
     ),
     Mutant(
         "a release does not count against a newer rule",
         "consumers/writer/approval.py",
-        "if approved is not None and approved.needs_approver:",
-        "if approved is not None:",
+        "if decided is not None and decided.needs_approver:",
+        "if decided is not None:",
         "tests/writer/test_holds.py::test_release_does_not_count_against_a_newer_rule",
     ),
     Mutant(

@@ -48,16 +48,17 @@ async def check_approval(admission: Admission, artifact: PlanArtifact, policy: P
     if agnostic and AGNOSTIC_HOLD not in planned:
         planned.append(AGNOSTIC_HOLD)
 
-    # A decision covers a direct write only if it was asked for as one.
-    is_decided = approved is not None and (not agnostic or AGNOSTIC_HOLD in approved.holds)
-    if is_decided and approved is not None and approved.needs_approver:
+    decided = approved
+    if agnostic and approved is not None and AGNOSTIC_HOLD not in approved.holds:
+        decided = None  # That person expected a proposal, and has not agreed to a direct write.
+    if decided is not None and decided.needs_approver:
         return GateResult()
 
     required = policy.get_approval_policy(commit.source)
     reasons = await asyncio.to_thread(list_approval_reasons, artifact, schema, required)
     if policy.deliver == "proposed_change":
         reasons += _list_bypass_reasons(artifact, planned, agnostic)
-    if is_decided and not reasons:  # It was only released, which is enough unless a rule applies by now.
+    if decided is not None and not reasons:  # It was only released, which is enough unless a rule applies by now.
         return GateResult()
     is_new = approved is None and not admission.history.started
     if is_new and not reasons:
@@ -73,7 +74,7 @@ async def check_approval(admission: Admission, artifact: PlanArtifact, policy: P
 
 
 def _list_bypass_reasons(artifact: PlanArtifact, holds: Sequence[Hold], agnostic: set[str]) -> list[str]:
-    """Return a reason if a plan that is held as branch-agnostic has other writes, which would not be proposed either."""
+    """Return a reason if a plan that is held as branch-agnostic would take other writes past the proposal."""
     if not any(hold.cause == "branch_agnostic" for hold in holds):
         return []
     others = PlanContent(artifact.operations).written_targets - agnostic

@@ -24,6 +24,7 @@ from ledger.core.text import format_count
 from ledger.events.catalog import StoredEvent
 from ledger.events.refusals import OwnershipConflictError
 from ledger.projections.claims import OWNERSHIP_KINDS
+from ledger.proposals import BRANCH_PREFIX
 from ledger.store.ledger import Ledger
 from ledger.store.log import BindingRow
 from ledger.store.syncs import SyncStatus
@@ -41,8 +42,13 @@ LOCK_SECONDS = 60
 """How long a worker has the outbox to itself while it sends a message. It must exceed ``SEND_TIMEOUT``."""
 
 _MAX_LISTED_CONFLICTS = 5
-_FAILURES = {"run.failed": "failed", "run.interrupted": "was interrupted", "plan.refused": "was refused"}
-_KINDS = OWNERSHIP_KINDS | {*_FAILURES, "approval.requested", "policy.changed"}
+_FAILURES = {
+    "run.failed": "failed",
+    "delivery.failed": "failed",
+    "run.interrupted": "was interrupted",
+    "plan.refused": "was refused",
+}
+_KINDS = OWNERSHIP_KINDS | {*_FAILURES, "approval.requested", "run.proposed", "policy.changed"}
 
 
 class Message(BaseModel):
@@ -64,6 +70,7 @@ class Outbox(BaseModel):
         failures: How the last run failed, by binding and source.
         outages: The last success before each sync's latest reported outage. Another one means a new outage.
         problems: The keys of the open problems of each sync.
+        proposals: The run of the latest reported proposal of each sync.
     """
 
     since: datetime
@@ -73,10 +80,13 @@ class Outbox(BaseModel):
     failures: dict[str, str] = {}
     outages: dict[str, datetime | None] = {}
     problems: dict[str, set[str]] = {}
+    proposals: dict[str, str] = {}
 
     async def collect(self, ledger: Ledger) -> AsyncIterator[Message]:
         """Yield a message for each problem that is new since the last call."""
         for row in await ledger.list_bindings():
+            if row.branch.startswith(BRANCH_PREFIX):  # The default branch reports on a delivered run.
+                continue
             async for message in self._check_binding(ledger, row):
                 yield message
         for message in self._check_syncs(await ledger.list_syncs()):
@@ -119,9 +129,12 @@ class Outbox(BaseModel):
         if commit is None:
             return None
         key = f"{row.id}/{commit.source}"
-        if event.kind in ("run.applied", "approval.requested"):
+        if event.kind in ("run.applied", "run.proposed", "approval.requested"):
             self.failures.pop(key, None)
         if event.kind not in _FAILURES:
+            return None
+        approval = await ledger.get_approval(row.id, event.run_id)
+        if approval is not None and approval.is_deferred:
             return None
         failure = _describe_failure(event)
         if self.failures.get(key) == failure:
@@ -148,7 +161,7 @@ class Outbox(BaseModel):
         return Message(subject="new_conflict", about=str(row.binding), text="\n".join(lines), path="/conflicts")
 
     def _check_syncs(self, syncs: Sequence[SyncStatus]) -> Iterator[Message]:
-        """Report a failing sync once, and again only after it has succeeded. Report its new problems too."""
+        """Report a failing sync once, and again only after it has succeeded. Report new problems and proposals."""
         for sync in syncs:
             if sync.state in ("in_sync", "problems"):  # A source can recover without a run.
                 self.failures.pop(f"{sync.binding_id}/{sync.source}", None)
@@ -162,6 +175,11 @@ class Outbox(BaseModel):
                 yield Message(subject="sync_failing", about=sync.name, text=text, path="/")
             if is_active:
                 yield from self._check_problems(key, sync)
+            if sync.proposal is not None and self.proposals.get(key) != sync.proposal.run_id:
+                self.proposals[key] = sync.proposal.run_id
+                text = f"The sync {key} has changes that wait for a merge: {sync.proposal.url}"
+                path = f"/bindings/{sync.binding_id}/runs/{sync.proposal.run_id}"
+                yield Message(subject="proposal_opened", about=sync.name, text=text, path=path)
 
     def _check_problems(self, key: str, sync: SyncStatus) -> Iterator[Message]:
         """Report the new problems of a sync in one message. Conflicts have a subject of their own."""

@@ -26,7 +26,7 @@ from ledger.app.plans import Plan
 from ledger.app.policy import predict_policy
 from ledger.approvals import validate_approval_kinds
 from ledger.core.binding import DestinationBinding
-from ledger.core.errors import ApplyLedgerError
+from ledger.core.errors import ApplyLedgerError, ConfigurationError
 from ledger.events.commit import Delivery
 from ledger.infrahub.errors import IncompleteExtractionError
 from ledger.infrahub.reader import InfrahubReader, open_reader

@@ -46,7 +46,7 @@ FILE_NAME = "apply-ledger.toml"
 
 _SECRET_KEYS = ("dsn", "admin_dsn", "approver_token")
 _REPEATED_TABLES = ("destination", "sync", "notification")
-Subject = Literal["approval_needed", "run_failed", "new_conflict", "new_problem", "sync_failing"]
+Subject = Literal["approval_needed", "proposal_opened", "run_failed", "new_conflict", "new_problem", "sync_failing"]
 _CRON_ALIASES = {"@hourly": "0 * * * *", "@daily": "0 0 * * *", "@weekly": "0 0 * * 0", "@monthly": "0 0 1 * *"}
 
 

@@ -35,6 +35,9 @@ OPTIONAL_COLUMNS = ("committed_at", "skipped", "destination", "planned", "applie
 STATUS_STYLES = {
     "applied": "green",
     "proposed": "green",
+    "merged": "green",
+    "withdrawn": "dim",
+    "deferred": "yellow",
     "open": "yellow",
     "running": "cyan",
     "stalled": "yellow",
@@ -106,6 +109,8 @@ def _print_run_table(latest: Sequence[Run], total: int, bindings: Sequence[Bindi
     for run in latest:
         if run.state == "waiting":
             stderr.print(f"Waiting for approval: {run.review_url}", markup=False, soft_wrap=True)
+        if run.proposal is not None and run.proposal.is_open:
+            stderr.print(f"Waiting for a merge: {run.proposal.url}", markup=False, soft_wrap=True)
 
 
 def _build_table_row(run: Run) -> dict[str, Any]:
@@ -138,6 +143,9 @@ def _format_header(run: Run) -> Iterator[Text]:
         counts.append(f"{format_rate(run.operations_per_second)} operations/s")
     yield Text("  " + " · ".join(counts))
     yield Text(f"  {_format_positions(run)} · plan {run.plan_checksum}", style="dim")
+    if run.proposal is not None:
+        link = f" · Proposed Change ({run.proposal.state}): {run.proposal.url}" if run.proposal.url else ""
+        yield Text(shorten_text(f"  on branch {run.proposal.branch}") + link)
     if run.freshness is not None:
         yield Text(f"  the plan was {run.freshness.result} (--freshness {run.freshness.mode})", style="dim")
 
@@ -224,6 +232,10 @@ def show_result(run: Run, name: str, *, table: bool, plan_command: str) -> None:
     """
     if table:
         print_run(run)
+    if run.status == "deferred":
+        stderr.print(f"{run.message}\nThis run stays approved. The first pass after that one has ended proposes it.")
+        print_next(f"apply-ledger resume {name}   (to propose it then without a pass)")
+        return
     print_findings(run.findings)
     if run.truncation is not None:
         stderr.print(f"These are the first {len(run.findings)} of {run.truncation.total} problems.")
@@ -265,6 +277,8 @@ def suggest_commands(run: Run, name: str, plan_command: str) -> list[str]:
         return ["apply-ledger work   (executes all queued commands)", f"{apply}   (applies the queue up to this run)"]
     if run.state == "applied":
         return [f"apply-ledger replay --run {run.run_id}"]
+    if run.state == "proposed":
+        return [f"review and merge {run.proposal.url}"] if run.proposal and run.proposal.is_open else []
     if run.duplicate_of:
         return [f"apply-ledger runs show {run.duplicate_of}"]
     decision = suggest_decision(run.approval, name)

@@ -116,6 +116,8 @@ def _list_notes(settings: Settings, status: schedules.SyncStatus) -> list[str]:
     if status.binding_id and status.waiting_run:
         url = settings.build_review_url(status.binding_id, status.waiting_run)
         notes.append(f"Changes wait for a decision. See `apply-ledger show {status.waiting_run}` or {url}")
+    if status.proposal:
+        notes.append(f"Changes wait for a merge: {status.proposal.url}")
     notes += [f"Rejected changes are skipped. See `apply-ledger show {run_id}`." for run_id in status.rejected_runs]
     notes += [f"Warning: {warning}" for warning in status.warnings]
     if status.schedule and not status.served:

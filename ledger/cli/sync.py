@@ -38,6 +38,7 @@ from ledger.cli.plan import DetailOption, PlanningOptions, SourceOptions, print_
 from ledger.cli.runs import print_run, show_result
 from ledger.events.commit import Delivery, Policy
 from ledger.projections.run import Run
+from ledger.proposals import Backlog
 from ledger.review.printer import Printer
 from ledger.review.selected import print_selected
 
@@ -80,7 +81,7 @@ def sync(
     source = selection.to_source()
     deliver: Delivery = "proposed_change" if propose else "direct"
     policy = Policy(on_unknown=on_unknown, on_crash=on_crash, freshness=freshness, deliver=deliver)
-    dialogue = _Dialogue(get_settings(context), output, detail=detail, is_attended=not yes)
+    dialogue = _Dialogue(get_settings(context), output, detail=detail, is_attended=not yes, propose=propose)
     prompts = Prompts(dialogue.preview) if yes else Prompts(dialogue.preview, dialogue.confirm, dialogue.release)
     wait = WaitOptions(wait_timeout, dialogue.stop, dialogue.detach)
 
@@ -97,12 +98,15 @@ def sync(
 class _Dialogue:
     """What ``sync`` prints and asks in the course of a pass."""
 
-    def __init__(self, settings: Settings, output: OutputFormat, *, detail: bool, is_attended: bool) -> None:
+    def __init__(
+        self, settings: Settings, output: OutputFormat, *, detail: bool, is_attended: bool, propose: bool
+    ) -> None:
         self.stop, self.detach = asyncio.Event(), asyncio.Event()
         self._settings = settings
         self._output = output
         self._detail = detail
         self._is_attended = is_attended
+        self._propose = propose
         self._previewed: set[str] = set()
 
     def preview(self, review: Review) -> None:
@@ -121,7 +125,8 @@ class _Dialogue:
 
     def confirm(self, review: Review) -> bool:
         """Ask whether to apply the safe changes."""
-        return ask(f"Apply this plan to {review.plan.manifest.destination_binding}?")
+        verb = "Propose" if self._propose else "Apply"
+        return ask(f"{verb} this plan to {review.plan.manifest.destination_binding}?")
 
     def release(self, review: Review) -> bool:
         """Ask whether to apply the held changes."""
@@ -137,6 +142,7 @@ class _Dialogue:
                 print_run(run)
             if result.outcome == "unchanged":
                 _print_unchanged(plan)
+            _print_backlog(plan.backlog)
         if plan.run not in self._previewed:  # The summary of a plan includes them.
             for problem in plan.findings:
                 print_problem(problem)
@@ -165,6 +171,14 @@ class _Dialogue:
         show_result(run, name, table=False, plan_command=plan_command)  # ``print_result`` has printed the run itself.
         if run.failure is not None and run.failure.is_about_write and plan.is_repeatable:
             stderr.print("With --continue-on-error, `sync` leaves out such a write and applies the rest.")
+
+
+def _print_backlog(backlog: Backlog) -> None:
+    if backlog.proposal is not None:
+        print_line(f"The proposal of run {backlog.proposal.run_id} is still open: {backlog.proposal.url}")
+    if backlog.postponed:
+        subject = "change waits" if backlog.postponed == 1 else "changes wait"
+        print_line(f"{backlog.postponed:,} more {subject} for a later pass.")
 
 
 def _print_unchanged(plan: Plan) -> None:

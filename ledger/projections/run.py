@@ -25,7 +25,7 @@ from ledger.store.inbox import describe_request
 RunState = Literal[
     "open", "applied", "proposed", "stopped", "failed", "interrupted", "refused", "waiting", "rejected", "superseded"
 ]
-RunStatus = Literal[RunState, "running", "stalled"]
+RunStatus = Literal[RunState, "running", "stalled", "deferred", "merged", "withdrawn"]
 OutcomeName = Literal["applied", "skipped", "failed", "unknown", "not_attempted"]
 Timestamp = Annotated[
     datetime, PlainSerializer(lambda value: format_utc(value.astimezone(UTC)), return_type=str, when_used="json")
@@ -210,6 +210,9 @@ class Run(View):
     writer: ActiveWriter | None = None
     in_flight: InFlightView | None = None
     served: bool = Field(default=False, description="Whether a worker serves the destination.")
+    branch_binding_id: int | None = Field(
+        default=None, description="The binding of its proposal's branch. The counts and attempts are from there."
+    )
     plan_stored: bool = Field(default=False, description="Whether a writer has verified and stored the plan.")
     applied_operations: list[str] | None = Field(default=None, description="Their IDs, in order. Null in a list.")
     skipped_delete_operations: list[str] | None = None
@@ -254,9 +257,13 @@ class Run(View):
     @computed_field  # type: ignore[prop-decorator]
     @property
     def status(self) -> RunStatus:
-        """The status to display: `running`, `stalled` if the run has lost its writer, or else `state`."""
+        """The status to display. It refines `state` while the run is in progress, and around its proposal."""
         if self.running:
             return "running" if self.writer else "stalled"
+        if self.state == "refused" and self.approval is not None and self.approval.is_deferred:
+            return "deferred"
+        if self.state == "proposed" and self.proposal is not None and self.proposal.state in ("merged", "withdrawn"):
+            return self.proposal.state
         return self.state
 
     @property
@@ -295,7 +302,7 @@ class Run(View):
         """The exit status of ``apply`` for this run."""
         if self.is_pending:
             return ExitCode.INTERRUPTED
-        if self.duplicate_of:
+        if self.duplicate_of or self.status == "deferred":
             return ExitCode.APPROVAL_MISSING
         return get_refusal_exit_code(self.findings) if self.state == "refused" else _EXIT_CODES[self.state]
 

@@ -14,7 +14,6 @@ from ledger.store.inbox import InboxQueries
 from ledger.store.intake import IntakeQueries
 from ledger.store.metrics import MetricQueries
 from ledger.store.ownership import OwnershipQueries
-from ledger.store.proposals import ProposalQueries
 from ledger.store.relay import RelayQueries
 from ledger.store.sources import SourceQueries
 from ledger.store.syncs import SyncQueries
@@ -34,7 +33,6 @@ class Ledger(
     BranchQueries,
     SyncQueries,
     ApprovalQueries,
-    ProposalQueries,
     SourceQueries,
     HistoryQueries,
     CheckpointQueries,

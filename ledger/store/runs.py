@@ -7,7 +7,7 @@ counts are as of the cursor, which a login that may update the tables moves firs
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import astuple, dataclass
 from datetime import datetime, timedelta
 from typing import Any, NamedTuple
@@ -33,6 +33,8 @@ from ledger.store.log import BindingRow
 from ledger.store.plans import PlanQueries
 from ledger.store.workers import WorkerQueries
 
+_WRITE_FIELDS = ("applied", "skipped", "created", "updated", "deleted", "attempts")
+
 RunKey = tuple[datetime, int, str]
 """The place of a run in a list: its ``committed_at``, ``binding_id`` and ``run_id``."""
 
@@ -42,7 +44,7 @@ class RunFilter:
     """Selects runs. The fields are in the order of the parameters of the query ``find_runs``.
 
     Attributes:
-        binding_id: Runs of this binding.
+        binding_id: Runs of this binding. Without it, a delivered run is listed only under the default branch.
         source: Runs of this source.
         states: Runs in one of these states.
         since: Runs that were committed at or after this time.
@@ -51,8 +53,8 @@ class RunFilter:
         run_ids: Runs with one of these IDs.
         active_since: Runs whose latest outcome was recorded at or after this time.
         active_until: Runs whose latest outcome was recorded before this time.
-        has_writes: Only runs that have applied an operation.
-        was_accepted: Only runs that were applied in full, or that passed admission and asked for approval.
+        has_writes: Only runs that have applied an operation, or whose proposal was merged.
+        was_accepted: Only runs that were applied or proposed in full, or that passed admission and asked for approval.
         is_whole: Only runs that were not narrowed with ``--only``.
     """
 
@@ -129,6 +131,8 @@ class RunQueries(Projector, PlanQueries, WorkerQueries):
         activity = {(row["binding_id"], row["run_id"]): row for row in rows}
         bindings = {binding.id: binding for binding in await self.list_bindings()}
         served = {name for worker in await self.list_live_workers() for name in worker.serves}
+        binding_ids = {(binding.url, binding.branch): binding.id for binding in bindings.values()}
+        runs = [await self._add_branch_writes(run, binding_ids) for run in runs]
         return [
             _add_activity(run, activity.get((run.binding_id, run.run_id)), bindings[run.binding_id], served)
             for run in runs
@@ -193,6 +197,17 @@ class RunQueries(Projector, PlanQueries, WorkerQueries):
         # The query reads the recent runs in place of their stored rows, so that it filters and sorts all alike.
         rows = await self._session.fetch_all("find_runs", encode_runs(recent), limit, *key, *astuple(filters))
         return [decode_run(row["run"]) for row in rows]
+
+    async def _add_branch_writes(self, run: Run, binding_ids: Mapping[tuple[str, str], int]) -> Run:
+        """Complete a delivered run with what it has written on its own branch."""
+        binding_id = binding_ids.get((run.url, run.proposal.branch)) if run.proposal else None
+        if binding_id is None:
+            return run
+        copies = await self._find_runs(RunFilter(binding_id, run_ids=[run.run_id]), before=None, limit=1)
+        if not copies:
+            return run
+        writes = {name: getattr(copies[0], name) for name in _WRITE_FIELDS}
+        return run.model_copy(update={"branch_binding_id": binding_id, **writes})
 
     async def _fold_recent_events(self, binding_id: int | None) -> list[Run]:
         """Return the runs that have events after the cursor. There are none if the tables are current."""

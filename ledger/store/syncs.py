@@ -15,10 +15,12 @@ from ledger.core.exit_codes import ExitCode
 from ledger.plan.problems import Problem
 from ledger.projections.plan_lines import parse_operation
 from ledger.projections.run import Run, RunState
+from ledger.proposals import Proposal
 from ledger.retries import MIN_REPEATS, Attempts, FailedWrite, UnstableWrite, build_repeat_key
+from ledger.store.proposals import ProposalQueries
 from ledger.store.runs import RunFilter, RunQueries
 
-SyncState = Literal["paused", "failing", "syncing", "waiting", "problems", "pending", "in_sync"]
+SyncState = Literal["paused", "failing", "syncing", "waiting", "proposed", "problems", "pending", "in_sync"]
 SyncAction = Literal["trigger", "retry", "pause", "unpause", "forget"]
 
 _MAX_WARNINGS = 20
@@ -83,6 +85,7 @@ class SyncStatus(BaseModel):
     last_change_run: str | None = None
     last_run: str | None = None
     waiting_run: str | None = None
+    proposal: Proposal | None = Field(default=None, description="The open Proposed Change.")
     rejected_runs: tuple[str, ...] = Field(default=(), description="The latest runs whose changes passes still skip.")
     error: SafeText | None = None
     problems: tuple[OpenProblem, ...] = Field(
@@ -102,7 +105,7 @@ class SyncStatus(BaseModel):
         return self.model_copy(update=texts)
 
 
-class SyncQueries(RunQueries):
+class SyncQueries(RunQueries, ProposalQueries):
     """The schedule methods of ``Ledger``. Durations are in seconds."""
 
     async def list_syncs(self, name: str | None = None) -> list[SyncStatus]:
@@ -128,10 +131,12 @@ class SyncQueries(RunQueries):
             decisive = None
         is_applying = await self._session.fetch_value("has_open_run", status.binding_id, status.source)
         facts = {"last_run": latest.run_id, "applying": is_applying}
+        facts["proposal"] = await self.get_open_proposal(status.binding_id, status.source)
 
         change = await self._find_latest_run(replace(runs, has_writes=True))
         if change is not None:
-            facts.update(last_change=change.last_outcome_at, last_change_run=change.run_id)
+            changed_at = change.proposal.ended_at if change.proposal else change.last_outcome_at
+            facts.update(last_change=changed_at, last_change_run=change.run_id)
         success = await self._find_latest_run(replace(runs, was_accepted=True, is_whole=True))
         if success is not None:
             facts["last_success"] = max(success.committed_at, status.last_success or success.committed_at)
@@ -275,7 +280,7 @@ def _has_failed(run: Run, status: SyncStatus) -> bool:
     # A run that is stopped during admission ends as refused, with the same exit code.
     was_stopped = run.state == "stopped" or run.exit_code is ExitCode.INTERRUPTED
     is_stopped_on_purpose = status.paused and was_stopped
-    return run.state in _FAILURES and not is_stopped_on_purpose
+    return run.status in _FAILURES and not is_stopped_on_purpose
 
 
 def _describe_failure(run: Run) -> str:
@@ -298,9 +303,11 @@ def _add_state(status: SyncStatus, *, last_result: RunState | None) -> SyncStatu
         state = "syncing"
     elif status.waiting_run:
         state = "waiting"
+    elif status.proposal:
+        state = "proposed"
     elif status.problems:
         state = "problems"
-    elif status.last_success is None or last_result == "rejected":
+    elif status.last_success is None or last_result in ("rejected", "proposed"):  # The next pass tells.
         state = "pending"
     else:
         state = "in_sync"

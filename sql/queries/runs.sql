@@ -22,7 +22,7 @@ from (
          order by committed_at desc, binding_id desc, run_id desc)
     ) r
     where ($3::timestamptz is null or (committed_at, binding_id, run_id) < ($3, $4, $5))
-      and ($6::bigint is null or binding_id = $6)
+      and (binding_id = $6::bigint or $6 is null and branch <> 'apply-ledger-' || run_id collate "default")
       and ($7::text is null or source = $7)
       and ($8::text[] is null or state = any($8))
       and ($9::timestamptz is null or committed_at >= $9)
@@ -32,8 +32,8 @@ from (
       and ($12::text[] is null or run_id = any($12))
       and ($13::timestamptz is null or last_outcome_at >= $13)
       and ($14::timestamptz is null or last_outcome_at < $14)
-      and (not $15 or applied > 0)
-      and (not $16 or state = 'applied' or details -> 'approval' <> 'null')
+      and (not $15 or applied > 0 or details #>> '{proposal,state}' = 'merged')
+      and (not $16 or state in ('applied', 'proposed') or details -> 'approval' <> 'null')
       and (not $17 or not exists (select from ledger.artifact a
                                   where (a.binding_id, a.run_id) = (r.binding_id, r.run_id) and a.is_partial))
     order by committed_at desc, binding_id desc, run_id desc
@@ -42,7 +42,9 @@ from (
 order by committed_at desc, binding_id desc, run_id desc;
 
 -- name: count_runs
-select count(*) from ledger.inbox where kind = 'commit';
+-- A delivered run counts once, although it is also committed to its own branch.
+select count(*) from ledger.inbox i join ledger.binding b on b.id = i.binding_id
+where i.kind = 'commit' and b.branch <> 'apply-ledger-' || i.run_id collate "default";
 
 -- name: run_activity
 -- What the log does not say about each pair of binding ($1) and run ($2): its commands, and whether its plan is stored.

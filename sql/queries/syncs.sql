@@ -42,7 +42,8 @@ select ledger.record_pass($1, $2, $3, $4, $5, $6, $7);
 with committed as (
     select i.source, b.url, b.branch, max(i.received_at) as committed_at
     from ledger.inbox i join ledger.binding b on b.id = i.binding_id
-    where i.kind = 'commit' group by i.source, b.url, b.branch
+    where i.kind = 'commit' and b.branch <> 'apply-ledger-' || i.run_id collate "default"  -- Not a proposal's branch.
+    group by i.source, b.url, b.branch
 )
 select coalesce(s.name, source) as name, source, url, branch, b.id as binding_id,
        s.cron as schedule,

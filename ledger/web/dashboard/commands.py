@@ -70,6 +70,7 @@ class CommitForm(PolicyForm):
     url: str = ""
     branch: str = ""
     reason: str = ""
+    deliver: str = Policy().deliver
 
 
 class ResumeForm(PolicyForm):
@@ -97,7 +98,7 @@ async def commit(request: Request, service: Service, form: Annotated[CommitForm,
             url=form.url.strip() or None,
             branch=form.branch.strip() or None,
             reason=form.reason,
-            policy=form.to_policy_fields(),
+            policy=form.to_policy_fields() | {"deliver": form.deliver},
         )
         receipt = await body.submit(service.act_as(get_caller(request)))
     except ApplyLedgerError as exc:

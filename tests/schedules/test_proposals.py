@@ -1,0 +1,253 @@
+"""Passes that deliver by Proposed Change, with a real ledger and the sandbox."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from ledger.app import PlanOptions, Policy
+from ledger.app.notifications import Notifier
+from ledger.app.schedules import list_syncs
+from ledger.app.settings import NotificationSettings
+from ledger.app.sync import SyncResult
+from ledger.core.errors import ConfigurationError
+from ledger.core.exit_codes import ExitCode
+from scripts.servers.sandbox.store.proposed_changes import ProposedChange
+from tests.schedules.installation import Installation
+from tests.support.harness.cli import CONFIGURATION, SYNC, TOKEN, CommandLine, make_tags
+from tests.support.plans.sandbox_schema import attribute, kind, relationship
+from tests.support.servers.sandbox import RunningSandbox
+from tests.support.servers.webhook import Webhook
+
+FIELDS = [attribute("name", optional=False, unique=True), attribute("description")]
+PARENT = relationship("parent", "LabTag", "parent", max_count=1, direction="outbound")
+TAG = kind("Tag", [*FIELDS, attribute("serial") | {"branch": "agnostic"}], [PARENT], hfid=["name__value"])
+MAPPING = """      - {name: serial, mapping: serial}
+      - {name: parent, mapping: parent, reference: LabTag}
+"""
+
+
+@pytest.fixture
+def cli(tmp_path: Path, cli_database: Path) -> Iterator[CommandLine]:
+    """Yield a command line for the default branch of a sandbox of its own."""
+    with RunningSandbox({"main": "proposals", "nodes": [TAG], "generics": []}, token=TOKEN) as sandbox:
+        yield CommandLine(tmp_path, sandbox, "main", cli_database)
+
+
+def write(site: Installation, names: str, **fields: dict[str, str]) -> None:
+    """Give the source a tag for each letter, some with other ``fields``. A row's id is its name."""
+    rows = [{"id": row["name"], "serial": None, "parent": None} | row for row in make_tags(names)]
+    site.cli.source(*(row | fields.get(row["name"], {}) for row in rows))
+    (site.cli.folder / "config.yml").write_text(CONFIGURATION.replace("BuiltinTag", "LabTag") + MAPPING)
+
+
+async def sync(site: Installation, names: str, **fields: dict[str, str]) -> SyncResult:
+    write(site, names, **fields)
+    return await site.app.sync("config.yml", PlanOptions(prune=True))
+
+
+async def propose(site: Installation, names: str, **fields: dict[str, str]) -> SyncResult:
+    write(site, names, **fields)
+    return await site.app.sync("config.yml", PlanOptions(prune=True), policy=Policy(deliver="proposed_change"))
+
+
+def list_changes(site: Installation) -> list[ProposedChange]:
+    return site.cli.sandbox.store.proposed_changes.items
+
+
+def list_states(site: Installation) -> list[str]:
+    return [change.state for change in list_changes(site)]
+
+
+def merge(site: Installation) -> None:
+    site.cli.sandbox.store.proposed_changes.merge(list_changes(site)[-1].id)
+
+
+NEW = {"description": "new"}
+
+
+async def test_pass_without_changes_creates_nothing(site: Installation) -> None:
+    await sync(site, "ab")
+    assert (await propose(site, "ab")).outcome == "unchanged"
+    assert list(site.cli.sandbox.store.branches) == ["main"]
+
+
+async def test_new_changes_wait_until_the_open_proposal_is_merged(site: Installation) -> None:
+    await sync(site, "a")
+    first = await propose(site, "ab", a=NEW)
+    for _ in range(2):  # The second pass takes the shortcut.
+        second = await propose(site, "abc", a=NEW | {"parent": "b"})
+        assert (second.outcome, second.exit_code, second.plan.backlog.postponed) == ("duplicate", ExitCode.DONE, 1)
+        assert first.run is not None
+        assert second.run is not None
+        assert second.run.run_id == first.run.run_id
+    assert (list_states(site), site.read()) == (["open"], {"a": "old"})
+
+    merge(site)
+    third = await propose(site, "abc", a=NEW | {"parent": "b"})
+    assert (third.plan.counts["create"], third.plan.counts["update"]) == (1, 1)
+    assert list_states(site) == ["merged", "open"]
+
+
+@pytest.mark.parametrize(
+    ("names", "fields"),
+    [
+        pytest.param("abd", {}, id="update reverted"),
+        pytest.param("abd", {"a": {"description": "newer"}}, id="update changed"),
+        pytest.param("ab", {"a": NEW}, id="create dropped"),
+        pytest.param("abd", {"a": NEW, "d": NEW}, id="create changed"),
+        pytest.param("abcd", {"a": NEW}, id="deleted row is back"),
+    ],
+)
+async def test_proposal_is_replaced_if_the_source_no_longer_asks_for_a_change(
+    site: Installation, names: str, fields: dict[str, dict[str, str]]
+) -> None:
+    await sync(site, "abc")
+    await propose(site, "abd", a=NEW)
+    result = await propose(site, names, **fields)
+    assert list_states(site) == ["closed", "open"]
+    assert "no longer asks for 1 proposed change" in result.plan.warnings[0]
+    merge(site)
+    assert site.read() == {name: fields.get(name, {}).get("description", "old") for name in names}
+
+
+async def test_pass_that_could_not_ask_for_a_delete_leaves_its_proposal_open(site: Installation) -> None:
+    await sync(site, "abc")
+    await propose(site, "ab")
+    result = await site.app.sync("config.yml", policy=Policy(deliver="proposed_change"))
+    assert (result.outcome, list_states(site)) == ("duplicate", ["open"])
+
+
+async def test_direct_pass_closes_the_proposal_that_it_repeats(site: Installation) -> None:
+    await propose(site, "ab")
+    await sync(site, "ab")
+    assert (list_states(site), list(site.read())) == (["closed"], ["a", "b"])
+    assert (await site.get_status()).rejected_runs == ()
+
+
+async def test_closing_rejects_the_changes_until_that_is_lifted(site: Installation) -> None:
+    rejected = (await propose(site, "a")).run
+    assert rejected is not None
+    for _ in range(2):  # The next pass could take the shortcut.
+        await propose(site, "a")
+    site.cli.sandbox.store.proposed_changes.close(list_changes(site)[0].id, by="grace")
+    assert (await propose(site, "a")).outcome == "unchanged"
+    await propose(site, "ab")
+    merge(site)
+    assert list(site.read()) == ["b"]
+
+    await site.app.approve(rejected.run_id, reason="wanted after all")
+    await propose(site, "ab")
+    merge(site)
+    assert sorted(site.read()) == ["a", "b"]
+
+
+async def test_run_approved_during_an_open_proposal_is_proposed_next(site: Installation) -> None:
+    await sync(site, "abc")
+    result = await propose(site, "a", a=NEW)  # The deletes are held as a mass delete.
+    assert result.held_run is not None
+    assert (result.exit_code, list_states(site)) == (ExitCode.APPROVAL_MISSING, ["open"])
+    printed = site.cli.expect(7, "approve", result.held_run.run_id, "--reason", "retired")
+    assert "stays approved" in printed
+    assert [status.state for status in await list_syncs(site.app) if status.source == "tags"] == ["proposed"]
+    assert (await propose(site, "ad", a=NEW)).held_run is None
+
+    merge(site)
+    resumed = await propose(site, "ad", a=NEW)
+    assert resumed.run is not None
+    assert (resumed.run.run_id, resumed.run.state) == (result.held_run.run_id, "proposed")
+    assert (await propose(site, "ad", a=NEW)).held_run is None  # The guard does not hold the proposed deletes again.
+    merge(site)
+    await propose(site, "ad", a=NEW)
+    merge(site)
+    assert site.read() == {"a": "new", "d": "old"}
+
+
+async def test_held_change_that_needs_a_proposed_one_is_requested_after_the_merge(site: Installation) -> None:
+    await sync(site, "abc", a={"parent": "b"})
+    result = await propose(site, "a")  # Tag b can go only after a has let go of it.
+    assert result.held_run is not None
+    assert (result.held_run.planned, result.plan.backlog.postponed) == (1, 1)
+
+    merge(site)
+    held = (await propose(site, "a")).held_run
+    assert held is not None
+    await site.app.approve(held.run_id, reason="retired")
+    await site.app.wait(held.run_id)
+    merge(site)
+    assert list(site.read()) == ["a"]
+
+
+async def test_agnostic_write_is_held_apart_and_applied_directly(site: Installation) -> None:
+    await sync(site, "abcde")
+    fields = {"a": {"serial": "1"}, "b": NEW}
+    result = await propose(site, "ab", **fields)
+    assert result.held_run is not None
+    assert result.plan.held is not None
+    assert [hold.cause for hold in result.plan.held.holds] == ["branch_agnostic"]
+    tag = site.cli.sandbox.store.branches["main"].nodes
+    assert tag[site.find("a")].values["serial"] is None
+
+    await site.app.approve(result.held_run.run_id, reason="checked")
+    assert (await site.app.wait(result.held_run.run_id)).state == "applied"
+    assert (tag[site.find("a")].values["serial"], list_states(site)) == ("1", ["open"])
+    later = await propose(site, "ab", **fields)
+    assert [hold.cause for hold in later.plan.holds] == ["mass_delete"]
+
+
+async def test_plan_that_mixes_in_agnostic_writes_needs_an_approver(site: Installation) -> None:
+    await sync(site, "ab")
+    write(site, "ab", a={"serial": "1"}, b=NEW)
+    planned = site.cli.plan()
+    site.cli.declare('deliver = "proposed_change"')
+    request = site.cli.summary(site.cli.apply(planned), 7)["approval"]["request"]
+    assert request["needs_approver"]
+    assert [hold["cause"] for hold in request["holds"]] == ["approval_rule", "branch_agnostic"]
+
+
+async def test_plain_sync_proposes_if_the_destination_says_so(site: Installation) -> None:
+    write(site, "a")
+    site.cli.declare('deliver = "proposed_change"')
+    first = site.cli.expect(0, *SYNC)
+    link = f"{site.cli.sandbox.url}/proposed-changes/{list_changes(site)[0].id}"
+    assert "tags: 1 created  proposed" in first
+    assert f"review and merge {link}" in first
+
+    write(site, "ab")
+    second = site.cli.expect(0, *SYNC)
+    assert f"is still open: {link}" in second
+    assert "1 more change waits" in second
+    assert link in site.cli.expect(0, "syncs")
+    [run] = json.loads(site.cli.run("runs", "--output", "json").stdout)
+    assert link in site.cli.expect(0, "runs", "show", run["run_id"])
+
+
+async def test_schedule_reports_its_proposal_once(site: Installation, monkeypatch: pytest.MonkeyPatch) -> None:
+    write(site, "a")
+    ledger = await site.app.get_ledger()
+    with Webhook() as webhook:
+        monkeypatch.setenv("APPRISE_URL", webhook.url)
+        notifier = Notifier(NotificationSettings(name="ops"), "https://ledger.example")
+        for _ in range(2):
+            status = await site.sync(deliver="proposed_change")
+            await notifier.collect(ledger)
+            await notifier.deliver(ledger, asyncio.Event())
+        [sent] = webhook.drain()
+    assert status.proposal is not None
+    assert (status.state, sent["title"]) == ("proposed", "Proposal opened: hourly")
+    assert status.proposal.url in sent["message"]
+    assert len(await list_syncs(site.app)) == 1
+
+    merge(site)
+    merged = await site.sync(deliver="proposed_change")
+    assert (merged.state, merged.last_change_run) == ("in_sync", status.proposal.run_id)
+
+
+async def test_only_a_plan_for_the_default_branch_can_be_proposed(site: Installation) -> None:
+    write(site, "a")
+    site.cli.sandbox.store.create_branch("week1")
+    assert "default branch" in site.cli.expect(ConfigurationError.exit_code, *SYNC, "--propose", "--branch", "week1")
