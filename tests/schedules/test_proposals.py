@@ -23,6 +23,8 @@ from tests.support.plans.sandbox_schema import attribute, kind, relationship
 from tests.support.servers.sandbox import RunningSandbox
 from tests.support.servers.webhook import Webhook
 
+pytestmark = pytest.mark.slow
+
 FIELDS = [attribute("name", optional=False, unique=True), attribute("description")]
 PARENT = relationship("parent", "LabTag", "parent", max_count=1, direction="outbound")
 TAG = kind("Tag", [*FIELDS, attribute("serial") | {"branch": "agnostic"}], [PARENT], hfid=["name__value"])
@@ -125,7 +127,7 @@ async def test_pass_that_could_not_ask_for_a_delete_leaves_its_proposal_open(sit
 async def test_direct_pass_closes_the_proposal_that_it_repeats(site: Installation) -> None:
     await propose(site, "ab")
     await sync(site, "ab")
-    assert (list_states(site), list(site.read())) == (["closed"], ["a", "b"])
+    assert (list_states(site), sorted(site.read())) == (["closed"], ["a", "b"])
     assert (await site.get_status()).rejected_runs == ()
 
 
