@@ -25,7 +25,7 @@ from ledger.store.ledger import Ledger
 from producers.run_directory import finish_run, write_rowcounts
 
 POLL_INTERVAL = 0.5
-"""Seconds between looks at a run that another process writes."""
+"""Seconds between looks at a run that another process writes. The first looks follow each other sooner."""
 
 
 @dataclass
@@ -70,11 +70,13 @@ class RunWaiter:
         self, writer: BindingWriter | None, *, actor: str, stop: asyncio.Event, detach: asyncio.Event
     ) -> None:
         """Write the run, or follow it for as long as another process does. Without a ``writer``, only follow it."""
+        interval = POLL_INTERVAL / 10  # Most runs are short.
         while not (stop.is_set() or detach.is_set()) and await self.is_pending():
             if writer is not None and await self._try_writing(writer, actor, stop, detach):
                 return
             await self._report_followed_progress()
-            await asyncio.sleep(POLL_INTERVAL)
+            await asyncio.sleep(interval)
+            interval = min(1.5 * interval, POLL_INTERVAL)
 
     async def _try_writing(self, writer: BindingWriter, actor: str, stop: asyncio.Event, detach: asyncio.Event) -> bool:
         """Write the run and return True, or return False if that is up to another process."""

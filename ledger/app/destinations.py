@@ -11,6 +11,7 @@ import os
 from collections.abc import AsyncIterator, Mapping
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass
+from functools import lru_cache
 from pathlib import Path
 
 from platformdirs.unix import Unix
@@ -158,7 +159,12 @@ def get_schema_cache() -> SchemaCache:
     folders = Unix("apply-ledger")
     system_wide = os.geteuid() == 0 and not os.environ.get("XDG_CACHE_HOME")
     root = folders.site_cache_path if system_wide else folders.user_cache_path
-    return SchemaCache(root / "schemas")
+    return _open_schema_cache(root / "schemas")
+
+
+@lru_cache(maxsize=1)
+def _open_schema_cache(folder: Path) -> SchemaCache:
+    return SchemaCache(folder)  # The planner and the writer of one process share it, and so parse a schema once.
 
 
 @asynccontextmanager

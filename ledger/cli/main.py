@@ -22,8 +22,6 @@ from typer.core import TyperGroup
 from typer.exceptions import TyperException
 from typer.main import get_group
 
-from ledger.cli.output import print_error, stderr
-from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import EXIT_CODE_DESCRIPTIONS, ExitCode
 from ledger.core.text import escape_text, with_close_match
 
@@ -171,7 +169,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         _print_usage_error(error)
         return ExitCode.USAGE
     except (typer.Abort, KeyboardInterrupt):
-        stderr.print("Interrupted.", style="yellow")
+        typer.secho("Interrupted.", fg="yellow", err=True)
         return ExitCode.INTERRUPTED
     except BrokenPipeError:
         return _handle_broken_pipe()
@@ -181,7 +179,13 @@ def main(arguments: Sequence[str] | None = None) -> int:
         raise
     except OSError as error:
         return _report_system_error(error)
-    except ApplyLedgerError as error:
+    except Exception as error:
+        # Only a command raises such an error, and it has loaded pydantic and Rich. The help needs neither.
+        from ledger.cli.output import print_error
+        from ledger.core.errors import ApplyLedgerError
+
+        if not isinstance(error, ApplyLedgerError):
+            raise
         print_error(error)
         return error.exit_code
     return int(result) if isinstance(result, int) else ExitCode.DONE
@@ -192,13 +196,13 @@ def _print_usage_error(error: TyperException) -> None:
     if show is not None:
         show()
     else:
-        stderr.print(error.format_message(), style="red")
+        typer.secho(error.format_message(), fg="red", err=True)
 
 
 def _report_system_error(error: OSError) -> int:
     """Report a problem of this machine, such as a full disk or a missing permission."""
     path = f": {error.filename}" if error.filename else ""
-    stderr.print(escape_text(f"error: {error.strerror or error}{path}."), style="red")
+    typer.secho(escape_text(f"error: {error.strerror or error}{path}."), fg="red", err=True)
     return ExitCode.ERROR
 
 

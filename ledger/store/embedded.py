@@ -39,8 +39,8 @@ from platformdirs.unix import Unix
 from tenacity import AsyncRetrying, retry_if_exception, stop_after_delay, wait_fixed
 
 from ledger.core.errors import ApplyLedgerError
-from ledger.store.errors import is_transient, translate_errors
-from ledger.store.migrate import migrate, set_role_passwords
+from ledger.store.errors import StoreError, is_transient, translate_errors
+from ledger.store.migrate import get_schema_state, migrate, set_role_passwords
 
 DATABASE = "apply_ledger"
 SUPERUSER = "postgres"
@@ -115,6 +115,14 @@ class EmbeddedPostgres:
         await asyncio.to_thread(self._prepare_folder)
         async with self._hold_lock():
             passwords = self._load_passwords()
+            dsns = Dsns(
+                admin=self._cluster.dsn(DATABASE, user=SUPERUSER, password=passwords["admin"]),
+                **{
+                    key: self._cluster.dsn(DATABASE, user=role, password=passwords[key]) for key, role in _ROLES.items()
+                },
+            )
+            if self.status().pid is not None and await _is_ready(dsns):
+                return dsns
             # A server that is already there may still be recovering, or may be about to exit.
             retrying = AsyncRetrying(
                 retry=retry_if_exception(is_transient),
@@ -124,12 +132,6 @@ class EmbeddedPostgres:
             )
             with translate_errors(f"start the embedded database in {self._folder}"):
                 await retrying(self._start, passwords["admin"])
-            dsns = Dsns(
-                admin=self._cluster.dsn(DATABASE, user=SUPERUSER, password=passwords["admin"]),
-                **{
-                    key: self._cluster.dsn(DATABASE, user=role, password=passwords[key]) for key, role in _ROLES.items()
-                },
-            )
             await migrate(dsns.admin)
             await set_role_passwords(dsns.admin, {role: passwords[key] for key, role in _ROLES.items()})
         return dsns
@@ -223,6 +225,15 @@ class EmbeddedPostgres:
                 await connection.execute(f"create database {DATABASE}")
         finally:
             await connection.close()
+
+
+async def _is_ready(dsns: Dsns) -> bool:
+    """Return whether an earlier call has set up a running server. The passwords are set last, so a login proves it."""
+    try:
+        state = await get_schema_state(dsns.writer)
+    except StoreError:  # Setting up the server corrects or reports the cause.
+        return False
+    return not state.missing
 
 
 @dataclass(frozen=True, slots=True)

@@ -71,7 +71,7 @@ async def set_role_passwords(admin_dsn: str, passwords: Mapping[str, str]) -> No
 
     Only SCRAM verifiers are sent, so no password reaches the server or its log (G12).
     """
-    async with _connect(admin_dsn, "set the role passwords") as connection:
+    async with _connect(admin_dsn, "set the role passwords") as connection, transaction(connection):
         for role, password in passwords.items():
             statement = await connection.fetchval(get_query("role_password_statement"), role, _hash_password(password))
             await connection.execute(statement)

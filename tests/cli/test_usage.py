@@ -54,7 +54,7 @@ def test_help_imports_no_heavy_library() -> None:
     code = "import sys; from ledger.cli.main import main; main(['--help']); print(*sys.modules)"
     result = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     loaded = set(result.stdout.splitlines()[-1].split())
-    assert not {"asyncpg", "infrahub_sdk", "opentelemetry.sdk", "pyarrow", "fastapi", "httpx"} & loaded
+    assert not {"asyncpg", "opentelemetry.sdk", "pyarrow", "fastapi", "httpx", "pydantic", "rich"} & loaded
 
 
 @pytest.mark.parametrize("model", [Plan, Receipt, Run, CheckResult])
