@@ -28,7 +28,7 @@ from ledger.core.text import escape_text, with_close_match
 if TYPE_CHECKING:
     from typer._click import Command, Context, HelpFormatter
 
-GC_THRESHOLDS = (100_000, 20, 50)
+GC_THRESHOLDS = (200_000, 20, 50)
 """Thresholds of the garbage collector. With the defaults, rescanning a large plan takes most of the run time."""
 
 
