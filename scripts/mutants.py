@@ -771,8 +771,8 @@ MUTANTS = (
     Mutant(
         "G8 verify checks the chain",
         "ledger/audit/verify.py",
-        "for chain_break in self.chain.feed(event):",
-        "for chain_break in self.chain.feed(event)[:0]:",
+        "for chain_break in self._chain.feed(event):",
+        "for chain_break in self._chain.feed(event)[:0]:",
         "tests/audit/test_verify.py::test_any_edited_field_breaks_the_chain",
     ),
     Mutant(

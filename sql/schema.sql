@@ -1644,6 +1644,7 @@ create table ledger.field_write (
     primary key (binding_id, node_id, field, position, branch_position)
 );
 create index field_write_by_peer on ledger.field_write using gin (peer_ids) where peer_ids is not null;
+create index field_write_merged on ledger.field_write (binding_id, run_id) where branch_position > 0;
 create index field_write_repeated on ledger.field_write (binding_id, source, position) where repeats > 1;
 
 -- The claims on a node and the owners of its fields, from one position until just before another. The views below show

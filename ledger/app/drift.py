@@ -348,7 +348,7 @@ async def _replay_links(objects: Sequence[_WrittenObject], lookup: NodeLookup, s
 
     def replay() -> _Links:
         links = _Links(schema)
-        for node, write in sorted(written, key=lambda pair: pair[1].position):
+        for node, write in sorted(written, key=lambda pair: pair[1].order):
             peers = [(known or lookup.get_peer_ids(peer).pop(), peer) for known, peer in _list_written_peers(write)]
             links.write((node.key, write.field), _to_reference(node), peers)
         return links
@@ -421,6 +421,6 @@ class _Comparison:
 
 
 def _describe_deletion(item: _WrittenObject) -> DriftView:
-    last_write = max(item.fields.values(), key=lambda write: write.position)
+    last_write = max(item.fields.values(), key=lambda write: write.order)
     entry = dict(_describe_write(item.node, last_write), field=None, written=None)
     return DriftView(**entry, status="deleted", current=None)

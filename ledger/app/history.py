@@ -7,12 +7,12 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 
 from ledger.app.context import Context
 from ledger.app.lookup import find_run_binding, parse_run_id, select_binding, select_bindings
 from ledger.audit.bounds import Bound, resolve_lower_bound, resolve_upper_bound
-from ledger.audit.history import Blame, History, get_blame, get_history, list_positions
+from ledger.audit.history import Blame, History, get_blame, get_history
 from ledger.audit.lookup import Identity, Selector, find_nodes, parse_selector, require_known_kind
 from ledger.audit.state import ObjectState, StateChange, get_state, list_state_changes, list_states
 from ledger.events.catalog import StoredEvent
@@ -113,6 +113,8 @@ async def replay(
 ) -> AsyncGenerator[StoredEvent, None]:
     """Yield the events that match a filter, in order within each binding.
 
+    The events of a merged branch come just before the record of its merge, unless that branch is selected itself.
+
     Raises:
         NotFoundError: The run or the object is not in the ledger.
     """
@@ -127,12 +129,15 @@ async def replay(
         lower = max(where.after, await resolve_lower_bound(ledger, row, where.start))
         upper = await resolve_upper_bound(ledger, row, where.end)
         if where.selector:
-            positions = await _list_outcome_positions(ledger, row, nodes)
-            ranges = [(position - 1, position) for position in positions if lower < position <= upper]
+            ranges = await _list_outcome_ranges(ledger, [node for node in nodes if node.binding_id == row.id])
+            ranges = [item for item in ranges if lower < item.position <= upper]
         else:
-            ranges = [(lower, upper)] if lower < upper else []
-        for after, until in ranges:
-            async for event in ledger.iter_events(row.id, after=after, until=until, run_id=run_id):
+            ranges = await _list_ranges(ledger, row, lower, upper)
+        other_ids = {other.id for other in rows} - {row.id}
+        for item in ranges:
+            if item.binding_id in other_ids:
+                continue
+            async for event in ledger.iter_events(item.binding_id, after=item.after, until=item.until, run_id=run_id):
                 if where.operation_id in (None, event.operation_id):
                     yield event
 
@@ -206,9 +211,33 @@ async def _resolve_projected_position(ledger: Ledger, row: BindingRow, bound: Bo
     return min(await resolve_upper_bound(ledger, row, bound), await ledger.get_projected_position(row.id))
 
 
-async def _list_outcome_positions(ledger: Ledger, row: BindingRow, nodes: Sequence[Node]) -> list[int]:
-    positions: set[int] = set()
+class _Range(NamedTuple):
+    """Some events of one log, and the ``position`` by which they had all taken effect on the replayed binding."""
+
+    position: int
+    binding_id: int
+    after: int
+    until: int
+
+
+async def _list_ranges(ledger: Ledger, row: BindingRow, after: int, until: int) -> list[_Range]:
+    ranges = []
+    for merge in await ledger.list_merges(row.id):
+        if after < merge.position <= until:
+            before_merge = merge.position - 1
+            ranges.append(_Range(before_merge, row.id, after, before_merge))
+            ranges.append(
+                _Range(merge.position, merge.branch_binding_id, merge.opened_position - 1, merge.head_position)
+            )
+            after = before_merge
+    return [*ranges, _Range(until, row.id, after, until)]
+
+
+async def _list_outcome_ranges(ledger: Ledger, nodes: Sequence[Node]) -> list[_Range]:
+    ranges = set()
     for node in nodes:
-        if node.binding_id == row.id:
-            positions.update(await list_positions(ledger, node))
-    return sorted(positions)
+        for entry in (await get_history(ledger, node)).entries:
+            binding_id = entry.merge.branch_binding_id if entry.merge else node.binding_id
+            outcome = entry.branch_position or entry.position
+            ranges.add(_Range(entry.position, binding_id, outcome - 1, outcome))
+    return sorted(ranges)

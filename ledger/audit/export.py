@@ -5,6 +5,7 @@
     manifest.json      the binding and its head; written last, so an incomplete export has none
     events.ndjson      every event, as ``replay`` prints it
     plans/RUN/         the stored files of each run's plan
+    branches/NAME/     the events and plans of each merged branch, up to its last merge
     checkpoint.json    the latest checkpoint, if there is one
     *.parquet          tables for analysts, which are derived from the files above and are not verified
 """
@@ -16,8 +17,10 @@ import json
 from collections.abc import AsyncIterator, Iterator, Sequence
 from datetime import UTC, datetime
 from importlib.metadata import version
+from itertools import chain
 from pathlib import Path
 from typing import Literal
+from urllib.parse import quote
 
 from pydantic import TypeAdapter, ValidationError
 
@@ -25,9 +28,18 @@ from ledger.audit import Progress
 from ledger.audit.checkpoint import parse_checkpoint_event, read_checkpoint, write_checkpoint
 from ledger.audit.keys import PublicKey
 from ledger.audit.records import event_to_dict, parse_commit
-from ledger.audit.verify import LogHead, PlanFiles, VerifyReport, load_plan_files, verify_log
+from ledger.audit.verify import (
+    LogHead,
+    PlanFiles,
+    PlanLoader,
+    VerifyReport,
+    find_merged_heads,
+    parse_valid_body,
+    read_stored_log,
+    verify_log,
+)
 from ledger.core.errors import ApplyLedgerError, ConflictError, TamperingError
-from ledger.events.catalog import Checkpoint, StoredEvent
+from ledger.events.catalog import BranchClosed, Checkpoint, StoredEvent
 from ledger.events.commit import format_utc
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.files import translate_write_errors
@@ -60,26 +72,22 @@ async def export_binding(
         ConflictError: The folder is not empty.
         ApplyLedgerError: A file cannot be written.
     """
+    head = LogHead(url=row.url, branch=row.branch, head_position=row.head_position, head_hash=row.head_hash.hex())
     with translate_write_errors(folder):
         _make_empty_folder(folder)
-        committed_runs = await _write_events(ledger, row, folder, progress)
-        stored_runs = []
-        for run_id in committed_runs:
-            files = await load_plan_files(ledger, row.id, run_id)
-            if files is not None:
-                _write_plan(folder, run_id, files)
-                stored_runs.append(run_id)
+        log_folders = [folder]
+        for branch in find_merged_heads(row.url, await _write_log(ledger, head, folder, progress)):
+            log_folders.append(_get_branch_folder(folder, branch))
+            await _write_log(ledger, branch, log_folders[-1], progress)
+        plan_folders = [plan for log in log_folders for plan in sorted(log.glob("plans/*"))]
         checkpoint = await _export_checkpoint(ledger, row, folder)
-        await asyncio.to_thread(_write_tables, folder, stored_runs)
+        await asyncio.to_thread(_write_tables, log_folders, plan_folders)
 
         manifest = ExportManifest(
-            url=row.url,
-            branch=row.branch,
-            head_position=row.head_position,
-            head_hash=row.head_hash.hex(),
+            **head.model_dump(),
             program=f"apply-ledger {version('apply-ledger')}",
             exported_at=format_utc(datetime.now(UTC)),
-            plans=len(stored_runs),
+            plans=len(plan_folders),
             signed_position=None if checkpoint is None else checkpoint.position,
         )
         (folder / MANIFEST_FILE).write_text(f"{manifest.model_dump_json(indent=2)}\n", encoding="utf-8")
@@ -104,14 +112,26 @@ async def verify_export(
     if keys and (folder / CHECKPOINT_FILE).is_file():
         checkpoints = [*checkpoints, read_checkpoint(folder / CHECKPOINT_FILE)]
 
+    async def read_log(head: LogHead) -> tuple[AsyncIterator[StoredEvent], PlanLoader]:
+        return _open_log(folder if head is manifest else _get_branch_folder(folder, head))
+
+    return await verify_log(manifest, read_log, checkpoints=checkpoints, keys=keys, progress=progress)
+
+
+def _open_log(folder: Path) -> tuple[AsyncIterator[StoredEvent], PlanLoader]:
     async def iter_events() -> AsyncIterator[StoredEvent]:
         for event in _read_events(folder):
             yield event
 
     async def load_plan(run_id: str) -> PlanFiles | None:
-        return _read_plan(folder, run_id)
+        return _read_plan(folder / "plans" / run_id)
 
-    return await verify_log(manifest, iter_events(), load_plan, checkpoints=checkpoints, keys=keys, progress=progress)
+    return iter_events(), load_plan
+
+
+def _get_branch_folder(folder: Path, head: LogHead) -> Path:
+    # A name can be long or have slashes. The hash keeps shortened names apart.
+    return folder / "branches" / quote(f"{head.branch[:50]}-{head.head_hash[:8]}", safe="")
 
 
 def _make_empty_folder(folder: Path) -> None:
@@ -122,18 +142,25 @@ def _make_empty_folder(folder: Path) -> None:
         raise ConflictError(f"The export folder {folder} is not empty.", next_action="choose another folder")
 
 
-async def _write_events(ledger: Ledger, row: BindingRow, folder: Path, progress: Progress | None) -> list[str]:
-    """Write the events file, and return the ids of the committed runs."""
-    run_ids = []
+async def _write_log(ledger: Ledger, head: LogHead, folder: Path, progress: Progress | None) -> list[BranchClosed]:
+    """Write the events and the plans of one log, and return its merges."""
+    events, load_plan = await read_stored_log(ledger, head)
+    merges = []
+    folder.mkdir(parents=True, exist_ok=True)
     with (folder / EVENTS_FILE).open("wb") as file:
-        async for event in ledger.iter_events(row.id, until=row.head_position):
+        async for event in events:
             file.write(encode_event_line(event))
             # The run id in a valid commit is safe as a folder name. The column could hold anything.
             if commit := parse_commit(event):
-                run_ids.append(commit.run_id)
+                if files := await load_plan(commit.run_id):
+                    _write_plan(folder, commit.run_id, files)
+            elif event.kind == "branch.closed":
+                body = parse_valid_body(event)
+                if isinstance(body, BranchClosed) and body.merged:
+                    merges.append(body)
             if progress and event.position % _PROGRESS_INTERVAL == 0:
-                progress(event.position, row.head_position)
-    return run_ids
+                progress(event.position, head.head_position)
+    return merges
 
 
 def _write_plan(folder: Path, run_id: str, files: PlanFiles) -> None:
@@ -157,12 +184,14 @@ async def _export_checkpoint(ledger: Ledger, row: BindingRow, folder: Path) -> C
     return checkpoint
 
 
-def _write_tables(folder: Path, run_ids: Sequence[str]) -> None:
+def _write_tables(log_folders: Sequence[Path], plan_folders: Sequence[Path]) -> None:
+    """Write the tables of all logs into the folder of the first."""
     from ledger.audit import tables  # pyarrow is slow to import, and verification does not need it.
 
-    plans = filter(None, (_read_plan(folder, run_id) for run_id in run_ids))
-    tables.write_events(folder / "events.parquet", _read_events(folder))
-    tables.write_runs(folder / "runs.parquet", _read_events(folder))
+    folder = log_folders[0]
+    plans = filter(None, map(_read_plan, plan_folders))
+    tables.write_events(folder / "events.parquet", chain.from_iterable(map(_read_events, log_folders)))
+    tables.write_runs(folder / "runs.parquet", chain.from_iterable(map(_read_events, log_folders)))
     tables.write_operations(folder / "operations.parquet", plans)
 
 
@@ -176,8 +205,7 @@ def _read_manifest(folder: Path) -> ExportManifest:
         ) from exc
 
 
-def _read_plan(folder: Path, run_id: str) -> PlanFiles | None:
-    plan_folder = folder / "plans" / run_id
+def _read_plan(plan_folder: Path) -> PlanFiles | None:
     try:
         return PlanFiles(
             manifest=(plan_folder / "manifest.json").read_bytes(),

@@ -17,7 +17,7 @@ from ledger.audit.state import get_state, list_attempts_by_name
 from ledger.core.models import Position, View
 from ledger.ownership import ObjectOwnership
 from ledger.plan.records import asserted_fields, observed_values
-from ledger.store.history import END_OF_LOG, Action, FieldWrite, Node, Outcome, OutcomeRow
+from ledger.store.history import END_OF_LOG, Action, FieldWrite, Merge, Node, Outcome, OutcomeRow
 from ledger.store.ledger import Ledger
 
 
@@ -49,8 +49,10 @@ class Cause(View):
 class HistoryEntry(View):
     """One attempt to write an object."""
 
-    position: Position
+    position: Position = Field(description="The event of the outcome or, for a write on a branch, of its merge.")
     recorded_at: datetime
+    merge: Merge | None = Field(description="The merge that brought the write here, if it was made on a branch.")
+    branch_position: Position = Field(description="The event of the outcome in the log of that branch, or 0.")
     outcome: Outcome = Field(description="`failed` is proven to have written nothing, and `unknown` may have written.")
     rejected: bool = Field(description="Whether the outcome is unknown because Infrahub answered with an error.")
     action: Action = Field(description="`unlink` means that a peer of the object was deleted.")
@@ -106,23 +108,23 @@ class Blame(View):
 
 
 async def get_history(ledger: Ledger, node: Node, *, before: int | None = None, limit: int | None = None) -> History:
-    """Return the attempts to write an object: all of them, or the last ``limit`` before a position."""
+    """Return the attempts to write an object: all of them, or the last ``limit`` before a position.
+
+    The writes of one merge count as one.
+    """
     lookahead = None if limit is None else limit + 1  # One more position shows whether there are earlier entries.
-    positions = await list_positions(ledger, node, before=before, limit=lookahead)
+    positions = await _list_positions(ledger, node, before, lookahead)
     names = await ledger.list_node_names(node.binding_id, [node.key])
     entries = await _load_entries(ledger, node, positions[:limit])
     return History(
         node=node,
         former_names=list(dict.fromkeys(item.name for item in names if item.name != node.name)),
         entries=list(entries.values()),
-        has_more=len(positions) > len(entries),
+        has_more=limit is not None and len(positions) > limit,
     )
 
 
-async def list_positions(
-    ledger: Ledger, node: Node, *, before: int | None = None, limit: int | None = None
-) -> list[int]:
-    """Return the positions of the entries of :func:`get_history`."""
+async def _list_positions(ledger: Ledger, node: Node, before: int | None, limit: int | None) -> list[int]:
     before = END_OF_LOG if before is None else before
     positions = set(await ledger.list_node_positions(node.binding_id, node.key, before, limit))
     attempts = await list_attempts_by_name(ledger, node)
@@ -138,28 +140,28 @@ async def get_blame(ledger: Ledger, node: Node, *, at: int | None = None) -> Bla
     ownership = owned.get(node.key) or ObjectOwnership(kind=node.kind)
 
     # No event has position 0, so it stands for "none".
-    deletion = state.deletion.position if state.deletion else 0
+    deletion = (state.deletion.position, state.deletion.branch_position) if state.deletion else (0, 0)
     recorded_delete = state.recorded_delete or 0
     written = {write.position for write in (*state.writes.values(), *state.in_doubt)}
-    entries = await _load_entries(ledger, node, {*written, deletion, recorded_delete})
+    entries = await _load_entries(ledger, node, {*written, deletion[0], recorded_delete})
 
     # A write counts for the name that its field has now.
     field_history = await ledger.read_field_history(node.binding_id, at)
     current_names = field_history.get_former_names(node.kind)  # By former name. None for a removed field.
-    writes = sorted(state.writes.values(), key=lambda write: write.position)
+    writes = sorted(state.writes.values(), key=lambda write: write.order)
     last_writes = {current_names.get(write.field) or write.field: write for write in writes}
 
     fields = []
     for name in sorted({*last_writes, *ownership.owners, *(write.field for write in state.in_doubt)}):
         last = last_writes.get(name)
-        doubts = [entries[write.position] for write in reversed(state.in_doubt) if write.field == name]
+        doubts = [entries[write.order] for write in reversed(state.in_doubt) if write.field == name]
         fields.append(
             FieldBlame(
                 field=name,
                 value=last.new if last else None,
                 peer_ids=last.peer_ids if last else None,
                 owner=ownership.owners.get(name),
-                last_change=entries[last.position] if last else None,
+                last_change=entries[last.order] if last else None,
                 in_doubt=doubts,
                 former_name=last.field if last and last.field != name else None,
                 is_removed=name in current_names and current_names[name] is None,
@@ -170,20 +172,31 @@ async def get_blame(ledger: Ledger, node: Node, *, at: int | None = None) -> Bla
         fields=fields,
         claimed_by=ownership.claimants,
         deletion=entries.get(deletion),
-        recorded_delete=entries.get(recorded_delete),
+        recorded_delete=entries.get((recorded_delete, 0)),
     )
 
 
-async def _load_entries(ledger: Ledger, node: Node, positions: Collection[int]) -> dict[int, HistoryEntry]:
-    """Return the entries at some positions, newest first."""
-    writes: dict[int, list[FieldWrite]] = defaultdict(list)
+async def _load_entries(ledger: Ledger, node: Node, positions: Collection[int]) -> dict[tuple[int, int], HistoryEntry]:
+    """Return the entries at some positions, newest first, by ``FieldWrite.order``."""
+    writes: dict[tuple[int, int], list[FieldWrite]] = defaultdict(list)
     for write in await ledger.list_writes_at(node.binding_id, node.key, positions):
-        writes[write.position].append(write)
-    attempts = await ledger.list_attempts(node.binding_id, positions)
-    return {attempt.position: _build_entry(node, attempt, writes[attempt.position]) for attempt in attempts}
+        writes[write.order].append(write)
+    entries = {}
+    for attempt in await ledger.list_attempts(node.binding_id, positions):
+        order = attempt.position, 0
+        entries[order] = _build_entry(node, attempt, writes[order])
+    for merge in await ledger.list_merges(node.binding_id, positions):
+        await ledger.catch_up(merge.branch_binding_id)
+        outcomes = [branch_position for position, branch_position in writes if position == merge.position]
+        for attempt in await ledger.list_attempts(merge.branch_binding_id, outcomes, merged_into=node.binding_id):
+            order = merge.position, attempt.position
+            entries[order] = _build_entry(node, attempt, writes[order], merge)
+    return {order: entries[order] for order in sorted(entries, reverse=True)}
 
 
-def _build_entry(node: Node, attempt: OutcomeRow, writes: Sequence[FieldWrite]) -> HistoryEntry:
+def _build_entry(
+    node: Node, attempt: OutcomeRow, writes: Sequence[FieldWrite], merge: Merge | None = None
+) -> HistoryEntry:
     approval = Signoff.model_validate(attempt.approval) if attempt.approval else None
     resumption = Signoff.model_validate(attempt.resumption) if attempt.resumption else None
     if approval and resumption and (approval.actor, approval.reason) == (resumption.actor, resumption.reason):
@@ -191,8 +204,10 @@ def _build_entry(node: Node, attempt: OutcomeRow, writes: Sequence[FieldWrite]) 
 
     is_other_delete = attempt.action == "delete" and attempt.node_id not in (None, node.node_id)
     return HistoryEntry(
-        position=attempt.position,
+        position=merge.position if merge else attempt.position,
         recorded_at=attempt.recorded_at,
+        merge=merge,
+        branch_position=attempt.position if merge else 0,
         outcome=attempt.outcome,
         rejected=attempt.rejected,
         action=writes[0].action if writes else attempt.action,

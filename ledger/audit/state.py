@@ -61,7 +61,7 @@ class ObjectState:
 
     def to_dict(self) -> dict[str, Any]:
         """Return the state as the JSON object that ``replay --state`` prints."""
-        last: FieldWrite | Deletion | None = max(self.writes.values(), key=lambda write: write.position, default=None)
+        last: FieldWrite | Deletion | None = max(self.writes.values(), key=lambda write: write.order, default=None)
         if self.is_deleted:
             last = self.deletion
         return {
@@ -231,7 +231,7 @@ def _build_state(
     state = ObjectState(node, milestones.identity or node.identity)
     all_writes = [*writes, *_list_unconfirmed_writes(attempts, {write.position for write in writes})]
     last_sent = 0  # The last confirmed write that named this object, which shows that it still existed.
-    for write in sorted(all_writes, key=lambda write: write.position):
+    for write in sorted(all_writes, key=lambda write: write.order):
         if write.action == "unlink" and write.field not in state.writes:
             continue  # The ledger did not write the link that the delete removed.
         if not write.confirmed:

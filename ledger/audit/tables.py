@@ -47,6 +47,7 @@ _RUN_COLUMNS = {
     "actor": _TEXT,
     "reason": _TEXT,
     "committed_at": _TIME,
+    "branch": _TEXT,
     "committed_position": _INTEGER,
     "plan_checksum": _TEXT,
     "approval": _TEXT,
@@ -75,14 +76,14 @@ def write_events(path: Path, events: Iterable[StoredEvent]) -> None:
 
 def write_runs(path: Path, events: Iterable[StoredEvent]) -> None:
     """Write one row per committed run, with the state of its approval."""
-    commits: list[tuple[StoredEvent, PlanCommit]] = []
+    commits: dict[str, tuple[StoredEvent, PlanCommit]] = {}
     approval_events: dict[str | None, list[StoredEvent]] = defaultdict(list)
     for event in events:
         if commit := parse_commit(event):
-            commits.append((event, commit))
+            commits.setdefault(commit.run_id, (event, commit))  # A proposed run is committed again on its branch.
         elif event.kind in APPROVAL_KINDS:
             approval_events[event.run_id].append(event)
-    rows = (_build_run_row(event, commit, fold_approval(approval_events[commit.run_id])) for event, commit in commits)
+    rows = (_build_run_row(*commits[run_id], fold_approval(approval_events[run_id])) for run_id in commits)
     _write_table(path, _RUN_COLUMNS, rows)
 
 
@@ -98,6 +99,7 @@ def _build_run_row(event: StoredEvent, commit: PlanCommit, approval: Approval | 
         "actor": commit.actor,
         "reason": commit.reason,
         "committed_at": event.recorded_at,
+        "branch": event.branch,
         "committed_position": event.position,
         "plan_checksum": commit.plan_checksum,
     }

@@ -3,15 +3,18 @@
 One pass over the events serves both the database and an export. Each event is checked against the hash chain and the
 checkpoints. Each run is then checked against its plan and the approval policy. The checks of runs matter even when the
 chain is intact: whoever removes an event can recompute the hashes, but usually leaves a run that contradicts itself.
+
+The log of a merged branch is part of the evidence, so it is checked too, up to the head that the merge names.
 """
 
 from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
+from functools import partial
 from typing import NamedTuple
 
 from pydantic import BaseModel, Field, ValidationError, computed_field
@@ -30,6 +33,8 @@ from ledger.events.catalog import (
     START_KINDS,
     TERMINAL_KINDS,
     Body,
+    BranchClosed,
+    BranchOpened,
     Checkpoint,
     PlanCommitted,
     PolicyChanged,
@@ -48,7 +53,6 @@ from ledger.plan.verify import check_stored_plan
 from ledger.proposals import get_branch_name, must_be_proposed
 from ledger.store.errors import UnreadableValueError
 from ledger.store.ledger import Ledger
-from ledger.store.log import BindingRow
 
 MAX_LISTED_PROBLEMS = 200
 _PROGRESS_INTERVAL = 1000
@@ -95,6 +99,8 @@ class Check(StrEnum):
     APPROVALS = "approvals"
     """A held plan started only after it was approved, and by a second person if an approval rule applied. No
     plan bypassed a required Proposed Change."""
+    MERGES = "merges"
+    """The log of each merged branch passes these checks, and has the events that the merge names."""
 
 
 class AuditProblem(BaseModel):
@@ -149,6 +155,8 @@ class PlanFiles(NamedTuple):
 
 PlanLoader = Callable[[str], Awaitable[PlanFiles | None]]
 """Returns the plan of a run id, or None if it is not stored."""
+LogReader = Callable[[LogHead], Awaitable[tuple[AsyncIterator[StoredEvent], PlanLoader]]]
+"""Returns the events up to a head, and their plans. The iterator raises ``TamperingError`` for an unreadable event."""
 
 DeliveryCheck = Callable[[PlanCommit], Awaitable[bool]]
 """Returns whether the default branch's log records the delivery of a commit's plan to the commit's branch."""
@@ -178,8 +186,7 @@ async def verify_binding(
 
     report = await verify_log(
         LogHead(url=row.url, branch=row.branch, head_position=row.head_position, head_hash=row.head_hash.hex()),
-        _iter_stored_events(ledger, row),
-        lambda run_id: load_plan_files(ledger, row.id, run_id),
+        partial(read_stored_log, ledger),
         is_delivered=is_delivered,
         checkpoints=checkpoints,
         keys=keys,
@@ -194,9 +201,25 @@ async def verify_binding(
     return report
 
 
-async def _iter_stored_events(ledger: Ledger, row: BindingRow) -> AsyncIterator[StoredEvent]:
+async def read_stored_log(ledger: Ledger, head: LogHead) -> tuple[AsyncIterator[StoredEvent], PlanLoader]:
+    """Return the events up to a head and the plans from the database. A log that is missing has no events."""
+    row = await ledger.get_binding(DestinationBinding(url=head.url, branch=head.branch))
+    binding_id = row.id if row else 0
+    return _iter_stored_events(ledger, binding_id, head.head_position), partial(load_plan_files, ledger, binding_id)
+
+
+def find_merged_heads(url: str, merges: Iterable[BranchClosed]) -> list[LogHead]:
+    """Return the last merged event in the log of each branch name. ``merges`` are in the order of their records."""
+    latest = {merge.branch: merge for merge in merges}
+    return [
+        LogHead(url=url, branch=merge.branch, head_position=merge.head_position, head_hash=merge.head_hash)
+        for merge in latest.values()
+    ]
+
+
+async def _iter_stored_events(ledger: Ledger, binding_id: int, until: int) -> AsyncIterator[StoredEvent]:
     try:
-        async for event in ledger.iter_events(row.id, until=row.head_position):
+        async for event in ledger.iter_events(binding_id, until=until):
             yield event
     except (UnreadableValueError, OverflowError, ValueError) as exc:
         raise TamperingError(
@@ -219,8 +242,7 @@ async def load_plan_files(ledger: Ledger, binding_id: int, run_id: str) -> PlanF
 
 async def verify_log(
     head: LogHead,
-    events: AsyncIterator[StoredEvent],
-    load_plan: PlanLoader,
+    read_log: LogReader,
     *,
     is_delivered: DeliveryCheck | None = None,
     checkpoints: Sequence[Checkpoint] = (),
@@ -231,27 +253,24 @@ async def verify_log(
 
     Args:
         head: Where the log claims to end.
-        events: The events in order. The iterator raises ``TamperingError`` for one that it cannot read.
-        load_plan: Reads the plan of a run.
+        read_log: Reads that log, and those of the branches that were merged into it.
         is_delivered: Looks at the default branch's log. Without it, the name of a run's own branch has to be trusted.
         checkpoints: Checkpoints that were kept outside the log. Each must be signed by one of ``keys``.
         keys: The trusted public keys.
         progress: Called periodically.
     """
-    report = VerifyReport(url=head.url, branch=head.branch, head_position=head.head_position, head_hash=head.head_hash)
-    verifier = _LogVerifier(report, load_plan, is_delivered, keys)
-    try:
-        async for event in events:
-            await verifier.check_event(event)
-            if progress and event.position % _PROGRESS_INTERVAL == 0:
-                progress(event.position, head.head_position)
-    except TamperingError as exc:
-        report.add_problem(Check.CHAIN, verifier.chain.position + 1, exc.message)
-    await verifier.finish()
+    events, load_plan = await read_log(head)
+    verifier = _LogVerifier(head, load_plan, is_delivered, keys)
+    await verifier.check_log(events, progress)
     for checkpoint in checkpoints:
         verifier.check_external_checkpoint(checkpoint)
-    report.problems.sort(key=lambda problem: problem.position)
-    return report
+    for branch_head in find_merged_heads(head.url, verifier.merges.values()):
+        events, load_plan = await read_log(branch_head)
+        branch = _LogVerifier(branch_head, load_plan, verifier.has_delivered, keys)
+        await branch.check_log(events, progress)
+        verifier.check_merges(branch)
+    verifier.report.problems.sort(key=lambda problem: problem.position)
+    return verifier.report
 
 
 @dataclass(slots=True)
@@ -267,11 +286,12 @@ class _Run:
 class _LogVerifier:
     """Checks events in order, and each run once it can have no more events."""
 
-    def __init__(
-        self, report: VerifyReport, load_plan: PlanLoader, is_delivered: DeliveryCheck | None, keys: Sequence[PublicKey]
-    ) -> None:
-        self.chain = ChainVerifier(report.url, report.branch)
-        self._report = report
+    def __init__(self, head: LogHead, load_plan: PlanLoader, is_delivered: DeliveryCheck | None, keys: Sequence[PublicKey]) -> None:
+        self.report = VerifyReport(**head.model_dump(include=set(LogHead.model_fields)))
+        self.merges: dict[int, BranchClosed] = {}  # By position.
+        self._chain = ChainVerifier(head.url, head.branch)
+        self._opened_branches: dict[int, str] = {}  # The id in each branch.opened, by position.
+        self._deliveries: set[tuple[str, str]] = set()  # The id and the plan checksum of each delivered run.
         self._load_plan = load_plan
         self._is_delivered = is_delivered
         self._keys = keys
@@ -280,34 +300,66 @@ class _LogVerifier:
         self._policy = PolicyChanged(precedence=Precedence())
         self._open_runs: dict[str, _Run] = {}
 
-    async def check_event(self, event: StoredEvent) -> None:
-        for chain_break in self.chain.feed(event):
-            self._report.add_problem(Check.CHAIN, event.position, chain_break.value)
+    async def check_log(self, events: AsyncIterator[StoredEvent], progress: Progress | None) -> None:
+        try:
+            async for event in events:
+                await self._check_event(event)
+                if progress and event.position % _PROGRESS_INTERVAL == 0:
+                    progress(event.position, self.report.head_position)
+        except TamperingError as exc:
+            self.report.add_problem(Check.CHAIN, self._chain.position + 1, exc.message)
+        await self._finish()
+
+    async def has_delivered(self, commit: PlanCommit) -> bool:
+        """Return whether this log, which has been checked, records the delivery of a commit's plan."""
+        return (commit.run_id, commit.plan_checksum) in self._deliveries
+
+    def check_merges(self, branch: _LogVerifier) -> None:
+        """Compare the merges of one branch name with its checked log, and report that log's problems at the first."""
+        name = branch.report.branch
+        merges = {position: merge for position, merge in self.merges.items() if merge.branch == name}
+        for position, merge in merges.items():
+            head_hash = branch._hashes.get(merge.head_position, b"").hex()
+            if (branch._opened_branches.get(merge.opened_position), head_hash) != (merge.branch_id, merge.head_hash):
+                message = f"The log of branch '{name}' does not have the events that were merged here."
+                self.report.add_problem(Check.MERGES, position, message)
+        for problem in branch.report.problems:
+            message = f"Event {problem.position:,} of branch '{name}': {problem.message}"
+            self.report.add_problem(Check.MERGES, min(merges), message)
+        self.report.runs += branch.report.runs
+
+    async def _check_event(self, event: StoredEvent) -> None:
+        for chain_break in self._chain.feed(event):
+            self.report.add_problem(Check.CHAIN, event.position, chain_break.value)
         self._hashes[event.position] = event.hash
         self._check_epoch(event)
 
-        body = _parse_body(event)
+        body = parse_valid_body(event)
         if body is None:
             message = f"It is not a valid {event.kind} event of a known version."
-            self._report.add_problem(Check.EVENTS, event.position, message)
+            self.report.add_problem(Check.EVENTS, event.position, message)
         elif isinstance(body, PolicyChanged):
             self._policy = body
         elif isinstance(body, Checkpoint):
             self._check_recorded_checkpoint(event, body)
+        elif isinstance(body, BranchOpened):
+            self._opened_branches[event.position] = body.branch_id
+        elif isinstance(body, BranchClosed) and body.merged:
+            self.merges[event.position] = body
 
         if event.run_id is not None:
             await self._add_to_run(event.run_id, event, body)
 
-    async def finish(self) -> None:
-        report = self._report
-        if (self.chain.position, self.chain.head.hex()) != (report.head_position, report.head_hash):
+    async def _finish(self) -> None:
+        report = self.report
+        if (self._chain.position, self._chain.head.hex()) != (report.head_position, report.head_hash):
             message = f"The log ends here, which does not match its head at position {report.head_position:,}."
-            report.add_problem(Check.CHAIN, self.chain.position, message)
+            report.add_problem(Check.CHAIN, self._chain.position, message)
         for run in self._open_runs.values():
             await self._check_run(run)
 
     def check_external_checkpoint(self, checkpoint: Checkpoint) -> None:
-        report = self._report
+        report = self.report
         if not find_signers(checkpoint, self._keys):
             report.add_problem(Check.CHECKPOINTS, checkpoint.position, "No trusted key signed this event's checkpoint.")
         elif not self._matches(checkpoint):
@@ -320,10 +372,10 @@ class _LogVerifier:
         """Check a checkpoint in the log. It can reveal a rewrite, but not rule one out: a forger would omit it."""
         claimed_signers = [key for key in self._keys if str(key) in checkpoint.signatures]
         if find_signers(checkpoint, claimed_signers) != claimed_signers:
-            self._report.add_problem(Check.CHECKPOINTS, event.position, "Its checkpoint has a forged signature.")
+            self.report.add_problem(Check.CHECKPOINTS, event.position, "Its checkpoint has a forged signature.")
         elif not self._matches(checkpoint):
             message = f"Its checkpoint does not match the log up to event {checkpoint.position:,}."
-            self._report.add_problem(Check.CHECKPOINTS, event.position, message)
+            self.report.add_problem(Check.CHECKPOINTS, event.position, message)
 
     def _matches(self, checkpoint: Checkpoint) -> bool:
         # Each hash covers the binding, so a checkpoint of another binding never matches.
@@ -337,7 +389,7 @@ class _LogVerifier:
         expected = self._epoch + 1 if is_claim else self._epoch
         if event.writer_epoch != expected:
             message = f"It has writer epoch {event.writer_epoch} instead of {expected}."
-            self._report.add_problem(Check.EVENTS, event.position, message)
+            self.report.add_problem(Check.EVENTS, event.position, message)
         if is_claim:
             self._epoch = event.writer_epoch
 
@@ -348,12 +400,14 @@ class _LogVerifier:
             run.commit = body.commit
         elif event.kind in START_KINDS:
             run.policies[event.position] = self._policy
+            if event.kind == "delivery.started" and run.commit is not None:
+                self._deliveries.add((run_id, run.commit.plan_checksum))
         elif event.kind == "run.applied":
             # Only an applied run cannot be resumed. Checking it now keeps its events out of memory.
             await self._check_run(self._open_runs.pop(run_id))
 
     async def _check_run(self, run: _Run) -> None:
-        report = self._report
+        report = self.report
         report.runs += 1
         _check_order(run, report)
         if run.commit is None:
@@ -370,12 +424,12 @@ class _LogVerifier:
 
     async def _was_admitted_elsewhere(self, commit: PlanCommit) -> bool:
         """Return whether this is the branch of a delivered run. The default branch's log then has its approval."""
-        if self._report.branch != get_branch_name(commit.run_id):
+        if self.report.branch != get_branch_name(commit.run_id):
             return False
         return self._is_delivered is None or await self._is_delivered(commit)
 
 
-def _parse_body(event: StoredEvent) -> Body | None:
+def parse_valid_body(event: StoredEvent) -> Body | None:
     """Return the body of an event, or None unless it is valid, canonical and of a known kind and version."""
     if event.kind not in BODIES or event.schema_version > SCHEMA_VERSION or not is_canonical(event.body):
         return None

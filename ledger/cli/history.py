@@ -42,9 +42,9 @@ AtOption = Annotated[
 MAX_CANDIDATES = 10
 HISTORY_COLUMNS = ("position", "recorded_at", "outcome", "action", "source", "actor", "run_id", "reason", "changes")
 BLAME_COLUMNS = ("field", "value", "owner", "position", "recorded_at", "source", "actor", "run_id", "reason")
-OPTIONAL_COLUMNS = ("in_doubt", "approver")
+OPTIONAL_COLUMNS = ("in_doubt", "approver", "merged_at")
 """Columns that are shown only if a row has a value."""
-SPARE = ("position", "source", "run_id", "action")
+SPARE = ("merged_at", "position", "source", "run_id", "action")
 """Columns to drop on a narrow terminal. Actor, time and reason are always shown."""
 FOLDED = ("field", "value", "changes", "reason", "in_doubt")
 
@@ -182,6 +182,7 @@ def _print_history(item: History) -> None:
     elif effective and effective[-1].action == "delete":
         _print_deletion(effective[-1])
     _print_approvals(entries)
+    _print_merges(entries)
 
 
 def _print_blame(item: Blame) -> None:
@@ -195,8 +196,10 @@ def _print_blame(item: Blame) -> None:
             f" (event {delete.position:,}). That delete was recorded but not executed.",
             "yellow",
         )
-    entries = [*(field.last_change for field in item.fields), item.deletion]
-    _print_approvals([entry for entry in entries if entry])
+    last_changes = [*(field.last_change for field in item.fields), item.deletion]
+    entries = [entry for entry in last_changes if entry]
+    _print_approvals(entries)
+    _print_merges(entries)
 
 
 def _print_heading(node: Node) -> None:
@@ -227,12 +230,24 @@ def _print_approvals(entries: Sequence[HistoryEntry]) -> None:
         print_line(f"Run {run_id} was approved by {approval.actor} at {_format_time(approval.at)}: {approval.reason}")
 
 
+def _print_merges(entries: Sequence[HistoryEntry]) -> None:
+    merges = {entry.run_id: entry.merge for entry in entries if entry.merge}
+    for run_id, merge in merges.items():
+        actor = f" by {merge.merged_by}" if merge.merged_by else ""
+        proposal = f" through {merge.proposal_url}" if merge.proposal_url else ""
+        print_line(
+            f"Run {run_id} wrote to branch {merge.branch}, which was merged{actor} at {_format_time(merge.merged_at)}"
+            f"{proposal} (event {merge.position:,})."
+        )
+
+
 def _describe_entry(entry: HistoryEntry) -> dict[str, Any]:
     return {
         **dict(entry),
         "recorded_at": _format_time(entry.recorded_at),
         "outcome": "rejected" if entry.rejected else entry.outcome,
         "approver": entry.approval.actor if entry.approval else None,
+        "merged_at": _format_time(entry.merge.merged_at) if entry.merge else None,
     }
 
 

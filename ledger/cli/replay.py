@@ -172,7 +172,9 @@ def _print_table(records: Sequence[Mapping[str, Any]], stream: str) -> None:
         spare.insert(0, "run_id")
     rows = [_build_row(record) for record in records]
     folded = ("details", "fields")
-    write_rows(rows, form=OutputFormat.TABLE, stream=stream, columns=_COLUMNS[stream], spare=spare, folded=folded)
+    has_several_branches = len({record["branch"] for record in records}) > 1  # Each has positions of its own.
+    columns = ("branch", *_COLUMNS[stream]) if has_several_branches else _COLUMNS[stream]
+    write_rows(rows, form=OutputFormat.TABLE, stream=stream, columns=columns, spare=spare, folded=folded)
     if stream != "events":
         # Show the positions that times, or positions past the head, were resolved to.
         span = "as of event {as_of:,}" if stream == "state" else "from event {from:,} to {to:,}"
@@ -204,6 +206,8 @@ def summarize_event(kind: str, body: object) -> str:
         codes = [_get_text(finding, "code") for finding in findings[:3]] if isinstance(findings, list) else []
         parts = [", ".join(filter(None, codes)), _format_values(body, _ORIGIN_KEYS)]
         return "; ".join(filter(None, parts))
+    if kind == "branch.closed":
+        return f"{'merged' if body.get('merged') else 'deleted'} {_format_values(body, ('branch', 'merged_by'))}"
     if kind == "checkpoint.published":
         return f"events up to {escape_name(str(body.get('position')))}"
     if kind.startswith(("plan.", "run.", "rejection.")):

@@ -46,7 +46,7 @@ async def read_base(session: Session, binding_id: int, position: int | None = No
 
 
 @dataclass
-class Merge:
+class MergeReplay:
     """A merged branch whose log is being replayed.
 
     Attributes:

@@ -23,7 +23,7 @@ from ledger.ownership import ObjectOwnership
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.claims import Claim, ClaimChange
 from ledger.plan.model import PlannedOperation
-from ledger.projections.branches import Base, BaseBehindError, Merge, read_base
+from ledger.projections.branches import Base, BaseBehindError, MergeReplay, read_base
 from ledger.projections.names import Name, NodeIndex, list_peer_names
 from ledger.projections.page import Transaction
 from ledger.projections.plan_lines import iter_claim_changes, iter_operations, split_batches
@@ -126,7 +126,7 @@ async def fold_transfer(tx: Transaction, transfer: OwnershipTransferred, positio
         await batch.save()
 
 
-async def fold_run_end(tx: Transaction, run_id: str, position: int, merge: Merge | None) -> None:
+async def fold_run_end(tx: Transaction, run_id: str, position: int, merge: MergeReplay | None) -> None:
     """Put in force what a run has achieved in the attempt that ends at a position of its log."""
     run = await read_progress(tx, merge.binding_id if merge else tx.binding_id, run_id, position)
     if run is None:
@@ -158,7 +158,7 @@ class _RunEnd:
     _run: RunProgress
     _precedence: Precedence
     _base: Base | None
-    _merge: Merge | None
+    _merge: MergeReplay | None
 
     async def fold(self) -> None:
         if self._run.has_claims:
@@ -217,7 +217,7 @@ class _RunEnd:
             claim, forced = self._run.build_claim(change, previous=owned.claims.get(self._run.source, Claim()))
             self._set_claim(node_id, owned, change, claim, forced)
 
-    async def _merge_claims(self, merge: Merge, batch: _Batch, due: Mapping[str, ClaimChange]) -> None:
+    async def _merge_claims(self, merge: MergeReplay, batch: _Batch, due: Mapping[str, ClaimChange]) -> None:
         """Apply only what each claim changed on the branch, because the default branch may have changed the rest."""
         tx, source = self._tx, self._run.source
         inherited = await read_nodes(tx.session, tx.binding_id, due, merge.base_position, None)

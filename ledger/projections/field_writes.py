@@ -20,7 +20,7 @@ from ledger.events.catalog import OperationApplied, StoredEvent
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.model import PlannedOperation, RemovedObject, get_node_id
 from ledger.plan.records import get_removed_fields, observed_values
-from ledger.projections.branches import Merge
+from ledger.projections.branches import MergeReplay
 from ledger.projections.names import Name, NodeIndex, list_peer_names
 from ledger.projections.page import LoadedEvent, Transaction
 from ledger.projections.plan_lines import parse_operation
@@ -78,7 +78,7 @@ class _Result:
 
     binding_id: int
     event: StoredEvent
-    merge: Merge | None
+    merge: MergeReplay | None
     source: str
     checksum: str
     operation: PlannedOperation
@@ -142,7 +142,7 @@ class _Result:
         )
 
 
-async def fold_outcomes(tx: Transaction, entries: Sequence[LoadedEvent], merge: Merge | None) -> None:
+async def fold_outcomes(tx: Transaction, entries: Sequence[LoadedEvent], merge: MergeReplay | None) -> None:
     """Record consecutive outcomes, with the nodes and names that they are about."""
     results = await asyncio.to_thread(_parse_results, tx.binding_id, entries, merge)
     batches = groupby(results, lambda result: (result.event.run_id, result.operation.is_executed_delete))
@@ -154,7 +154,7 @@ async def fold_outcomes(tx: Transaction, entries: Sequence[LoadedEvent], merge: 
             await _fold_writes(tx, list(batch))
 
 
-def _parse_results(binding_id: int, entries: Iterable[LoadedEvent], merge: Merge | None) -> list[_Result]:
+def _parse_results(binding_id: int, entries: Iterable[LoadedEvent], merge: MergeReplay | None) -> list[_Result]:
     results = []
     for entry in entries:
         outcome = entry.outcome

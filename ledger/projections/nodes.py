@@ -20,7 +20,7 @@ from ledger.events.catalog import (
     RunStarted,
     SchemaRecorded,
 )
-from ledger.projections.branches import Merge
+from ledger.projections.branches import MergeReplay
 from ledger.projections.claims import OWNERSHIP_KINDS, fold_renames, fold_run_end, fold_transfer
 from ledger.projections.field_writes import fold_outcomes
 from ledger.projections.names import Name, NodeIndex
@@ -40,7 +40,7 @@ from ledger.projections.progress import RUN_END_KINDS, is_operation_id
 _FOLDED_KINDS = OUTCOME_KINDS | OWNERSHIP_KINDS | {"run.started"}
 
 
-async def fold_nodes(tx: Transaction, page: Page, merge: Merge | None = None) -> None:
+async def fold_nodes(tx: Transaction, page: Page, merge: MergeReplay | None = None) -> None:
     """Update the tables with the next page of events, which are the binding's own or those of a ``merge``."""
     entries = [entry for entry in page if entry.event.kind in _FOLDED_KINDS and entry.body is not None]
     for are_outcomes, group in groupby(entries, lambda entry: entry.event.kind in OUTCOME_KINDS):
@@ -51,7 +51,7 @@ async def fold_nodes(tx: Transaction, page: Page, merge: Merge | None = None) ->
                 await _fold_event(tx, entry, merge)
 
 
-async def _fold_event(tx: Transaction, entry: LoadedEvent, merge: Merge | None) -> None:
+async def _fold_event(tx: Transaction, entry: LoadedEvent, merge: MergeReplay | None) -> None:
     event, body = entry.event, entry.body
     position = merge.position if merge else event.position
     if isinstance(body, RunStarted):
@@ -77,7 +77,7 @@ async def _fold_merge(tx: Transaction, closed: BranchClosed, position: int) -> N
     opening = await read_page(tx.session, branch_id, closed.opened_position - 1, limit=1)
     if not opening:
         raise build_mismatch_error(tx.binding_id, position)
-    merge = Merge(branch_id, position)
+    merge = MergeReplay(branch_id, position)
     cursor = Cursor(closed.opened_position, opening[0].event.hash)
     while cursor.position < closed.head_position:
         limit = min(PAGE_SIZE, closed.head_position - cursor.position)

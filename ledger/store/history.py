@@ -63,6 +63,25 @@ class NameMatch(View):
         return self.name != self.node.name
 
 
+class Merge(View):
+    """The merge of a branch into the default branch."""
+
+    url: str
+    position: Position = Field(description="The event that recorded it, in the log of the default branch.")
+    branch: str
+    branch_binding_id: int
+    opened_position: Position = Field(description="The first merged event, in the log of the branch.")
+    head_position: Position = Field(description="The last merged event.")
+    merged_at: datetime = Field(description="If Infrahub did not tell, the time at which the merge was recorded.")
+    merged_by: str | None
+    proposal_id: str | None = Field(description="The Proposed Change through which it was merged, if any.")
+
+    @property
+    def proposal_url(self) -> str | None:
+        """The page of the Proposed Change."""
+        return self.proposal_id and f"{self.url}/proposed-changes/{self.proposal_id}"
+
+
 class NodeName(NamedTuple):
     """A present or former name of a node."""
 
@@ -80,6 +99,7 @@ class FieldWrite:
         peer_ids: For a relationship, the node id of each peer in ``new``, or None for a peer that is not known.
         confirmed: False if the outcome of the operation is unknown.
         repeats: The number of consecutive runs of the source that had to write this same value.
+        branch_position: For a merged write, its position in the branch's log. ``position`` is then the merge's.
     """
 
     node_id: str | None
@@ -95,6 +115,12 @@ class FieldWrite:
     peer_ids: list[str | None] | None = None
     confirmed: bool = False
     repeats: int = 1
+    branch_position: int = 0
+
+    @property
+    def order(self) -> tuple[int, int]:
+        """The place of its outcome among all that took effect on the binding."""
+        return self.position, self.branch_position
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,6 +176,7 @@ class Deletion:
     """A delete that removed a node or, unless it is ``confirmed``, may have."""
 
     position: int
+    branch_position: int
     run_id: str
     recorded_at: datetime
     confirmed: bool
@@ -227,13 +254,20 @@ class HistoryQueries:
         rows = await self._session.fetch_all("node_positions", binding_id, node_id, before, limit)
         return [row["position"] for row in rows]
 
-    async def list_attempts(self, binding_id: int, positions: Collection[int]) -> list[OutcomeRow]:
-        """Return the outcomes at these positions, newest first."""
+    async def list_attempts(
+        self, binding_id: int, positions: Collection[int], *, merged_into: int | None = None
+    ) -> list[OutcomeRow]:
+        """Return the outcomes at these positions, newest first. A run's approval may be in ``merged_into``."""
         attempts = []
-        for row in await self._session.fetch_all("attempts", binding_id, list(positions)):
+        for row in await self._session.fetch_all("attempts", binding_id, list(positions), merged_into):
             decoded = {name: _decode(row[name]) for name in ("line", "coverage", "approval", "resumption")}
             attempts.append(build_record(OutcomeRow, row, **decoded))
         return attempts
+
+    async def list_merges(self, binding_id: int, positions: Collection[int] | None = None) -> list[Merge]:
+        """Return the merges into a binding, or those at some positions, oldest first."""
+        rows = await self._session.fetch_all("merges", binding_id, None if positions is None else list(positions))
+        return [Merge(**row) for row in rows]
 
     async def list_attempts_without_node(
         self, binding_id: int, object_keys: Sequence[bytes] | None = None

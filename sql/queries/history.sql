@@ -113,7 +113,7 @@ order by o.position;
 
 -- name: attempts
 -- The outcomes at the positions $2, newest first, each with its run and the decisions that preceded it. An outcome
--- without rows in field_write comes with the lines of its plan.
+-- without rows in field_write comes with the lines of its plan. A proposed run was approved on the default branch $3.
 select o.position, o.recorded_at, o.outcome, o.rejected, o.action, o.run_id, o.operation_id, o.ordinal, o.attempt,
        o.source, r.actor, r.reason, o.error, o.message, o.node_id, o.kind, o.name, p.line, c.line as coverage,
        approval.signoff as approval, resumption.signoff as resumption
@@ -133,7 +133,8 @@ left join lateral (
 left join lateral (
     select body::jsonb || jsonb_build_object('at', recorded_at) as signoff
     from ledger.event
-    where (binding_id, run_id) = (o.binding_id, o.run_id) and kind = 'plan.approved' and position < o.position
+    where binding_id in ($1, $3) and run_id = o.run_id and kind = 'plan.approved'
+      and (binding_id <> $1 or position < o.position)
     order by position desc limit 1
 ) approval on true
 left join lateral (
@@ -147,47 +148,61 @@ left join lateral (
 where o.binding_id = $1 and o.position = any ($2::bigint[])
 order by o.position desc;
 
+-- name: merges
+-- The branches that were merged into binding $1 at the positions $2, or all of them, oldest first.
+select m.*, b.url from ledger.merge m join ledger.binding b on b.id = m.binding_id
+where m.binding_id = $1 and ($2::bigint[] is null or m.position = any ($2))
+order by m.position;
+
 -- name: writes_at
 -- The writes to node $2 at the positions $3.
-select node_id, field, position, action, run_id, source, recorded_at, old, new, peer_ids, confirmed, repeats
+select node_id, field, position, action, run_id, source, recorded_at, old, new, peer_ids, confirmed, repeats,
+       branch_position
 from ledger.field_write
 where binding_id = $1 and node_id = $2 and position = any ($3::bigint[])
 order by field;
 
 -- name: latest_writes
 -- For each field of the nodes $2, the last confirmed create or update up to position $3, and the writes after it.
-select node_id, field, position, action, run_id, source, recorded_at, old, new, peer_ids, confirmed, repeats
+select node_id, field, position, action, run_id, source, recorded_at, old, new, peer_ids, confirmed, repeats,
+       branch_position
 from (
     select *, max(position) filter (where confirmed and action <> 'unlink') over (partition by node_id, field) as latest
     from ledger.field_write
     where binding_id = $1 and node_id = any ($2::text[]) and position <= $3 and action <> 'delete'
 ) w
 where position >= coalesce(latest, 0)
-order by position, field;
+order by position, branch_position, field;
 
 -- name: written_links
--- The relationships that run $2 wrote or may have written, oldest first.
-select w.node_id, w.field, w.position, w.action, w.run_id, w.source, w.recorded_at, w.old, w.new, w.peer_ids,
-       w.confirmed, w.repeats
-from ledger.operation o
-cross join lateral (
-    -- The offset keeps this a lookup by node, even without statistics.
-    select * from ledger.field_write where (binding_id, node_id, position) = (o.binding_id, o.node_id, o.position)
-    offset 0
-) w
-where o.binding_id = $1 and o.run_id = $2 and w.peer_ids is not null
-order by w.position;
+-- The relationships that run $2 wrote or may have written, oldest first. It may have been merged from a branch.
+with write as (
+    select w.*
+    from ledger.operation o
+    cross join lateral (
+        -- The offset keeps this a lookup by node, even without statistics.
+        select * from ledger.field_write where (binding_id, node_id, position) = (o.binding_id, o.node_id, o.position)
+        offset 0
+    ) w
+    where o.binding_id = $1 and o.run_id = $2
+    union all
+    select * from ledger.field_write where binding_id = $1 and run_id = $2 and branch_position > 0 and action <> 'unlink'
+)
+select node_id, field, position, action, run_id, source, recorded_at, old, new, peer_ids, confirmed, repeats,
+       branch_position
+from write where peer_ids is not null
+order by position, branch_position;
 
 -- name: repeated_writes
 -- The last writes that were repeated at least $2 times, unless their source has since applied a run without them.
 select w.node_id, w.field, w.position, w.action, w.run_id, w.source, w.recorded_at, w.old, w.new, w.peer_ids,
-       w.confirmed, w.repeats
+       w.confirmed, w.repeats, w.branch_position
 from ledger.field_write w
 where w.binding_id = $1 and w.repeats > 1 and w.repeats >= $2
   and not exists (
       select from ledger.field_write later
       where (later.binding_id, later.node_id, later.field) = (w.binding_id, w.node_id, w.field)
-        and later.position > w.position and later.confirmed)
+        and (later.position, later.branch_position) > (w.position, w.branch_position) and later.confirmed)
   and not exists (
       select from ledger.run r
       where (r.binding_id, r.source) = (w.binding_id, w.source) and r.state = 'applied'
@@ -209,22 +224,31 @@ select n.node_id, written.identity,
        (select max(position) from ledger.operation
         where (binding_id, node_id) = (n.binding_id, n.node_id) and outcome = 'skipped' and position <= $3)
        as recorded_delete,
-       d.position, d.run_id, d.recorded_at, d.outcome = 'applied' as confirmed
+       d.position, d.branch_position, d.run_id, d.recorded_at, d.confirmed
 from ledger.node n
 left join lateral (
+    select position, branch_position from ledger.field_write
+    where (binding_id, node_id) = (n.binding_id, n.node_id) and confirmed and action in ('create', 'update')
+      and position <= $3
+    order by position desc, branch_position desc limit 1
+) w on true
+left join lateral (
     select known.identity
-    from ledger.operation o join ledger.node_name known using (binding_id, node_id, object_key)
-    where (o.binding_id, o.node_id) = (n.binding_id, n.node_id) and o.outcome = 'applied' and o.action <> 'delete'
-      and o.position <= $3
-    order by o.position desc limit 1
+    from ledger.operation o
+    join ledger.node_name known on (known.binding_id, known.node_id, known.object_key) = ($1, n.node_id, o.object_key)
+    -- The operation of a merged write is in the rows of its branch.
+    where o.binding_id = case w.branch_position when 0 then $1 else (
+              select branch_binding_id from ledger.merge where binding_id = $1 and position = w.position) end
+      and o.position = case w.branch_position when 0 then w.position else w.branch_position end
+    limit 1
 ) written on true
 left join lateral (
-    select position, run_id, recorded_at, outcome from ledger.operation
-    where binding_id = n.binding_id and position = coalesce(
-        case when n.deleted_position <= $3 then n.deleted_position end,
-        (select max(position) from ledger.field_write
-         where (binding_id, node_id) = (n.binding_id, n.node_id) and action = 'delete' and position <= $3))
-    limit 1
+    select position, 0 as branch_position, run_id, recorded_at, outcome = 'applied' as confirmed from ledger.operation
+    where (binding_id, position) = (n.binding_id, n.deleted_position) and position <= $3
+    union all
+    select position, branch_position, run_id, recorded_at, confirmed from ledger.field_write
+    where (binding_id, node_id) = (n.binding_id, n.node_id) and action = 'delete' and position <= $3
+    order by confirmed desc, position desc limit 1
 ) d on true
 where n.binding_id = $1 and n.node_id = any ($2::text[]);
 

@@ -24,6 +24,7 @@ from ledger.audit.verify import (
     Check,
     LogHead,
     PlanFiles,
+    PlanLoader,
     VerifyReport,
     load_plan_files,
     verify_binding,
@@ -104,7 +105,10 @@ class Log:
         async def load_plan(run_id: str) -> PlanFiles | None:
             return self.plans.get(run_id)
 
-        return asyncio.run(verify_log(self.head, iter_events(), load_plan, checkpoints=checkpoints, keys=keys))
+        async def read_log(head: LogHead) -> tuple[AsyncIterator[StoredEvent], PlanLoader]:
+            return iter_events(), load_plan
+
+        return asyncio.run(verify_log(self.head, read_log, checkpoints=checkpoints, keys=keys))
 
 
 @pytest.fixture(scope="module")
