@@ -286,7 +286,9 @@ class _Run:
 class _LogVerifier:
     """Checks events in order, and each run once it can have no more events."""
 
-    def __init__(self, head: LogHead, load_plan: PlanLoader, is_delivered: DeliveryCheck | None, keys: Sequence[PublicKey]) -> None:
+    def __init__(
+        self, head: LogHead, load_plan: PlanLoader, is_delivered: DeliveryCheck | None, keys: Sequence[PublicKey]
+    ) -> None:
         self.report = VerifyReport(**head.model_dump(include=set(LogHead.model_fields)))
         self.merges: dict[int, BranchClosed] = {}  # By position.
         self._chain = ChainVerifier(head.url, head.branch)
