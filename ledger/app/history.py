@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from ledger.app.context import Context
-from ledger.app.lookup import find_run_binding, parse_run_id, select_binding, select_bindings
+from ledger.app.lookup import find_run_binding, parse_run_id, select_binding, select_bindings, select_bindings_in_use
 from ledger.audit.bounds import Bound, resolve_lower_bound, resolve_upper_bound
 from ledger.audit.history import Blame, History, get_blame, get_history
 from ledger.audit.lookup import Identity, Selector, find_nodes, parse_selector, require_known_kind
@@ -86,7 +86,7 @@ async def history(
     """
     selector = parse_selector(terms)
     ledger = await context.get_existing_ledger()
-    rows = await select_bindings(ledger, url, branch)
+    rows = await select_bindings_in_use(ledger, url, branch)
     return [await get_history(ledger, node) for node in await _find_nodes(ledger, rows, selector)]
 
 
@@ -99,7 +99,7 @@ async def blame(
     """
     selector = parse_selector(terms)
     ledger = await context.get_existing_ledger()
-    rows = await select_bindings(ledger, url, branch)
+    rows = await select_bindings_in_use(ledger, url, branch)
     rows_by_id = {row.id: row for row in rows}
     blames = []
     for node in await _find_nodes(ledger, rows, selector):
@@ -157,7 +157,7 @@ async def state(
         NotFoundError: The kind or the object is not in the ledger.
     """
     ledger = await context.get_existing_ledger()
-    rows = await select_bindings(ledger, url, branch)
+    rows = await select_bindings_in_use(ledger, url, branch)
     await _catch_up(ledger, rows)
     await require_known_kind(ledger, [row.id for row in rows], kind)
     nodes = await _find_nodes(ledger, rows, selector) if selector else []

@@ -11,6 +11,7 @@ from ledger.core.binding import normalise_url
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, NotFoundError, UsageError
 from ledger.core.text import escape_text, with_close_match
 from ledger.plan.files import PLAN_DIRECTORY, require_run_id, unreadable_error
+from ledger.proposals import BRANCH_PREFIX
 from ledger.review.context import EndpointCount, PlanOrigin
 from producers.errors import RunDirectoryError
 from producers.run_directory import read_run_record
@@ -183,9 +184,17 @@ async def select_bindings(
     return matches
 
 
-async def select_binding(ledger: Ledger, url: str | None, branch: str | None, run_id: str | None = None) -> BindingRow:
-    """Return the only result of :func:`select_bindings`, or raise ``UsageError``."""
-    rows = await select_bindings(ledger, url, branch, run_id)
+async def select_bindings_in_use(ledger: Ledger, url: str | None, branch: str | None) -> list[BindingRow]:
+    """Return the matching bindings without empty logs, finished branches and proposals, unless only those match."""
+    rows = await select_bindings(ledger, url, branch)
+    closed = await ledger.list_closed_binding_ids()
+    in_use = [row for row in rows if row.head_position and row.id not in closed]
+    return [row for row in in_use if not row.branch.startswith(BRANCH_PREFIX)] or rows
+
+
+async def select_binding(ledger: Ledger, url: str | None, branch: str | None) -> BindingRow:
+    """Return the only result of :func:`select_bindings_in_use`, or raise ``UsageError``."""
+    rows = await select_bindings_in_use(ledger, url, branch)
     if len(rows) == 1:
         return rows[0]
     raise UsageError(

@@ -15,12 +15,15 @@ from ledger.app.plans import Plan
 from ledger.app.policy import predict_policy
 from ledger.app.submit import select_run_binding
 from ledger.approvals import list_approval_reasons
+from ledger.core.binding import DestinationBinding
 from ledger.core.errors import UnavailableError, UsageError
 from ledger.infrahub.mutations import derive_client_id
 from ledger.infrahub.reader import InfrahubReader
 from ledger.plan.manifest import decode_manifest, parse_manifest
 from ledger.plan.read import load_plan_artifact
+from ledger.proposals import get_branch_name
 from ledger.store.ledger import Ledger
+from ledger.store.log import BindingRow
 from producers.planner.request import LedgerState, PlanOptions, PlanRequest
 from producers.planner.run import PlannedRun, open_run
 from producers.revert.changes import StoredRun
@@ -31,13 +34,16 @@ from producers.revert.planning import make_revert_plan
 async def plan_revert(context: Context, run: str, target: Target = Target()) -> Plan:
     """Save the plan that undoes a run. Whatever has changed since is left out as a conflict.
 
+    A run on a branch that has been merged is undone on the default branch.
+
     Raises:
-        NotFoundError, UsageError: The run was never committed, or never started.
+        NotFoundError, UsageError: The run was never committed, never started, or left nothing to undo.
         UnavailableError: The run is queued or in progress.
     """
     ledger = await context.get_existing_ledger()
     run_id = parse_run_id(run)
-    row = await select_run_binding(context, run_id, target)
+    committed = await select_run_binding(context, run_id, target)
+    log, row = await _find_bindings(ledger, committed, run_id)
     destination = resolve_run_destination(context, row.binding, run, target)
     configuration = _find_configuration(context, run, target)
     async with read_destination(context.settings, destination) as reader:
@@ -45,7 +51,7 @@ async def plan_revert(context: Context, run: str, target: Target = Target()) -> 
             request = PlanRequest(
                 reader, context.settings.cache_dir, progress=lambda step: report(step.phase, step.done, step.total)
             )
-            planned = await save_revert_plan(ledger, row.id, run_id, request, configuration=configuration)
+            planned = await save_revert_plan(ledger, row.id, run_id, request, log=log, configuration=configuration)
         for warning in planned.warnings:
             context.reporter.warning(warning)
         for sync in await ledger.list_syncs():
@@ -56,6 +62,27 @@ async def plan_revert(context: Context, run: str, target: Target = Target()) -> 
         plan = describe_plan(planned)
         await _report_policy(context, plan, reader)
         return plan
+
+
+async def _find_bindings(ledger: Ledger, committed: BindingRow, run_id: str) -> tuple[BindingRow, BindingRow]:
+    """Return the binding whose log has the writes of a run, and the one on which they are now in effect."""
+    proposed = await ledger.get_binding(DestinationBinding(url=committed.url, branch=get_branch_name(run_id)))
+    log = proposed or committed
+    end = await ledger.find_branch_end(log.id, run_id)
+    if end is None and log.id != committed.id:
+        raise UsageError(
+            f"Run {run_id} has not been merged, so it has changed nothing on {committed.branch}.",
+            next_action="close its Proposed Change in Infrahub, or correct the source",
+        )
+    if end is None:
+        return log, log
+    if not end.merged:
+        raise UsageError(
+            f"Run {run_id} left nothing to revert, because its branch '{log.branch}' was deleted without a merge.",
+            next_action="list the other runs with `apply-ledger runs`",
+        )
+    [base] = [row for row in await ledger.list_bindings() if row.id == end.base_binding_id]
+    return log, base
 
 
 async def _report_policy(context: Context, plan: Plan, reader: InfrahubReader) -> None:
@@ -70,19 +97,29 @@ async def _report_policy(context: Context, plan: Plan, reader: InfrahubReader) -
 
 
 async def save_revert_plan(
-    ledger: Ledger, binding_id: int, run_id: str, request: PlanRequest, *, configuration: str | None = None
+    ledger: Ledger,
+    binding_id: int,
+    run_id: str,
+    request: PlanRequest,
+    *,
+    log: BindingRow | None = None,
+    configuration: str | None = None,
 ) -> PlannedRun:
-    """Save the inverse plan of a run. This sets the options and the ledger state of ``request`` itself."""
-    artifact = await ledger.get_artifact(binding_id, run_id)
+    """Save the inverse plan of a run. This sets the options and the ledger state of ``request`` itself.
+
+    ``log`` is the branch that has the run, if that was merged into ``binding_id``.
+    """
+    log_id = log.id if log else binding_id
+    artifact = await ledger.get_artifact(log_id, run_id)
     # Take the revision first, so that resuming the run makes this plan stale.
     revision = await ledger.get_source_revision(binding_id, artifact.source) if artifact else None
-    history = await _read_ended_run(ledger, binding_id, run_id)
+    history = await _read_ended_run(ledger, log_id, run_id)
     if artifact is None or not history.started:
         raise UsageError(
             f"Run {run_id} never started, so there is nothing to revert.",
             next_action="list the runs with `apply-ledger runs`",
         )
-    binding = request.reader.binding
+    binding = log.binding if log else request.reader.binding
     stored = StoredRun(
         ledger,
         binding_id,
@@ -90,9 +127,9 @@ async def save_revert_plan(
         outcomes={**dict.fromkeys(history.in_doubt), **history.node_ids},
         derive_id=lambda operation_id: derive_client_id(binding, run_id=run_id, operation_id=operation_id),
     )
-    ownership = await OwnershipHistory.load(
-        ledger, binding_id, artifact.source, run_id, list(history.node_ids.values())
-    )
+    await ledger.wait_for_ownership(log_id)
+    around_run = await ledger.read_run_ownership(log_id, run_id, list(history.node_ids.values()))
+    ownership = await OwnershipHistory.load(ledger, binding_id, artifact.source, around_run)
     state = LedgerState(position=ownership.now.position, revision=revision)
     request = replace(request, options=PlanOptions(continue_on_error=True), ledger=state)
     with open_run(artifact.source, request) as run:

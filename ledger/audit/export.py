@@ -77,8 +77,10 @@ async def export_binding(
         _make_empty_folder(folder)
         log_folders = [folder]
         for branch in find_merged_heads(row.url, await _write_log(ledger, head, folder, progress)):
-            log_folders.append(_get_branch_folder(folder, branch))
-            await _write_log(ledger, branch, log_folders[-1], progress)
+            branch_folder = _get_branch_folder(folder, branch)
+            _make_empty_folder(branch_folder)
+            await _write_log(ledger, branch, branch_folder, progress)
+            log_folders.append(branch_folder)
         plan_folders = [plan for log in log_folders for plan in sorted(log.glob("plans/*"))]
         checkpoint = await _export_checkpoint(ledger, row, folder)
         await asyncio.to_thread(_write_tables, log_folders, plan_folders)
@@ -146,7 +148,6 @@ async def _write_log(ledger: Ledger, head: LogHead, folder: Path, progress: Prog
     """Write the events and the plans of one log, and return its merges."""
     events, load_plan = await read_stored_log(ledger, head)
     merges = []
-    folder.mkdir(parents=True, exist_ok=True)
     with (folder / EVENTS_FILE).open("wb") as file:
         async for event in events:
             file.write(encode_event_line(event))

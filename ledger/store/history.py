@@ -82,6 +82,13 @@ class Merge(View):
         return self.proposal_id and f"{self.url}/proposed-changes/{self.proposal_id}"
 
 
+class BranchEnd(NamedTuple):
+    """Whether a branch was merged or deleted, and the binding of the default branch, which has recorded that."""
+
+    merged: bool
+    base_binding_id: int
+
+
 class NodeName(NamedTuple):
     """A present or former name of a node."""
 
@@ -208,7 +215,7 @@ class HistoryQueries:
         """Return the present and former names that pass every filter, best first.
 
         Args:
-            binding_ids: The bindings to search, or None for all.
+            binding_ids: The bindings to search, or None for all but merged and deleted branches.
             kind: The kind of the objects.
             key: The object key of the name.
             name_parts: Texts that the name contains, in any case. A name that consists of them comes first.
@@ -263,6 +270,15 @@ class HistoryQueries:
             decoded = {name: _decode(row[name]) for name in ("line", "coverage", "approval", "resumption")}
             attempts.append(build_record(OutcomeRow, row, **decoded))
         return attempts
+
+    async def list_closed_binding_ids(self) -> set[int]:
+        """Return the bindings of the branches that were merged or deleted."""
+        return {row["binding_id"] for row in await self._session.fetch_all("closed_bindings")}
+
+    async def find_branch_end(self, binding_id: int, run_id: str) -> BranchEnd | None:
+        """Return what became of the branch on which a run started, or None if it is open or is no branch."""
+        row = await self._session.fetch_one("branch_of_run", binding_id, run_id)
+        return None if row is None or row["merged"] is None else BranchEnd(*row)
 
     async def list_merges(self, binding_id: int, positions: Collection[int] | None = None) -> list[Merge]:
         """Return the merges into a binding, or those at some positions, oldest first."""

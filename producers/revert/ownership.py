@@ -42,11 +42,10 @@ class OwnershipHistory:
         self._new_ids = {old_id: node_id for node_id, owned in restored.objects.items() for old_id in owned.former_ids}
 
     @classmethod
-    async def load(cls, ledger: Ledger, binding_id: int, source: str, run_id: str, written: Collection[str]) -> Self:
-        """Read the ownership before and after a run. ``written`` has the ids of the nodes that it wrote."""
+    async def load(cls, ledger: Ledger, binding_id: int, source: str, run: RunOwnership) -> Self:
+        """Read the present ownership. ``run`` must include the nodes that the run wrote."""
         await ledger.wait_for_ownership(binding_id)
         restored = await ledger.read_ownership(binding_id, await ledger.list_restored_node_ids(binding_id))
-        run = await ledger.read_run_ownership(binding_id, run_id, written)
         return cls(ledger, binding_id, source, run, restored)
 
     async def fetch(self, node_ids: Collection[str]) -> None:

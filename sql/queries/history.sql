@@ -5,8 +5,9 @@
 -- that name are listed as an object without a node id.
 
 -- name: match_names
--- Up to $7 present or former names in the bindings $1. Each filter may be null: the kind $2, the object key $3, LIKE
--- patterns for the name $4 and LIKE patterns for the identity $5. Names that are $6, or end with it, come first.
+-- Up to $7 present or former names in the bindings $1, or in all but merged and deleted branches. Each filter may be
+-- null: the kind $2, the object key $3, LIKE patterns for the name $4 and LIKE patterns for the identity $5. Names that
+-- are $6, or end with it, come first.
 with name as not materialized (
     select binding_id, node_id, object_key, kind, name, search_name, identity, position from ledger.node_name
     union all
@@ -31,7 +32,8 @@ with name as not materialized (
     select *, case when search_name = $6 then 0 when right(search_name, length($6) + 3) = ' / ' || $6 then 1 else 2 end
            as rank
     from name
-    where ($1::bigint[] is null or binding_id = any ($1))
+    where (binding_id = any ($1::bigint[])
+           or $1 is null and binding_id not in (select binding_id from ledger.present_life where is_closed))
       and ($2::text is null or kind = $2)
       and ($3::bytea is null or object_key = $3)
       and ($4::text[] is null or search_name like all ($4))
@@ -147,6 +149,17 @@ left join lateral (
 ) resumption on true
 where o.binding_id = $1 and o.position = any ($2::bigint[])
 order by o.position desc;
+
+-- name: closed_bindings
+-- The branches that were merged or deleted, unless their name is in use again.
+select binding_id from ledger.present_life where is_closed;
+
+-- name: branch_of_run
+-- The end of the branch on which run $2 of binding $1 started. `merged` is null while it is open.
+select merged, base_binding_id from ledger.branch_life
+where binding_id = $1 and opened_position < (
+    select position from ledger.event where binding_id = $1 and run_id = $2 and kind = 'run.started')
+order by opened_position desc limit 1;
 
 -- name: merges
 -- The branches that were merged into binding $1 at the positions $2, or all of them, oldest first.
