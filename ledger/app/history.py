@@ -128,6 +128,8 @@ async def replay(
     for row in rows:
         lower = max(where.after, await resolve_lower_bound(ledger, row, where.start))
         upper = await resolve_upper_bound(ledger, row, where.end)
+        if lower >= upper:
+            continue
         if where.selector:
             ranges = await _list_outcome_ranges(ledger, [node for node in nodes if node.binding_id == row.id])
             ranges = [item for item in ranges if lower < item.position <= upper]

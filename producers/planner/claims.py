@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator, Set
 
+from ledger.core.text import format_count
 from ledger.infrahub.objects import PeerPointer
 from ledger.plan.canonical import canonical_operation_id, same_bytes
 from ledger.plan.claims import Claim, ClaimChange
@@ -59,12 +60,19 @@ class _ClaimBuilder:
         self._links: dict[ObjectId, dict[str, str]] = defaultdict(dict)
         self._peer_lists: dict[ObjectId, dict[str, list[str]]] = defaultdict(dict)
         self._collect_links(problems)
+        # These nodes may have been created after the fork, so a merge must not release them.
+        self._unseen = self._claims.own.intersection(self._claims.inherited).difference(context.destination.nodes)
+        if self._unseen and self._create_ids:
+            problems.warnings.append(
+                f"This branch lacks {format_count(len(self._unseen), 'object')} that this source has on the default "
+                "branch. Rebase it first, or the plan may create duplicates."
+            )
 
     def iter_changes(self) -> Iterator[ClaimChange]:
         """Yield a change for each claim that is new, different or released, or that takes over a field."""
         for object_id in dict.fromkeys([*self._objects, *self._links, *self._claims.own]):
-            if object_id in self._claims.inherited and object_id not in self._context.destination.nodes:
-                continue  # It may have been created after the fork, so a merge must not release it.
+            if object_id in self._unseen:
+                continue
             previous = self._claims.get_own_claim(object_id)
             claim = self._decide_claim(object_id, previous)
             shared_fields = self._list_shared_fields(object_id)

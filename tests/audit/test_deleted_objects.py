@@ -76,12 +76,12 @@ class Scene:
         return await get_blame(self.real.ledger, history.node)
 
     async def read_state(self) -> dict[str, dict[str, Any]]:
-        (row,) = await self.real.ledger.list_bindings()
+        (row,) = [row for row in await self.real.ledger.list_bindings() if row.head_position]
         states = await list_states(self.real.ledger, row.id, row.head_position)
         return {state.identity["name"]: state.to_dict() for state in states}
 
     async def diff(self, first: int, second: int) -> dict[str, str]:
-        (row,) = await self.real.ledger.list_bindings()
+        (row,) = [row for row in await self.real.ledger.list_bindings() if row.head_position]
         changes = await list_state_changes(self.real.ledger, row.id, first, second)
         return {item.after.node.name: item.change for item in changes}
 
