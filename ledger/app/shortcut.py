@@ -20,6 +20,8 @@ from typing import Any, Self
 from pydantic import AwareDatetime, BaseModel, SecretStr
 from pydantic_core import to_jsonable_python
 
+from consumers.writer.branches import find_endings
+from consumers.writer.proposal_endings import find_proposal_endings
 from ledger.app.context import Context
 from ledger.app.destinations import get_schema_cache, open_infrahub_connector
 from ledger.app.inputs import ResolvedSource
@@ -196,6 +198,10 @@ class Shortcut:
             return "the source has changed"
         if await self._has_ledger_changed(saved, revisions):
             return "the ledger has changed"
+        ledger = await self.context.get_ledger()
+        # Planning records these. Without an open proposal or branch in the ledger, they send no request.
+        if await find_proposal_endings(ledger, reader.branches) or await find_endings(ledger, reader.branches):
+            return "a proposal or a branch has ended"
         # A write that is left out is always a problem, so a plan without problems saves these queries.
         if saved.plan.findings and saved.postponed != await self._list_postponed():
             return "a retry is due"

@@ -97,7 +97,7 @@ async def test_shortcut_reads_no_objects_and_leaves_no_files(site: Installation)
 
     status = await site.sync()
 
-    assert queries.fired == 2  # The branch, and the revisions of all kinds.
+    assert queries.fired == 3  # The branch, whether it has ended, and the revisions of all kinds.
     assert set(site.cli.folder.rglob("*")) == files
     assert status.state == "in_sync"
     assert status.last_success != before.last_success
