@@ -146,6 +146,13 @@ MUTANTS = (
         "tests/schedules/test_shortcut.py::test_full_read_is_made_when_it_is_due_or_requested",
     ),
     Mutant(
+        "the shortcut ignores a closed proposal",
+        "ledger/app/shortcut.py",
+        "if await find_proposal_endings(ledger, reader.branches) or ",
+        "if ",
+        "tests/schedules/test_shortcut_proposals.py::test_open_proposal_is_repeated_until_it_ends",
+    ),
+    Mutant(
         "the shortcut outlives a plan",
         "producers/planner/run.py",
         "(sync_dir / SHORTCUT_FILE).unlink(missing_ok=True)",
