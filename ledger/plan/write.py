@@ -120,8 +120,7 @@ def _encode_header(header: PlanHeader) -> dict[str, Any]:
 
 def _encode_coverage(coverage: Iterable[CoverageLine]) -> bytes:
     ordered = sorted(coverage, key=lambda line: line.order)
-    changed = [line for line in ordered if line.action != "none" or line.conflicts]
-    raise_for_findings(check_unique_resources(changed))  # As the writer will.
+    raise_for_findings(check_unique_resources(ordered))
     buffer = io.BytesIO()  # Joining a list of the lines would take twice the memory.
     buffer.writelines(line.line() for line in ordered)
     return buffer.getvalue()

@@ -11,7 +11,7 @@ import pytest
 from ledger.core.errors import ApplyLedgerError
 from ledger.infrahub.errors import IncompleteExtractionError
 from ledger.infrahub.objects import FieldSelection, ObservedObject, PeerPointer
-from ledger.plan.errors import UnserializablePayloadValueError
+from ledger.plan.errors import SchemaMismatchError, UnserializablePayloadValueError
 from producers.errors import PlanRefusedError, SourceUnreadableError
 from producers.planner.request import PlanOptions, PlanRequest
 from producers.planner.sync import make_plan
@@ -190,6 +190,13 @@ async def test_unserializable_destination_value_names_object(tmp_path: Path) -> 
     with pytest.raises(UnserializablePayloadValueError) as caught:
         await plan(write_config(tmp_path, {"tags": []}, [TAGS]), destination, tmp_path)
     assert caught.value.checked == f"the value of BuiltinTag.name at the destination, id {tag.id}"
+
+
+async def test_destination_value_that_its_snapshot_would_alter_names_object(tmp_path: Path) -> None:
+    destination = FakeDestination(namespaces=())
+    tag = destination.add("BuiltinTag", name=5)
+    with pytest.raises(SchemaMismatchError, match=f"BuiltinTag.name .* id {tag.id}"):
+        await plan(write_config(tmp_path, {"tags": []}, [TAGS]), destination, tmp_path)
 
 
 async def test_destination_object_without_identity_is_skipped(tmp_path: Path) -> None:

@@ -11,7 +11,7 @@ from typing import Any
 from ledger.core.binding import DestinationBinding
 from ledger.plan.canonical import canonical_json_bytes, operation_id
 from ledger.plan.claims import ClaimChange
-from ledger.plan.coverage import CoverageLine, check_unique_resources
+from ledger.plan.coverage import CoverageLine
 from ledger.plan.files import MANIFEST_FILE, OPERATIONS_FILE
 from ledger.plan.manifest import PlanHeader, PlanManifest, SourceSnapshotRecord, plan_checksum
 from ledger.plan.model import Action, PlannedOperation
@@ -31,9 +31,7 @@ BINDING = DestinationBinding(url="http://infrahub.example:8000", branch="main")
 def read_coverage(run_dir: Path) -> list[CoverageLine]:
     """Return the changed lines of a plan's coverage report, and then the unchanged ones."""
     artifact = load_plan_artifact(run_dir)
-    lines = [*(artifact.coverage or ()), *artifact.unchanged]
-    assert check_unique_resources(lines) == []
-    return lines
+    return [*(artifact.coverage or ()), *artifact.unchanged]
 
 
 def golden_copy(name: str, target: Path) -> Path:
