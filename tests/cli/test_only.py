@@ -60,3 +60,14 @@ def test_approved_partial_delete_does_not_confirm_changed_settings(cli: CommandL
     cli.expect(0, "approve", held, "--reason", "gone")
     assert [hold["cause"] for hold in cli.sync("--prune", code=7)["plan"]["holds"]] == ["source_changed"]
     assert cli.mutations() == 6
+
+
+def test_request_whose_changes_need_each_other_stays_whole(cli: CommandLine) -> None:
+    cli.declare('require_approval = "always"')
+    cli.source({"name": "top"}, {"name": "below", "parent": "top"})
+    parent = "      - {name: parent_group, mapping: parent, reference: BuiltinTag}\n"
+    (cli.folder / "config.yml").write_text((CONFIGURATION + parent).replace("BuiltinTag", "OrganizationTenantGroup"))
+    request = cli.sync(code=7)["held_run"]["run_id"]
+    (top,) = cli.sync("--only", "top", code=7)["plan"]["selected"]
+    assert (top["outcome"], request in top["reason"]) == ("held", True)
+    assert cli.sync(code=7)["held_run"]["run_id"] == request
