@@ -206,7 +206,7 @@ async def test_configuration_ends_the_shortcut(site: Installation, monkeypatch: 
     for _ in range(2):
         assert not await takes_shortcut(site, options=replace(PRUNE, only=("BuiltinTag",)))
     await settle(site)
-    assert not (await site.app.sync("config.yml", PRUNE, policy=Policy(deliver="proposed_change"))).shortcut
+    assert not (await site.app.sync("config.yml", PRUNE, policy=Policy(on_crash="stop"))).shortcut
 
 
 @pytest.mark.slow
