@@ -127,7 +127,7 @@ class HandEdits:
         cached, full = await self.plan(), await self.plan(use_cache=False)
         assert (cached.destination_read, full.destination_read) == (expected_read, "full")
         assert operations(cached) == operations(full)
-        first, second = (list(read_raw_artifact(run.run_dir).coverage_lines or ()) for run in (cached, full))
+        first, second = (list(read_raw_artifact(run.run_dir).iter_coverage()) for run in (cached, full))
         assert first == second
         assert cached.manifest.delete_operations_computed
 
