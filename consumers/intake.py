@@ -8,7 +8,7 @@ refused. After any error it gives up its consumer. The service then starts a new
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 
 import structlog
 from aiokafka import AIOKafkaConsumer, ConsumerRebalanceListener, ConsumerRecord, TopicPartition
@@ -38,10 +38,12 @@ _Batches = dict[TopicPartition, list[ConsumerRecord[bytes, bytes]]]
 class Intake:
     """Stores the commits for the declared destinations, and records every other message as refused."""
 
-    def __init__(self, settings: KafkaSettings, ledger: Ledger, bindings: Iterable[DestinationBinding]) -> None:
+    def __init__(
+        self, settings: KafkaSettings, ledger: Ledger, is_declared: Callable[[DestinationBinding], bool]
+    ) -> None:
         self._settings = settings
         self._ledger = ledger
-        self._bindings_by_key = {encode_key(binding): binding.normalised() for binding in bindings}
+        self._is_declared = is_declared
 
     async def run(self, on_ready: Callable[[], None]) -> None:
         """Consume the commit topic until cancelled. Call ``on_ready`` after each successful poll.
@@ -84,8 +86,7 @@ class Intake:
 
     async def _submit(self, message: Message) -> None:
         commit = decode_commit(message)
-        binding = self._bindings_by_key.get(encode_key(commit.binding))
-        if binding is None:
+        if not self._is_declared(commit.binding):
             raise RefusalError(
                 f"Destination {commit.binding.normalised()} is not declared in the worker's settings.",
                 checked="the commit's destination",
@@ -94,7 +95,7 @@ class Intake:
                 next_action="declare the destination, or commit to its declared URL instead of an alias",
             )
         with span("intake", parent=commit.traceparent, attributes={"apply_ledger.run_id": commit.run_id}):
-            binding_id = await self._ledger.register_binding(binding)
+            binding_id = await self._ledger.register_binding(commit.binding)
             await self._ledger.submit_commit(binding_id, commit)
 
     async def _refuse(self, message: Message, location: MessageLocation, error: ApplyLedgerError) -> None:
@@ -110,8 +111,8 @@ class Intake:
             }
             findings.append(finding.model_copy(update=details))
 
-        declared = self._bindings_by_key.get(message.key or b"")
-        binding = None if declared is None else await self._ledger.get_binding(declared)
+        declared = [row for row in await self._ledger.list_bindings() if self._is_declared(row.binding)]
+        binding = next((row for row in declared if encode_key(row.binding) == message.key), None)
         is_new = await self._ledger.refuse_message(location, digest=digest.digest(), findings=findings, binding=binding)
         if is_new:
             _log.warning("message refused", location=str(location), error=error.message)

@@ -376,6 +376,12 @@ language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 begin
     -- A conflicting insert would use up an ID on every call.
     if not exists (select from ledger.binding where url = p_url and branch = p_branch) then
+        -- A committer can add a branch that a worker covers, but not a server.
+        if not pg_has_role(coalesce(nullif(current_setting('role'), 'none'), session_user), 'ledger_writer', 'member')
+           and not pg_has_role(session_user, 'ledger_owner', 'member')
+           and not exists (select from ledger.worker where p_url || ' [*]' = any(serves)) then
+            raise exception 'no worker serves this destination' using errcode = 'insufficient_privilege';
+        end if;
         perform ledger.require_durable_commit();
         insert into ledger.binding (url, branch) values (p_url, p_branch) on conflict (url, branch) do nothing;
     end if;
@@ -506,6 +512,11 @@ create index inbox_by_run on ledger.inbox (binding_id, run_id, inbox_id);
 create index inbox_commit_by_time on ledger.inbox (received_at, binding_id, inbox_id) where kind = 'commit';
 create index inbox_commit_by_plan on ledger.inbox (plan_checksum) where kind = 'commit';
 create index inbox_commit_by_source on ledger.inbox (binding_id, source) where kind = 'commit';
+
+-- The bindings whose branch was merged or deleted, and that have nothing left to do.
+create view ledger.finished_branch as
+select binding_id from ledger.present_life life
+where is_closed and not exists (select from ledger.inbox where binding_id = life.binding_id and state = 'open');
 
 create function ledger.refuse_command_change() returns trigger
 language plpgsql as $$
@@ -1957,8 +1968,8 @@ begin
         ledger.projection_cursor, ledger.run, ledger.operation, ledger.node, ledger.node_name, ledger.field_write,
         ledger.ownership
         to ledger_projector, ledger_writer;
-    grant execute on function ledger.submit_checked, ledger.decide_plan, ledger.pause_source, ledger.record_pass
-        to ledger_committer;
+    grant execute on function ledger.submit_checked, ledger.decide_plan, ledger.pause_source, ledger.record_pass,
+        ledger.register_binding to ledger_committer;
     for v_function in select oid from pg_proc where pronamespace = 'ledger'::regnamespace and prosecdef loop
         execute format('grant execute on function %s to ledger_writer', v_function);
     end loop;

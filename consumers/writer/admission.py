@@ -22,6 +22,7 @@ from ledger.core.errors import ErrorGroup, Finding, RefusalError, Remedy
 from ledger.core.schema import DestinationSchema
 from ledger.events.catalog import ApprovalRequested
 from ledger.events.commit import Delivery, PlanCommit, Policy
+from ledger.infrahub.branches import BranchClient
 from ledger.infrahub.destination import OpenDestination
 from ledger.infrahub.write_surface import PlannedWriteDestination
 from ledger.plan.describe import SecretFields, format_object
@@ -42,6 +43,7 @@ class AdmittedPlan:
         observed: The values that the plan's updates replace, if they are partial.
         notes: A note for the outcome of each create whose object already exists, by operation id.
         freshness: Checks the destination again during the run.
+        branches: Tells when a merge that blocks the run's writes has ended.
     """
 
     artifact: PlanArtifact
@@ -50,6 +52,7 @@ class AdmittedPlan:
     observed: ObservedValues | None
     notes: Mapping[str, str]
     freshness: FreshnessMonitor
+    branches: BranchClient | None = None
 
 
 def read_committed_plan(root: Path, commit: PlanCommit) -> RawPlanArtifact:
@@ -138,7 +141,8 @@ class Admission:
         if artifact.manifest.lineage and self.destination.with_lineage:
             writes = self.destination.with_lineage(artifact.manifest.lineage)
         observed = artifact.read_observed()
-        return AdmittedPlan(artifact, writes, self.destination.schema, observed, ownership.notes, self.freshness)
+        schema, branches = self.destination.schema, self.destination.branches
+        return AdmittedPlan(artifact, writes, schema, observed, ownership.notes, self.freshness, branches)
 
     def _check_files(self, raw: RawPlanArtifact) -> tuple[PlanArtifact | None, list[Finding]]:
         """Run the checks that need only the plan's bytes, its commit and the schema."""

@@ -25,6 +25,7 @@ from consumers.writer.outcomes import (
     classify_exception,
     classify_failure,
     find_response_problem,
+    has_met_merge,
 )
 from ledger.core import tracing
 from ledger.core.errors import ApplyLedgerError, Finding
@@ -55,6 +56,10 @@ class RemainderRefused(Exception):
         self.findings = findings
 
 
+class MergeInProgress(Exception):
+    """A write met a merge. Every outcome is recorded, and the caller must admit the run again after the merge."""
+
+
 class ApplyLoop:
     """Applies the remaining operations of an admitted plan, after ``run.started`` or ``run.resumed`` is recorded."""
 
@@ -71,6 +76,7 @@ class ApplyLoop:
         self._history = log.history
         self._keeper = log.keeper
         self._settings = log.keeper.settings
+        self._branches = plan.branches
         self._peers = plan.destination.new_peer_resolver()
         self._started_at = read_clock()
         self._may_have_sent = False
@@ -80,6 +86,7 @@ class ApplyLoop:
 
         Raises:
             RemainderRefused: The destination has changed during the run.
+            MergeInProgress: The run stays open.
             StoreError, LeaseLostError: This process cannot record anything more.
             DestinationUnavailableError, LeaseExpiringError: A check could not be made. The run stays open.
             CancelledError: An operation in flight was recorded as unknown. Without one, the run stays open.
@@ -92,7 +99,7 @@ class ApplyLoop:
         except ShutdownRequested:
             await self._log.flush()
             return "left_open"
-        except (RemainderRefused, StoreError, LeaseLostError):
+        except (RemainderRefused, MergeInProgress, StoreError, LeaseLostError):
             raise
         except BaseException as exception:  # Includes cancellation.
             is_postponed = self._log.in_flight is None and isinstance(exception, TRANSIENT_READ_ERRORS)
@@ -123,6 +130,10 @@ class ApplyLoop:
             await self._begin(attempt, operation)  # One transaction: the last outcome and the new marker.
             outcome = await self._send(operation)
             self._log.add_outcome(attempt, outcome)
+            if has_met_merge(outcome):
+                await self._log.flush()
+                await self._wait_for_merge()
+                raise MergeInProgress
 
             unknown_outcomes = self._history.count_unknown_since_start(operation_id)
             has_attempts_left = unknown_outcomes < self._settings.max_converge_attempts
@@ -168,6 +179,15 @@ class ApplyLoop:
             self._report_progress("settling", seconds)
             await self._control.sleep(min(seconds, self._settings.poll_interval))
             await self._control.raise_if_requested()
+
+    async def _wait_for_merge(self) -> None:
+        """Wait at least once, because Infrahub blocks writes a little longer than it shows a branch as merging."""
+        while True:
+            self._report_progress("merging")
+            await self._control.sleep(self._settings.poll_interval)
+            await self._wait_until_settled()
+            if self._branches is None or not await self._control.read(self._branches.is_merging):
+                return
 
     async def _check(self, check: Callable[[], Awaitable[list[Finding]]]) -> None:
         # With the last outcome recorded, a crash or an outage during the read leaves nothing in doubt (G4).
@@ -221,7 +241,7 @@ class ApplyLoop:
             omitted_fields=list(find_unsent_nulls(operation, self._plan.schema.kinds[operation.kind])),
         )
 
-    def _report_progress(self, phase: Literal["applying", "settling"], seconds: float = 0.0) -> None:
+    def _report_progress(self, phase: Literal["applying", "settling", "merging"], seconds: float = 0.0) -> None:
         total = len(self._plan.artifact.operations)
         self._keeper.hooks.on_progress(WriterProgress(phase, self._history.run_id, self._history.done, total, seconds))
 

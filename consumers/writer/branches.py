@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
@@ -62,7 +62,12 @@ async def find_endings(ledger: Ledger, branches: BranchClient) -> list[Ending]:
 
 
 async def record_endings(
-    ledger: Ledger, branches: BranchClient, claim: BranchClaimer | None, *, ignored_id: str | None = None
+    ledger: Ledger,
+    branches: BranchClient,
+    claim: BranchClaimer | None,
+    *,
+    ignored_id: str | None = None,
+    on_wait: Callable[[str], None] | None = None,
 ) -> None:
     """Return once every merge and deletion of a server's branches, and the end of every proposal, is recorded.
 
@@ -71,6 +76,7 @@ async def record_endings(
         branches: A client for any branch of the server.
         claim: Takes the lease of one of its branches. Without it, this waits for a worker to do the recording.
         ignored_id: The id of the branch that the caller is writing to. Proposals do not concern such a caller.
+        on_wait: Receives the name of the branch when this first has to wait.
 
     Raises:
         UnavailableError: A merge did not finish, or a lease was not released, in time.
@@ -96,6 +102,9 @@ async def record_endings(
                 f"The end of branch '{first.branch}' is not recorded yet.",
                 next_action="try again when Infrahub has finished merging and `apply-ledger runs` shows no open run",
             )
+        if on_wait is not None:
+            on_wait(first.branch)
+            on_wait = None
         await asyncio.sleep(POLL_SECONDS)
 
 

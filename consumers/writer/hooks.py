@@ -14,7 +14,7 @@ from ledger.events.catalog import NewEvent
 class WriterProgress:
     """The progress of a run: ``done`` of ``total`` operations. ``seconds`` is what is left of a settle period."""
 
-    phase: Literal["applying", "settling"]
+    phase: Literal["applying", "settling", "merging"]
     run_id: str
     done: int
     total: int

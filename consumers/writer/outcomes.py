@@ -76,6 +76,11 @@ def can_retry(outcome: Outcome) -> bool:
     return isinstance(outcome, OperationUnknown) and outcome.remedy is Remedy.RETRY
 
 
+def has_met_merge(outcome: Outcome) -> bool:
+    """Return whether Infrahub turned a write away because a merge was in progress."""
+    return isinstance(outcome, OperationUnknown) and outcome.server_code == "MERGE_IN_PROGRESS"
+
+
 def _build_unknown(
     error: str, reason: str, *, sent: bool = True, next_action: str = _CHECK_THEN_RESUME
 ) -> OperationUnknown:

@@ -16,6 +16,7 @@ from ledger.events.policy import ApprovalRules
 from ledger.ownership import resolve_precedence
 from ledger.plan.read import PlanArtifact
 from ledger.store.ledger import Ledger
+from ledger.store.log import BindingRow
 
 _log = structlog.get_logger(__name__)
 
@@ -27,8 +28,12 @@ def needs_schema(settings: WriterSettings) -> bool:
     return settings.precedence is not None and settings.precedence.needs_schema
 
 
-async def record_policy(ledger: Ledger, keeper: LeaseKeeper, schema: DestinationSchema) -> PolicyChanged:
+async def record_policy(
+    ledger: Ledger, keeper: LeaseKeeper, schema: DestinationSchema, base: BindingRow | None = None
+) -> PolicyChanged:
     """Append ``policy.changed`` if the settings or schedules differ from the record, and return the policy in force.
+
+    ``base`` is the binding of the default branch, if this is the writer of another.
 
     Raises:
         ConfigurationError: The settings do not match the schema.
@@ -40,10 +45,10 @@ async def record_policy(ledger: Ledger, keeper: LeaseKeeper, schema: Destination
         "max_deletes": settings.max_deletes,
         "require_approval": settings.require_approval,
         "deliver": settings.deliver,
-        "approve_deletes": await ledger.list_approve_deletes(lease.binding_id),
     }
     position, recorded = await ledger.get_last_policy(lease.binding_id)
-    policy = recorded.model_copy(update={name: value for name, value in declared.items() if value is not None})
+    inherited = await ledger.read_policy(lease.binding_id, base.id if base and settings.inherits_policy else None)
+    policy = inherited.model_copy(update={name: value for name, value in declared.items() if value is not None})
     if policy != recorded:
         event = new_event("policy.changed", policy, url=lease.url, branch=lease.branch, key=position)
         await run_to_completion(keeper.append([event]))

@@ -15,7 +15,7 @@ import structlog
 
 from consumers.freshness import FreshnessMonitor
 from consumers.writer.admission import Admission, AdmittedPlan, read_committed_plan, require_valid_location
-from consumers.writer.apply import ApplyLoop, Ending, RemainderRefused
+from consumers.writer.apply import ApplyLoop, Ending, MergeInProgress, RemainderRefused
 from consumers.writer.approval import GateResult, check_approval
 from consumers.writer.branches import prepare_branch
 from consumers.writer.commands import build_command_error, is_executed, load_commit, parse_policy
@@ -153,7 +153,11 @@ async def execute_command(session: WriterSession, command: RunCommand, signals: 
         ApplyLedgerError: One of the :data:`POSTPONING_ERRORS`. The command stays open.
         Exception: An unexpected error, after it was recorded.
     """
-    outcome = await _execute(session, command, signals)
+    outcome = None
+    while outcome is None:
+        # A merge can change objects, their owners and the branch itself, so the rest of the run is admitted again.
+        with suppress(MergeInProgress):
+            outcome = await _execute(session, command, signals)
     if outcome.ending != "left_open":
         if not signals.is_set():
             await remove_expired_branches(session)
@@ -267,7 +271,7 @@ class _Run:
         return await asyncio.to_thread(read_committed_plan, downloads, commit)
 
     async def _admit(
-        self, commit: PlanCommit, policy: Policy, resources: AsyncExitStack
+        self, commit: PlanCommit, policy: Policy, resources: AsyncExitStack, suppress
     ) -> tuple[AdmittedPlan, GateResult, bool]:
         """Return the plan, what it has to wait for, and whether it is to be delivered through a branch."""
         self._keeper.hooks.on_failpoint(Failpoint.BEFORE_ADMISSION)
@@ -275,7 +279,7 @@ class _Run:
         raw = await self._read_plan(commit, resources)
         destination = await self._control.read(partial(self._open_destination, resources))
         await self._prepare_branch(destination)
-        recorded_policy = await record_policy(self._ledger, self._keeper, destination.schema)
+        recorded_policy = await record_policy(self._ledger, self._keeper, destination.schema, self._base)
         if self._delivery is not None:
             _, recorded_policy = await self._ledger.get_last_policy(self._delivery.binding_id)
         approval = await self._get_approval(commit)

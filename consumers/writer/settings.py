@@ -56,6 +56,8 @@ class WriterSettings(WriterTimeouts):
     Attributes:
         artifact_root: The directory or object store that contains the run directories. The writer only reads it.
         aliases: Other names of the destination that a plan may use.
+        covers_branches: A worker also serves the other branches of the server with these settings.
+        inherits_policy: On a branch that has recorded no policy, start from that of the default branch.
         precedence: The precedence of sources, as declared.
         max_deletes: The number of objects that one plan may delete, cascades included.
         require_approval: The plans that wait for an approver.
@@ -74,6 +76,8 @@ class WriterSettings(WriterTimeouts):
 
     artifact_root: Path | ObjectStore
     aliases: tuple[DestinationBinding, ...] = ()
+    covers_branches: bool = False
+    inherits_policy: bool = False
     precedence: Precedence | None = None
     max_deletes: int | None = None
     require_approval: ApprovalPolicy | None = None

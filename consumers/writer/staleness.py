@@ -52,7 +52,8 @@ async def check_staleness(
             return None
         may_be_overtaken = manifest.holds or is_approved  # By its source's safe plans. The checks below decide.
         if not may_be_overtaken:
-            message = f"Another plan of source '{source}' was applied after this one was created."
+            verb = "applied" if current.merges == planned.merges else "merged"
+            message = f"Another plan of source '{source}' was {verb} after this one was created."
             return _stale_error(message, source, expected=expected, found=found)
     if is_approved:
         return await _check_since_start(ledger, binding_id, manifest.run_id, source)
@@ -72,6 +73,8 @@ def _describe_revision(revision: SourceRevision) -> str:
     applied = "no applied plan"
     if revision.last_plan is not None:
         applied = f"plan {revision.last_plan} applied last (progress {revision.progress:,})"
+    if revision.merges:
+        applied += f", {format_count(revision.merges, 'merge')}"
     if revision.merges:
         applied += f", {format_count(revision.merges, 'merge')}"
     return f"{applied} and {format_count(revision.transfers, 'transfer')} of claims"

@@ -22,7 +22,7 @@ from consumers.writer.hooks import WriterProgress
 from consumers.writer.lease import read_clock
 from consumers.writer.run import POSTPONING_ERRORS, RunOutcome, WriterSession, execute_command
 from consumers.writer.writer import BindingWriter, publish_policy
-from ledger.core.binding import DestinationBinding
+from ledger.core.binding import ANY_BRANCH, DestinationBinding
 from ledger.core.cancellation import wait_unless_stopped
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
 from ledger.store.errors import (
@@ -48,18 +48,23 @@ _PERMANENT_ERRORS = (ConfigurationError, IntegrityError, LedgerPermissionError)
 
 
 class Worker:
-    """Runs a writer for each of its bindings. A writer that fails does not affect the others."""
+    """Runs a writer for each of its bindings. A writer that fails does not affect the others.
+
+    A branch that one of the writers covers gets a writer of its own for as long as it has commands.
+    """
 
     def __init__(self, dsn: str, writers: Sequence[BindingWriter]) -> None:
         """Set up the worker without connecting. ``dsn`` is for listening to notifications of new commands."""
         self._dsn = dsn
         self._id = uuid.uuid4().hex
         self._supervisors = [_Supervisor(writer) for writer in writers]
+        self._branch_supervisors: dict[DestinationBinding, _Supervisor] = {}
 
     @property
     def problems(self) -> dict[DestinationBinding, str]:
         """The bindings that this worker cannot serve now, each with the reason."""
-        return {item.writer.binding: item.problem for item in self._supervisors if item.problem}
+        supervisors = [*self._supervisors, *self._branch_supervisors.values()]
+        return {item.writer.binding: item.problem for item in supervisors if item.problem}
 
     async def run_until(self, ledger: Ledger, stop: asyncio.Event) -> None:
         """Serve the bindings until ``stop`` is set. Operations in flight are finished, and their runs stay open.
@@ -72,17 +77,43 @@ class Worker:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(listener.run_until(finished))
             tasks.create_task(self._send_heartbeats(ledger, finished))
+            for item in self._supervisors:
+                if item.writer.settings.covers_branches:
+                    tasks.create_task(self._serve_branches(item, ledger, listener, stop))
             await asyncio.gather(*(item.run_until(ledger, listener, stop) for item in self._supervisors))
             finished.set()
         errors = [item.permanent_error for item in self._supervisors if item.permanent_error]
         if errors and not stop.is_set():
             raise errors[0]
 
+    async def _serve_branches(
+        self, default: _Supervisor, ledger: Ledger, listener: CommandListener, stop: asyncio.Event
+    ) -> None:
+        """Start a writer for each other branch of a server that has commands, unless a worker has an entry for it."""
+
+        async def serve(supervisor: _Supervisor) -> None:
+            await supervisor.run_until(ledger, listener, stop)
+            if supervisor.permanent_error is None:
+                del self._branch_supervisors[supervisor.writer.binding]
+
+        async with asyncio.TaskGroup() as tasks:
+            while not stop.is_set() and default.permanent_error is None:
+                with suppress(StoreError):  # The writers report a ledger that does not respond.
+                    for binding in await ledger.list_unserved_branches(default.writer.binding.url):
+                        is_declared = any(item.writer.binding == binding for item in self._supervisors)
+                        if not is_declared and binding not in self._branch_supervisors:
+                            supervisor = _Supervisor(default.writer.for_branch(binding.branch), is_temporary=True)
+                            self._branch_supervisors[binding] = supervisor
+                            tasks.create_task(serve(supervisor))
+                await wait_unless_stopped(stop, default.writer.settings.poll_interval)
+
     async def _send_heartbeats(self, ledger: Ledger, stop: asyncio.Event) -> None:
         """Tell other processes which bindings are served. Only the lease decides who writes."""
         host = socket.gethostname()[:255]
         while not stop.is_set():
-            serves = [item.writer.binding for item in self._supervisors if item.permanent_error is None]
+            writers = [item.writer for item in self._supervisors if item.permanent_error is None]
+            serves = [writer.binding for writer in writers]
+            serves += [writer.binding.with_branch(ANY_BRANCH) for writer in writers if writer.settings.covers_branches]
             with suppress(StoreError):  # The writers report a ledger that does not respond.
                 await ledger.send_heartbeat(self._id, host=host, serves=serves, ttl=_HEARTBEAT_TTL)
             await wait_unless_stopped(stop, _HEARTBEAT_INTERVAL)
@@ -91,19 +122,20 @@ class Worker:
 
 
 class _Supervisor:
-    """Starts one binding's writer whenever there is work for it.
+    """Starts one binding's writer whenever there is work for it. A temporary one ends when there is none.
 
     Attributes:
         problem: Why the binding is not served now, or "".
         permanent_error: The error after which it is no longer served at all.
     """
 
-    def __init__(self, writer: BindingWriter) -> None:
+    def __init__(self, writer: BindingWriter, *, is_temporary: bool = False) -> None:
         self.writer = writer
-        self.problem = "starting"
+        self.problem = "" if is_temporary else "starting"
         self.permanent_error: ApplyLedgerError | None = None
         self._log = _log.bind(url=writer.binding.url, branch=writer.binding.branch)
-        self._has_published_policy = False
+        self._is_temporary = is_temporary
+        self._has_published_policy = is_temporary  # Its first admission records the policy that it inherits.
         self._forward_progress = writer.hooks.on_progress
         writer.hooks = replace(writer.hooks, on_progress=self._note_progress)
 
@@ -111,8 +143,7 @@ class _Supervisor:
         restart_delay = self.writer.settings.poll_interval
         while True:
             try:
-                await self._wait_for_work(ledger, listener, stop)
-                if stop.is_set():
+                if not await self._wait_for_work(ledger, listener, stop):
                     return
                 async with self.writer.claim() as session:
                     await self._work(session, stop)
@@ -130,23 +161,26 @@ class _Supervisor:
             else:
                 restart_delay = self.writer.settings.poll_interval
 
-    async def _wait_for_work(self, ledger: Ledger, listener: CommandListener, stop: asyncio.Event) -> None:
-        """Return when the binding is free and there is something to do, or when ``stop`` is set."""
+    async def _wait_for_work(self, ledger: Ledger, listener: CommandListener, stop: asyncio.Event) -> bool:
+        """Return True when the binding is free and there is something to do, or False when it is time to end."""
         while not stop.is_set():
             notified = asyncio.Event()  # Never set. It stands in if the ledger fails before the subscription.
             try:
                 row = await ledger.get_binding(self.writer.binding)
                 if row is None:
-                    return  # The first claim registers it.
+                    return True  # The first claim registers it.
                 notified = listener.subscribe(row.id)
                 notified.clear()
                 has_work = not self._has_published_policy or bool(await ledger.list_open_commands(row.id))
                 if has_work and not row.has_live_lease:
-                    return
+                    return True
+                if self._is_temporary:
+                    return False
                 self.problem = ""
             except LedgerUnavailableError as error:
                 self._report(error)
             await wait_for_any([stop, notified], self.writer.settings.poll_interval)
+        return False
 
     async def _work(self, session: WriterSession, stop: asyncio.Event) -> None:
         """Execute commands until the inbox is empty."""

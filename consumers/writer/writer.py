@@ -111,7 +111,8 @@ class BindingWriter:
         if branch == self.binding.branch:
             return self
         aliases = tuple(alias.with_branch(branch) for alias in self.settings.aliases)
-        settings = self.settings.model_copy(update={"aliases": aliases, "deliver": "direct"})
+        changes = {"aliases": aliases, "deliver": "direct", "covers_branches": False, "inherits_policy": True}
+        settings = self.settings.model_copy(update=changes)
         return BindingWriter(self._dsn, self.binding.with_branch(branch), self._opener, settings, self.hooks)
 
     async def drain(

@@ -81,10 +81,10 @@ class RunWaiter:
     async def _try_writing(self, writer: BindingWriter, actor: str, stop: asyncio.Event, detach: asyncio.Event) -> bool:
         """Write the run and return True, or return False if that is up to another process."""
         # An idle worker holds no lease. It still goes first, because its settings are the destination's policy.
-        for worker in await self.ledger.list_live_workers():
-            if str(writer.binding) in worker.serves:
-                self._notify(f"The worker on {worker.host} applies this run.")
-                return False
+        worker = await self.ledger.find_worker(writer.binding)
+        if worker is not None:
+            self._notify(f"The worker on {worker.host} applies this run.")
+            return False
         try:
             await writer.drain(self.run_id, actor=actor, interrupted=stop, shutdown=detach)
         except LeaseHeldError as error:
@@ -115,10 +115,15 @@ def create_writer(context: Context, dsn: str, destination: DestinationSettings, 
     """Return a writer for a declared destination. It announces each settle period once, through the reporter."""
     settings, binding = context.settings, destination.binding
     announced_until = 0.0
+    is_merge_announced = False
 
     def report(progress: WriterProgress) -> None:
-        nonlocal announced_until
+        nonlocal announced_until, is_merge_announced
         hooks.on_progress(progress)
+        if progress.phase == "merging" and not is_merge_announced:
+            context.reporter.info("Infrahub is merging a branch and blocks writes. The run continues afterwards.")
+        if progress.phase != "settling":
+            is_merge_announced = progress.phase == "merging"
         settled_at = time.monotonic() + progress.seconds
         is_new_period = settled_at > announced_until + 1  # Reports of one period give slightly different ends.
         if progress.phase == "settling" and is_new_period:
@@ -132,6 +137,8 @@ def create_writer(context: Context, dsn: str, destination: DestinationSettings, 
     writer_settings = WriterSettings(
         artifact_root=settings.artifact_root,
         aliases=destination.alias_bindings,
+        covers_branches=destination.covers_other_branches,
+        inherits_policy=not settings.has_own_entry(binding),
         retention_days=settings.retention_days,
         dashboard_url=settings.dashboard_url,
         **settings.get_declared_policy(binding),

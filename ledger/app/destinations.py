@@ -20,7 +20,7 @@ from pydantic import SecretStr
 from ledger.app.context import Context
 from ledger.app.lookup import find_plan_origin, parse_url_option
 from ledger.app.settings import DestinationSettings, ImplicitDestination, Settings
-from ledger.core.binding import DestinationBinding, normalise_url
+from ledger.core.binding import DEFAULT_BRANCH, DestinationBinding, normalise_url
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
 from ledger.infrahub.reader import InfrahubReader, open_reader
 from ledger.infrahub.schema import SchemaCache
@@ -28,7 +28,6 @@ from ledger.infrahub.settings import InfrahubSettings
 from producers.config.binding import (
     ADDRESS_VARIABLES,
     BRANCH_VARIABLE,
-    DEFAULT_BRANCH,
     resolve_binding,
     resolve_file_token,
 )
@@ -91,11 +90,13 @@ def select_destination(settings: Settings, url: str | None, branch: str | None) 
     if url and not settings.restricts_destinations:
         return ImplicitDestination(url=url, branch=branch or DEFAULT_BRANCH)
     declared = settings.require_destinations()
-    matches = [
-        item for item in declared if item.matches(DestinationBinding(url=url or item.url, branch=branch or item.branch))
-    ]
+    matches = {}
+    for item in declared:
+        match = settings.find_destination(DestinationBinding(url=url or item.url, branch=branch or item.branch))
+        if match is not None:
+            matches[match.binding] = match
     if len(matches) == 1:
-        return matches[0]
+        return next(iter(matches.values()))
     known = ", ".join(str(item.binding) for item in declared)
     requested = f"{normalise_url(url) if url else 'any url'} [{branch or 'any branch'}]"
     raise ConfigurationError(

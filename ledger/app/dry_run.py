@@ -18,9 +18,7 @@ from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.events.refusals import get_refusal_exit_code
 from ledger.infrahub.destination import InfrahubOpener
-
-_UNREGISTERED = 0
-"""An id that no binding has. Its log is empty, like that of a destination before its first run."""
+from ledger.store.log import UNREGISTERED_ID
 
 
 class DryRunResult(BaseModel):
@@ -67,7 +65,7 @@ async def dry_run(
     enforced = await predict_policy(context, destination.binding)
     ledger = await context.get_ledger()
     row = await ledger.get_binding(destination.binding)
-    binding_id = _UNREGISTERED if row is None else row.id
+    binding_id = UNREGISTERED_ID if row is None else row.id
     history = await read_history(commit.run_id, ledger.iter_events(binding_id, run_id=commit.run_id))
     opener = InfrahubOpener(lambda _: build_infrahub_settings(settings, destination), schema_cache=get_schema_cache())
     findings, reasons = [], []

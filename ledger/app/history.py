@@ -9,6 +9,7 @@ from collections.abc import AsyncGenerator, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
+from ledger.app.branches import try_noticing_endings
 from ledger.app.context import Context
 from ledger.app.lookup import find_run_binding, parse_run_id, select_binding, select_bindings, select_bindings_in_use
 from ledger.audit.bounds import Bound, resolve_lower_bound, resolve_upper_bound
@@ -85,6 +86,7 @@ async def history(
         NotFoundError: No object matches, or unrelated objects do.
     """
     selector = parse_selector(terms)
+    await try_noticing_endings(context)
     ledger = await context.get_existing_ledger()
     rows = await select_bindings_in_use(ledger, url, branch)
     return [await get_history(ledger, node) for node in await _find_nodes(ledger, rows, selector)]
@@ -98,6 +100,7 @@ async def blame(
     The terms, the order and the errors are those of :func:`history`.
     """
     selector = parse_selector(terms)
+    await try_noticing_endings(context)
     ledger = await context.get_existing_ledger()
     rows = await select_bindings_in_use(ledger, url, branch)
     rows_by_id = {row.id: row for row in rows}

@@ -24,23 +24,32 @@ _HEAD_MOVED = "LG005"
 """The SQLSTATE of an append whose ``expected_head`` is no longer the head of the log."""
 
 
-async def read_ownership(context: Context, binding: DestinationBinding, *, apply_here: bool = False) -> Ownership:
+async def read_ownership(
+    context: Context, binding: DestinationBinding, *, base: BindingRow | None = None, apply_here: bool = False
+) -> Ownership:
     """Return the current ownership of a destination's objects, with the precedence that its writer will use.
 
     That is the precedence in the settings, or else the recorded one. With ``apply_here``, this process will be the
     writer unless one is running. A declared destination without a precedence then removes the recorded one.
+    ``base`` is the default branch, if the destination is another.
     """
     ledger = await context.get_ledger()
     row = await ledger.get_binding(binding)
     declared = context.settings.get_precedence(binding)
-    if row is None:
+    if base is not None and all(life.branch != binding.branch for life in await ledger.list_open_lives(base.url)):
+        # No run has been admitted to this branch yet, so it inherits everything.
+        await ledger.wait_for_ownership(base.id)
+        inherited = await ledger.read_ownership(base.id)
+        ownership = replace(inherited, position=row.head_position if row else 0, inherited=inherited.objects)
+    elif row is not None:
+        await ledger.wait_for_ownership(row.id)
+        ownership = await ledger.read_ownership(row.id)
+    else:
         return Ownership({}, declared, 0)
-    await ledger.wait_for_ownership(row.id)
-    ownership = await ledger.read_ownership(row.id)
     if declared.source_names:
         return replace(ownership, precedence=declared)
     may_write = apply_here and context.settings.restricts_destinations and not ledger.is_committer
-    if ownership.precedence.source_names and may_write and not await ledger.is_served(row):
+    if ownership.precedence.source_names and may_write and not (row and await ledger.is_served(row)):
         context.reporter.warning(
             "These settings have no precedence, so applying this plan removes the recorded one. "
             "To keep it, use the apply-ledger.toml that has [destination.precedence]."

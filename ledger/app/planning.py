@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
+from consumers.writer.branches import require_writable
+from ledger.app.branches import notice_endings
 from ledger.app.context import Context
 from ledger.app.destinations import (
     get_schema_cache,
@@ -28,6 +30,7 @@ from ledger.approvals import validate_approval_kinds
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
 from ledger.events.commit import Delivery
+from ledger.infrahub.branches import Branch
 from ledger.infrahub.errors import IncompleteExtractionError
 from ledger.infrahub.reader import InfrahubReader, open_reader
 from ledger.infrahub.revisions import Watch
@@ -80,10 +83,12 @@ async def plan_source(
     binding = source.destination.binding
     infrahub = source.build_infrahub_settings(context.settings)
     async with open_reader(infrahub, schema_cache=get_schema_cache(), watch=watch) as reader:
+        branch = await reader.read_branch()
+        require_writable(branch)
         if source.destination.require_approval != "never":
             # A writer with this mistake would leave the run queued, and a scheduled sync would not report it.
             validate_approval_kinds(source.destination.require_approval, await reader.schema())
-        state = await read_ledger_state(context, source, apply_here=apply_here)
+        state = await read_ledger_state(context, source, branch, apply_here=apply_here)
         if deliver == "proposed_change":
             await _require_default_branch(reader)
             state = replace(state, deliver=deliver)
@@ -113,7 +118,9 @@ async def _require_default_branch(reader: InfrahubReader) -> None:
         )
 
 
-async def read_ledger_state(context: Context, source: ResolvedSource, *, apply_here: bool = False) -> LedgerState:
+async def read_ledger_state(
+    context: Context, source: ResolvedSource, branch: Branch, *, apply_here: bool = False
+) -> LedgerState:
     """Return what the ledger knows about a source. If it is unreachable, warn and return an empty state."""
     binding = source.destination.binding
     policy = await predict_policy(context, binding)
@@ -122,14 +129,17 @@ async def read_ledger_state(context: Context, source: ResolvedSource, *, apply_h
     )
     try:
         ledger = await context.get_ledger()
+        await notice_endings(context, source.destination, source.build_infrahub_settings(context.settings))
         row = await ledger.get_binding(binding)
+        base = None if branch.base is None else await ledger.get_binding(binding.with_branch(branch.base))
         # This comes first, so that a write during any of the later reads makes the plan stale.
         revision = await ledger.get_source_revision(row.id, source.name) if row else SourceRevision()
-        ownership = await read_ownership(context, binding, apply_here=apply_here)
+        ownership = await read_ownership(context, binding, base=base, apply_here=apply_here)
         warn_about_misspelt_source(context, source.name, ownership)
         lost_run = await find_lost_run(ledger, context.settings.cache_dir, binding, source.name)
         # Position 0 is that of a destination without events. None would mean that the ledger was not read.
         known = replace(state, position=0, revision=revision, ownership=ownership, lost_run=lost_run)
+        known = replace(known, fingerprints=await _read_fingerprints(ledger, (row, base), source.name))
         return known if row is None else await _add_earlier_runs(known, ledger, row, source)
     except LedgerUnavailableError as error:
         context.reporter.warning(
@@ -139,9 +149,16 @@ async def read_ledger_state(context: Context, source: ResolvedSource, *, apply_h
         return state
 
 
+async def _read_fingerprints(ledger: Ledger, rows: Sequence[BindingRow | None], source: str) -> Mapping[str, str]:
+    """Return the fingerprints of the first binding that has a baseline. A new branch has the default branch's."""
+    for row in rows:
+        baseline = None if row is None else await ledger.get_baseline_manifest(row.id, source)
+        if baseline is not None:
+            return baseline.source_fingerprints or {}
+    return {}
+
+
 async def _add_earlier_runs(state: LedgerState, ledger: Ledger, row: BindingRow, source: ResolvedSource) -> LedgerState:
-    baseline = await ledger.get_baseline_manifest(row.id, source.name)
-    fingerprints = baseline.source_fingerprints if baseline else None
     waiting = await ledger.list_waiting_changes(row.id, source.name)
     waiting_claims = await ledger.list_waiting_claims(row.id, source.name)
     proposal = await ledger.get_open_proposal(row.id, source.name)
@@ -153,7 +170,6 @@ async def _add_earlier_runs(state: LedgerState, ledger: Ledger, row: BindingRow,
         proposed=await ledger.list_proposed_changes(proposed_run) if proposed_run and not proposed_run.reverts else (),
         failed_writes=await ledger.list_failed_writes(row.id, source.name),
         unstable_writes=await ledger.list_unstable_writes(row.id, get_sync_target(source)),
-        fingerprints=fingerprints or {},
         # A revert waits under the name of the source, whose passes say nothing about it.
         waiting=[change for change in waiting if change.approval.request.reverts is None],
         waiting_claims=[claim for claim in waiting_claims if claim.approval.request.reverts is None],

@@ -7,34 +7,46 @@ from contextlib import suppress
 from ledger.app.context import Context, ledger_exists
 from ledger.app.destinations import read_destination
 from ledger.app.settings import DestinationSettings
-from ledger.core.binding import DestinationBinding
+from ledger.core.binding import DEFAULT_BRANCH, DestinationBinding
 from ledger.events.catalog import PolicyChanged
 from ledger.events.policy import Precedence
 from ledger.ownership import resolve_precedence
 from ledger.store.errors import LedgerUnavailableError
+from ledger.store.log import UNREGISTERED_ID, BindingRow
 
 
 async def predict_policy(context: Context, binding: DestinationBinding) -> PolicyChanged:
     """Return the recorded policy, with this process's settings applied unless another process is the writer."""
     overrides = context.settings.get_declared_policy(binding)
-    row = None
+    binding = context.settings.resolve_alias(binding)
+    row = base = None
     if ledger_exists(context.settings):
         with suppress(LedgerUnavailableError):  # The writer enforces the policy regardless.
             ledger = await context.get_ledger()
-            row = await ledger.get_binding(context.settings.resolve_alias(binding))
-    if row is None:
+            row = await ledger.get_binding(binding)
+            base = await _find_covering_binding(context, binding)
+    if row is None and base is None:
         return PolicyChanged(precedence=Precedence()).model_copy(update=overrides)
-    _, recorded = await ledger.get_last_policy(row.id)
-    recorded = recorded.model_copy(update={"approve_deletes": await ledger.list_approve_deletes(row.id)})
+    recorded = await ledger.read_policy(row.id if row else UNREGISTERED_ID, base.id if base else None)
     if ledger.is_committer:  # This login can only commit, so another process is the writer.
         return recorded
     declared = recorded.model_copy(update=overrides)
-    if not await ledger.is_served(row):
+    if not (row and row.has_live_lease) and await ledger.find_worker(binding) is None:
         return declared
     for name in ("require_approval", "deliver"):
         if getattr(declared, name) != getattr(recorded, name):
             context.reporter.warning(f"The running writer has another {name}. Restart it to use these settings.")
     return recorded
+
+
+async def _find_covering_binding(context: Context, binding: DestinationBinding) -> BindingRow | None:
+    """Return the default branch whose policy a binding inherits, or None."""
+    entry = context.settings.find_entry(binding)
+    base_name = entry.branch if entry is not None and entry.covers_other_branches else DEFAULT_BRANCH
+    if base_name == binding.branch or context.settings.has_own_entry(binding):
+        return None
+    ledger = await context.get_ledger()
+    return await ledger.get_binding(binding.with_branch(base_name))
 
 
 async def has_unrecorded_policy(context: Context, destination: DestinationSettings) -> bool:

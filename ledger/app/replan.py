@@ -53,10 +53,10 @@ async def require_equivalent_plan(context: Context, run: str, target: Target = T
             next_action="apply it without --replan",
         )
     source = _resolve_source(context, run_dir, reviewed, target)
-    state = await read_ledger_state(context, source)
-    if reviewed.claims is None:  # It was made without ownership, so the fresh plan must be too.
-        state = replace(state, ownership=None)
     async with read_destination(context.settings, source.destination) as reader:
+        state = await read_ledger_state(context, source, await reader.read_branch())
+        if reviewed.claims is None:  # It was made without ownership, so the fresh plan must be too.
+            state = replace(state, ownership=None)
         with TemporaryDirectory(prefix="apply-ledger-replan-") as root:
             request = PlanRequest(reader, Path(root), _get_options(run_dir, reviewed), state)
             planned = await run_planner(context, source, request)

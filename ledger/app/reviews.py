@@ -63,6 +63,7 @@ class PlanReview(View):
     counts: dict[str, dict[Category, int]] = Field(description="Objects by kind and category, cascades included.")
     totals: dict[Category, int]
     groups: list[ChangeGroup] = Field(description="The equal changes of all updates, the largest group first.")
+    branch_agnostic: int = Field(description="The writes of a plan for a branch that take effect on all branches.")
     matches: int = Field(description="The number of changes that pass the filters.")
     changes: list[Change]
 
@@ -167,6 +168,7 @@ def _select_page(changes: ChangeList, filters: ReviewFilter) -> dict[str, Any]:
         "counts": counts,
         "totals": {name: totals[name] for name in CATEGORIES if name in totals},
         "groups": changes.groups,
+        "branch_agnostic": changes.branch_agnostic_count,
         "matches": len(matches),
         "changes": [changes.build_change(resource) for resource in page],
     }

@@ -13,6 +13,7 @@ from consumers.relay import Relay
 from consumers.writer.hooks import WriterHooks
 from consumers.writer.worker import Worker
 from ledger.app.apply import create_writer
+from ledger.app.branches import watch_branches
 from ledger.app.context import Context
 from ledger.app.monitoring import Monitor
 from ledger.app.notifications import Notifier
@@ -92,7 +93,10 @@ async def _build_writers(context: Context) -> list[Component]:
     def describe_problems() -> str:
         return "; ".join(f"{binding}: {problem}" for binding, problem in worker.problems.items())
 
-    components = [Component("writers", run_worker, describe_problems)]
+    components = [
+        Component("writers", run_worker, describe_problems),
+        Component("branches", partial(watch_branches, context)),
+    ]
     settings = context.settings
     if settings.checkpoint_events is not None or settings.checkpoint_seconds is not None:
         components.append(_build_checkpoints(context))
@@ -125,9 +129,8 @@ async def _build_notifiers(context: Context) -> list[Component]:
 
 def _build_intake(context: Context) -> Component:
     kafka = context.settings.kafka
-    bindings = [destination.binding for destination in context.settings.destination]
     context.reporter.info(f"Consuming commits from topic {kafka.commits_topic} at {kafka.brokers}")
-    task = _KafkaTask(context.get_ledger, lambda ledger: Intake(kafka, ledger, bindings))
+    task = _KafkaTask(context.get_ledger, lambda ledger: Intake(kafka, ledger, context.settings.declares))
     return Component("intake", task.run_until, lambda: task.problem)
 
 

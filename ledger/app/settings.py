@@ -29,7 +29,7 @@ from pydantic import (
 from pydantic_settings import BaseSettings, PydanticBaseSettingsSource, SettingsConfigDict, SettingsError
 
 from consumers.writer.settings import WriterTimeouts
-from ledger.core.binding import DestinationBinding, normalise_url
+from ledger.core.binding import DEFAULT_BRANCH, DestinationBinding, normalise_url
 from ledger.core.errors import ConfigurationError, format_sentence
 from ledger.core.logs import LogLevel
 from ledger.core.secret_files import read_secret_file
@@ -127,7 +127,8 @@ class DestinationSettings(BaseModel):
     model_config = ConfigDict(extra="forbid", frozen=True)
 
     url: str
-    branch: str = Field(default="main", min_length=1)
+    branch: str = Field(default=DEFAULT_BRANCH, min_length=1)
+    covers_branches: bool | None = None
     token_env: str | None = None
     token_file: Path | None = None
     ca_file: Path | None = None
@@ -154,6 +155,11 @@ class DestinationSettings(BaseModel):
     def alias_bindings(self) -> tuple[DestinationBinding, ...]:
         """The normalised bindings of the aliases."""
         return tuple(DestinationBinding(url=url, branch=self.branch).normalised() for url in self.aliases)
+
+    @property
+    def covers_other_branches(self) -> bool:
+        """Whether this is the entry of the server's default branch. Unless it says so, the name ``main`` decides."""
+        return self.branch == DEFAULT_BRANCH if self.covers_branches is None else self.covers_branches
 
     def for_branch(self, branch: str) -> Self:
         """Return these settings for another branch of the server, which is always written to directly."""
@@ -298,8 +304,26 @@ class Settings(BaseSettings):
         return not all(isinstance(destination, ImplicitDestination) for destination in self.destination)
 
     def find_destination(self, binding: DestinationBinding) -> DestinationSettings | None:
-        """Return the destination that has ``binding`` as its address or as an alias, if there is one."""
-        return next((destination for destination in self.destination if destination.matches(binding)), None)
+        """Return the destination that has ``binding`` as its address or as an alias, or else covers it."""
+        entry = self.find_entry(binding)
+        return None if entry is None else entry.for_branch(binding.branch)
+
+    def find_entry(self, binding: DestinationBinding) -> DestinationSettings | None:
+        """Return the ``[[destination]]`` of a branch: its own, or else that of its server's default branch."""
+        of_server = [entry for entry in self.destination if entry.matches(binding.with_branch(entry.branch))]
+        own = [entry for entry in of_server if entry.branch == binding.branch]
+        covering = [entry for entry in of_server if entry.covers_other_branches]
+        return next(iter(own + covering), None)
+
+    def declares(self, binding: DestinationBinding) -> bool:
+        """Return whether a destination is declared or covered under this URL, and not only under an alias."""
+        destination = self.find_destination(binding)
+        return destination is not None and destination.binding == binding.normalised()
+
+    def has_own_entry(self, binding: DestinationBinding) -> bool:
+        """Return whether the settings file names this very branch. Its policy then owes nothing to another's."""
+        entry = self.find_entry(binding)
+        return entry is not None and entry.branch == binding.branch and not isinstance(entry, ImplicitDestination)
 
     def find_sync(self, name: str) -> SyncSettings | None:
         """Return the ``[[sync]]`` entry with this name, if there is one."""
@@ -407,7 +431,7 @@ def _read_default_destination() -> dict[str, Any]:
     address = os.environ.get("INFRAHUB_ADDRESS") or os.environ.get("INFRAHUB_URL")
     if not address:
         return {}
-    branch = os.environ.get("INFRAHUB_DEFAULT_BRANCH") or "main"
+    branch = os.environ.get("INFRAHUB_DEFAULT_BRANCH") or DEFAULT_BRANCH
     return {"destination": [ImplicitDestination(url=address, branch=branch)]}
 
 

@@ -23,7 +23,7 @@ from ledger.app.lookup import find_run_bindings, find_run_directory, parse_run_i
 from ledger.app.settings import DestinationSettings
 from ledger.app.tokens import TOKEN_PATTERN
 from ledger.core import tracing
-from ledger.core.binding import DestinationBinding
+from ledger.core.binding import DEFAULT_BRANCH, DestinationBinding
 from ledger.core.errors import ConfigurationError, ConflictError, NotFoundError, RefusalError, UsageError
 from ledger.core.models import View
 from ledger.events.commit import PlanCommit, Policy, PolicyChanges
@@ -32,7 +32,7 @@ from ledger.store import inbox
 from ledger.store.ledger import Ledger
 from ledger.store.log import BindingRow
 from producers.commit import build_commit, store_run
-from producers.config.binding import BRANCH_VARIABLE, DEFAULT_BRANCH
+from producers.config.binding import BRANCH_VARIABLE
 
 _UNSTORABLE = re.compile("[\0\ud800-\udfff]")
 """NUL, and the surrogates that stand for bytes that are not UTF-8. PostgreSQL stores neither."""
@@ -372,7 +372,8 @@ async def _upload(context: Context, commit: PlanCommit) -> None:
 
 
 async def _register_binding(ledger: Ledger, binding: DestinationBinding) -> BindingRow:
-    if ledger.is_committer:  # Registering an alias would lock the destination's writer out.
+    # Registering an alias would lock the destination's writer out.
+    if ledger.is_committer and await ledger.find_worker(binding) is None:
         raise ConfigurationError(
             f"No writer has served {binding} yet, and this login cannot add a destination.",
             next_action="use the URL and branch that the worker declares, and start `apply-ledger work` first",

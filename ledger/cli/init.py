@@ -13,7 +13,7 @@ import typer
 from ledger.cli.invocation import get_settings
 from ledger.cli.output import get_stdout_console, print_line, print_next, print_problem, print_warning, stderr
 from ledger.cli.plan import parse_source_settings
-from producers.config.binding import DEFAULT_BRANCH
+from ledger.core.binding import DEFAULT_BRANCH
 
 if TYPE_CHECKING:
     from ledger.app.scaffold import InitResult

@@ -16,6 +16,10 @@ from pydantic import BaseModel, ConfigDict
 
 from ledger.core.errors import ConfigurationError
 
+DEFAULT_BRANCH = "main"
+ANY_BRANCH = "*"
+"""Stands for all branches of a server in a worker's heartbeat. No branch can have this name."""
+
 _DEFAULT_PORTS = {"http": 80, "https": 443}
 QUERY_FINGERPRINT = re.compile(r"query-sha256=[0-9a-f]{64}")
 """Placeholder for a URL query. infrahub-sync uses the same form, so its plans match ours."""

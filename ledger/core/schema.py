@@ -109,6 +109,7 @@ class Relationship:
     identifier: str | None = None
     direction: str = "bidirectional"
     on_delete: str = "no-action"
+    is_branch_agnostic: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -396,5 +397,6 @@ def _parse_relationship(raw: Mapping[str, Any]) -> Relationship:
         inherited=bool(raw.get("inherited")),
         identifier=raw.get("identifier"),
         direction=raw.get("direction") or "bidirectional",
+        is_branch_agnostic=raw.get("branch") == "agnostic",
         on_delete=raw.get("on_delete") or "no-action",
     )

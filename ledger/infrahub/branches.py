@@ -113,6 +113,10 @@ class BranchClient:
         """Return those of some branches that exist. Without ``ids``, return up to ``MAX_LISTED_BRANCHES``."""
         return await self._fetch(_BY_IDS, {"ids": None if ids is None else sorted(ids)})
 
+    async def is_merging(self) -> bool:
+        """Return whether any branch is being merged. Infrahub then blocks writes to it and to the default branch."""
+        return any(branch.status == "MERGING" for branch in await self.list_branches())
+
     async def create(self, name: str, description: str = "") -> None:
         """Create a branch from the default branch. After an error it may exist, so call :meth:`find` first."""
         await self._write(_CREATE, {"name": name, "description": description}, f"create branch '{name}'")

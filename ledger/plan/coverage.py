@@ -120,6 +120,7 @@ class CoverageLine(StrictModel):
         inherited: The changed fields whose observed value was a default or came from a profile.
         protected: The changed fields that another owner has protected, with the owners' names if known.
         undone_edits: The manual edits that the write undoes: fields, or the deletion of the object.
+        is_branch_agnostic: The plan is not for the default branch, but this write takes effect on all branches.
         conflicts: The values that differ from those of their owners.
         shared_with: The other sources that map the object of an update.
         orphan_of: The last source that mapped the object of a remove.
@@ -145,6 +146,7 @@ class CoverageLine(StrictModel):
     inherited: list[str] = Field(default_factory=list)
     protected: dict[str, list[str]] = Field(default_factory=dict)
     undone_edits: list[str] = Field(default_factory=list)
+    is_branch_agnostic: bool = False
     conflicts: list[FieldConflict] = Field(default_factory=list)
     shared_with: list[str] = Field(default_factory=list)
     orphan_of: str | None = None

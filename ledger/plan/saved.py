@@ -155,6 +155,11 @@ class Resource:
         return self.line.protected if self.line else {}
 
     @property
+    def is_branch_agnostic(self) -> bool:
+        """Whether the plan is for a branch, but this write takes effect on all of them."""
+        return self.target is not None and self.line is not None and self.line.is_branch_agnostic
+
+    @property
     def reason(self) -> str | None:
         """Why the object is skipped, or a note for the reviewer."""
         return self.line.reason if self.line else None

@@ -99,6 +99,8 @@ def _build_resource(resource: Resource) -> dict[str, Any]:
     }
     if resource.hold:
         record["hold"] = resource.hold
+    if resource.is_branch_agnostic:
+        record["branch_agnostic"] = True
     if resource.cascade:
         record["cascade"] = [_build_removed_object(item) for item in resource.cascade]
     if resource.blocker:

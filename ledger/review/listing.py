@@ -58,6 +58,7 @@ class Change(BaseModel):
         description="The rule or guard that holds the change, or `dependant` if it only needs another held change."
     )
     rejected: bool = Field(default=False, description="Whether the change is rejected, so that passes skip it.")
+    is_branch_agnostic: bool = Field(description="Whether a write to a branch takes effect on all branches.")
     reason: str | None
     fields: list[FieldDiff]
     also_sent: list[FieldDiff] = Field(description="The fields that an update sends without reporting a change.")
@@ -73,6 +74,7 @@ class ChangeList:
         changed = [resource for resource in resources if resource.action != "none" or resource.conflicts]
         self._resources = sorted(changed, key=_get_review_order)
         self._ordinals = {operation.operation_id: ordinal for ordinal, operation in enumerate(operations)}
+        self.branch_agnostic_count = sum(resource.is_branch_agnostic for resource in changed)
         self._is_held = any(resource.hold for resource in changed)
 
     def count_by_kind(self) -> dict[str, Counter[Category]]:
@@ -114,6 +116,7 @@ class ChangeList:
             ordinals=[self._ordinals[operation.operation_id] for operation in operations],
             target=resource.target,
             hold=resource.hold or ("dependant" if self._is_held and resource.target else None),
+            is_branch_agnostic=resource.is_branch_agnostic,
             reason=resource.reason,
             fields=_list_removed_fields(resource) if resource.action == "remove" else _list_changed_fields(resource),
             also_sent=[FieldDiff(field=name, new=_format(name, value)) for name, value in also_sent.items()],

@@ -19,6 +19,7 @@ from ledger.review.printer import Printer
 from ledger.review.problems import print_problems
 from ledger.review.resources import (
     print_blocked_deletes,
+    print_branch_agnostic,
     print_change_groups,
     print_changes,
     print_conflicts,
@@ -66,6 +67,7 @@ def render_markdown(
         print_verification_failures(printer, saved)
         print_stale(printer, ledger.stale)
         print_warnings(printer, origin)
+        print_branch_agnostic(printer, resources, detail=detail)
         print_protected(printer, resources)
         print_undone_edits(printer, resources, detail=detail)
     with _capture(sections, "Problems") as printer:

@@ -15,6 +15,7 @@ from ledger.review.printer import Printer
 from ledger.review.problems import print_problems
 from ledger.review.resources import (
     print_blocked_deletes,
+    print_branch_agnostic,
     print_change_groups,
     print_changes,
     print_conflicts,
@@ -65,6 +66,7 @@ def render_review(
     print_stale(printer, ledger.stale)
     print_holds(printer, saved, resources, ledger, detail=detail)
     print_warnings(printer, origin)
+    print_branch_agnostic(printer, resources, detail=detail)
     print_table(printer, saved, kind)
     print_change_groups(printer, resources)
     print_filtered_rows(printer, origin, resources, kind)

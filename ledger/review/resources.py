@@ -40,6 +40,10 @@ from ledger.review.groups import group_changes
 from ledger.review.printer import Printer
 from ledger.review.summary import SIGNS, STYLES
 
+BRANCH_AGNOSTIC_WARNING = (
+    "Branch-agnostic objects and fields change on the default branch at once, without a merge. Deleting this branch "
+    "does not undo that, and a revert on it cannot delete such objects."
+)
 SUMMARY_LIMIT = 20
 
 _EXCERPT_STYLES = {"+": "green", "-": "red", "@": "cyan"}
@@ -291,6 +295,18 @@ def print_protected(printer: Printer, resources: Sequence[Resource]) -> None:
     if lines:
         printer.add_line(Text(f"Protected values that this plan overwrites ({len(lines):,})", style="bold yellow"))
         _print_bullets(printer, lines, limit=SUMMARY_LIMIT, hint="--detail marks all")
+        printer.add_blank()
+
+
+def print_branch_agnostic(printer: Printer, resources: Sequence[Resource], *, detail: bool) -> None:
+    """Print the writes that do not stay on the plan's branch."""
+    lines = [
+        f"{item.action} {format_object(item.kind, item.identity)}" for item in resources if item.is_branch_agnostic
+    ]
+    if lines:
+        printer.add_line(Text(f"Writes that reach every branch ({len(lines):,})", style="bold yellow"))
+        printer.add_line(Text(BRANCH_AGNOSTIC_WARNING), 2)
+        _print_bullets(printer, lines, limit=len(lines) if detail else SUMMARY_LIMIT, hint="--detail lists all")
         printer.add_blank()
 
 

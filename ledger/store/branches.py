@@ -56,3 +56,8 @@ class BranchQueries:
         """Return some of what only this open life has written, as far as its log has been projected."""
         rows = await self._session.fetch_all("sole_writes", life.binding_id, life.opened_position, limit)
         return [build_record(SoleWrite, row, value=json.loads(row["value"])) for row in rows]
+
+    async def list_unserved_branches(self, url: str) -> list[DestinationBinding]:
+        """Return the branches of a server that have open commands, and that no worker serves by their own name."""
+        rows = await self._session.fetch_all("unserved_branches", url)
+        return [DestinationBinding(url=url, branch=row["branch"]) for row in rows]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple, Self
 
+from ledger.events.catalog import PolicyChanged
 from ledger.store.approvals import ApprovalQueries
 from ledger.store.branches import BranchQueries
 from ledger.store.checkpoints import CheckpointQueries
@@ -91,6 +92,20 @@ class Ledger(
             await session.close()
             raise
         return ledger
+
+    async def read_policy(self, binding_id: int, base_id: int | None) -> PolicyChanged:
+        """Return the recorded policy of a binding, with the present schedules' ``approve_deletes``.
+
+        With ``base_id``, the default branch's schedules count too, and so does its policy if the branch has none.
+        """
+        position, policy = await self.get_last_policy(binding_id)
+        sources = set(await self.list_approve_deletes(binding_id))
+        if base_id is not None:
+            sources.update(await self.list_approve_deletes(base_id))
+            if position == 0:
+                _, base_policy = await self.get_last_policy(base_id)
+                policy = base_policy.model_copy(update={"deliver": "direct"})
+        return policy.model_copy(update={"approve_deletes": sorted(sources)})
 
     async def read_login(self) -> Login:
         """Return the current login and what it may do."""

@@ -12,6 +12,9 @@ from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import NewEvent, StoredEvent
 from ledger.store.database import PAGE_SIZE, Session, build_record
 
+UNREGISTERED_ID = 0
+"""An id that no binding has. Queries treat it as an empty log."""
+
 
 @dataclass(frozen=True, slots=True)
 class InFlight:

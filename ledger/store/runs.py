@@ -31,7 +31,7 @@ from ledger.projections.run import (
 from ledger.projections.run_tables import advance_runs, decode_run, encode_runs
 from ledger.store.log import BindingRow
 from ledger.store.plans import PlanQueries
-from ledger.store.workers import WorkerQueries
+from ledger.store.workers import LiveWorker, WorkerQueries
 
 _WRITE_FIELDS = ("applied", "skipped", "created", "updated", "deleted", "attempts")
 
@@ -130,11 +130,11 @@ class RunQueries(Projector, PlanQueries, WorkerQueries):
         rows = await self._session.fetch_all("run_activity", *keys)
         activity = {(row["binding_id"], row["run_id"]): row for row in rows}
         bindings = {binding.id: binding for binding in await self.list_bindings()}
-        served = {name for worker in await self.list_live_workers() for name in worker.serves}
         binding_ids = {(binding.url, binding.branch): binding.id for binding in bindings.values()}
         runs = [await self._add_branch_writes(run, binding_ids) for run in runs]
+        workers = await self.list_live_workers()
         return [
-            _add_activity(run, activity.get((run.binding_id, run.run_id)), bindings[run.binding_id], served)
+            _add_activity(run, activity.get((run.binding_id, run.run_id)), bindings[run.binding_id], workers)
             for run in runs
         ]
 
@@ -228,8 +228,9 @@ class RunQueries(Projector, PlanQueries, WorkerQueries):
         return run.model_copy(update={"applied_operations": applied, "skipped_delete_operations": skipped})
 
 
-def _add_activity(run: Run, activity: Any, binding: BindingRow, served: set[str]) -> Run:
-    fields: dict[str, Any] = {"served": binding.has_live_lease or run.destination in served}
+def _add_activity(run: Run, activity: Any, binding: BindingRow, workers: Sequence[LiveWorker]) -> Run:
+    is_served = binding.has_live_lease or any(worker.covers(binding.binding) for worker in workers)
+    fields: dict[str, Any] = {"served": is_served}
     if activity is not None:
         fields["command_state"] = activity["command_state"]
         fields["plan_stored"] = activity["plan_stored"]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from dataclasses import dataclass
 
-from ledger.core.binding import DestinationBinding
+from ledger.core.binding import ANY_BRANCH, DestinationBinding
 from ledger.store.log import BindingQueries, BindingRow
 
 
@@ -17,6 +17,10 @@ class LiveWorker:
     host: str
     serves: tuple[str, ...]
     expires_in: float
+
+    def covers(self, binding: DestinationBinding) -> bool:
+        """Return whether the worker serves a binding, by its name or as one of its server's branches."""
+        return str(binding) in self.serves or str(binding.with_branch(ANY_BRANCH)) in self.serves
 
 
 class WorkerQueries(BindingQueries):
@@ -35,9 +39,12 @@ class WorkerQueries(BindingQueries):
         return [LiveWorker(**(dict(row) | {"serves": tuple(row["serves"])})) for row in rows]
 
     async def is_served(self, binding: BindingRow) -> bool:
-        """Return whether a process holds the binding's lease or has named the binding in a recent heartbeat."""
-        name = str(binding.binding)
-        return binding.has_live_lease or any(name in worker.serves for worker in await self.list_live_workers())
+        """Return whether a process holds the binding's lease or is a worker that serves it."""
+        return binding.has_live_lease or await self.find_worker(binding.binding) is not None
+
+    async def find_worker(self, binding: DestinationBinding) -> LiveWorker | None:
+        """Return a live worker that serves a binding, or None."""
+        return next((worker for worker in await self.list_live_workers() if worker.covers(binding)), None)
 
     async def count_other_sessions(self, own_name: str) -> dict[str, int]:
         """Count the database's connections by application name, excluding ``own_name``."""

@@ -12,7 +12,7 @@ from typing import Any
 
 from pydantic import SecretStr
 
-from ledger.core.binding import DestinationBinding, normalise_url
+from ledger.core.binding import DEFAULT_BRANCH, DestinationBinding, normalise_url
 from ledger.core.errors import ConfigurationError, UsageError
 from producers.config.model import SyncConfiguration
 from producers.config.settings import expand_variables
@@ -20,7 +20,6 @@ from producers.config.settings import expand_variables
 ADDRESS_VARIABLES = ("INFRAHUB_ADDRESS", "INFRAHUB_URL")
 TOKEN_VARIABLE = "INFRAHUB_API_TOKEN"  # noqa: S105  the variable's name, not a credential
 BRANCH_VARIABLE = "INFRAHUB_DEFAULT_BRANCH"
-DEFAULT_BRANCH = "main"
 
 
 def resolve_binding(

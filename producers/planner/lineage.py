@@ -13,8 +13,10 @@ from collections.abc import Callable, Mapping, Sequence
 from ledger.core.errors import ConfigurationError
 from ledger.infrahub.objects import Protection
 from ledger.infrahub.reader import InfrahubReader
+from ledger.plan.agnostic import find_agnostic_targets
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.manifest import Account, Lineage
+from ledger.plan.model import PlannedOperation
 from producers.config.model import SyncConfiguration
 from producers.config.settings import expand_variables
 from producers.planner.extract.destination import DestinationSide
@@ -80,6 +82,20 @@ async def mark_protected(
     return [
         line.model_copy(update={"protected": protected[line.operation_id]}) if line.operation_id in protected else line
         for line in coverage
+    ]
+
+
+async def mark_branch_agnostic(
+    coverage: list[CoverageLine], operations: Sequence[PlannedOperation], reader: InfrahubReader
+) -> list[CoverageLine]:
+    """Return the coverage lines, with ``is_branch_agnostic`` set where a write would not stay on the plan's branch."""
+    if not operations:
+        return coverage
+    targets = find_agnostic_targets(operations, coverage, await reader.schema())
+    if not targets or await reader.is_default_branch():
+        return coverage
+    return [
+        line.model_copy(update={"is_branch_agnostic": True}) if line.target in targets else line for line in coverage
     ]
 
 

@@ -33,7 +33,7 @@ from producers.planner.explanations import explain_selection
 from producers.planner.extract.cache import CachingReader
 from producers.planner.extract.destination import DestinationSide
 from producers.planner.extract.mapping import CompiledMapping, compute_schema_hash
-from producers.planner.lineage import mark_protected
+from producers.planner.lineage import mark_branch_agnostic, mark_protected
 from producers.planner.model import ComputedPlan, Context
 from producers.planner.needs import record_needs
 from producers.planner.progress import ProgressReporter
@@ -206,6 +206,7 @@ class Run:
             FullReadRequiredError: The plan executes deletes, but a side was read incrementally.
         """
         coverage = await mark_protected(computed.coverage, self.request.reader, context.destination, lineage)
+        coverage = await mark_branch_agnostic(coverage, computed.operations, self.request.reader)
         plan_header = PlanHeader(
             source=self.name,
             source_revision=self.request.ledger.revision,

@@ -3,6 +3,7 @@
 select array(
     select r.run_id from ledger.event r
     where r.binding_id = $1 and r.kind = 'approval.requested'
+      and r.position > (select start_position from ledger.present_life where binding_id = $1)
       and ($2::text is null or r.body::jsonb ->> 'source' = $2)
       and (select e.position from ledger.event e
            where e.binding_id = $1 and e.run_id = r.run_id
@@ -16,6 +17,7 @@ select array(
 select array(
     select r.run_id from ledger.event r
     where r.binding_id = $1 and r.kind = 'plan.rejected'
+      and r.position > (select start_position from ledger.present_life where binding_id = $1)
       and ($2::text is null or $2 = (select i.source from ledger.inbox i
                                      where i.binding_id = $1 and i.run_id = r.run_id and i.kind = 'commit'))
     order by r.position);

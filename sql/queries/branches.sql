@@ -32,3 +32,10 @@ where w.old <> w.new
   and not exists (select from ledger.field_owner o
                   where o.binding_id in (select id from others) and (o.node_id, o.field, o.value) = (w.node_id, w.field, w.new))
 limit $3;
+
+-- name: unserved_branches
+-- The branches of the server with URL $1 that have open commands, and for which no live worker has an entry.
+select b.branch from ledger.binding b
+where b.url = $1 and b.id in (select binding_id from ledger.inbox where state = 'open')
+  and not exists (select from ledger.worker w
+                  where w.expires_at >= clock_timestamp() and b.url || ' [' || b.branch || ']' = any(w.serves));

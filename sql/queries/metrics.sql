@@ -1,5 +1,5 @@
 -- name: binding_states
--- The gauges of each binding. The cost depends on the numbers of bindings and open commands, not on the log's size.
+-- The gauges of each binding but the finished branches. The cost does not depend on the size of the log.
 select b.id, b.url, b.branch, b.head_position,
        coalesce(b.lease_expires_at > clock_timestamp(), false) as lease_held,
        inbox.commands as open_commands,
@@ -20,6 +20,7 @@ left join lateral (
     order by e.position desc
     limit 1
 ) checkpoint on true
+where b.id not in (select binding_id from ledger.finished_branch)
 order by b.id;
 
 -- name: event_counts

@@ -62,6 +62,7 @@ with projected as (
     from ledger.artifact a
     join ledger.event e using (binding_id, run_id)
     where a.binding_id = $1 and a.source = $2 and a.run_id is distinct from $3
+      and e.position > (select start_position from ledger.present_life where binding_id = $1)
       and (e.kind = 'operation.applied'
            or e.kind = 'run.applied'
               and exists (select from ledger.plan p where p.checksum = a.plan_checksum and p.claims <> ''))
@@ -92,6 +93,7 @@ select (select encode(plan_checksum, 'hex') from last_plan) as last_plan,
        (select count(*) from effect where plan_checksum = (select plan_checksum from last_plan)) as progress,
        (select count(*) from ledger.event
         where binding_id = $1 and kind = 'ownership.transferred'
+          and position > (select start_position from ledger.present_life where binding_id = $1)
           and $2 in (body::jsonb ->> 'source', body::jsonb ->> 'to')) as transfers,
        (select count(distinct e.position) from ledger.effective_event e
         where e.binding_id = $1 and e.kind = 'run.started' and e.branch_position > 0
@@ -110,5 +112,6 @@ limit 1;
 -- and partial ones if $4.
 select a.manifest
 from ledger.effective_event e join ledger.artifact a on (a.binding_id, a.run_id) = (e.log_binding_id, e.run_id)
-where e.binding_id = $1 and e.kind = 'run.applied' and a.source = $2 and ($4 or not a.is_partial)
+where e.binding_id = $1 and e.position > (select start_position from ledger.present_life where binding_id = $1)
+  and e.kind = 'run.applied' and a.source = $2 and ($4 or not a.is_partial)
 order by e.position desc, e.branch_position desc offset $3 limit 1;

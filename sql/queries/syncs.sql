@@ -38,7 +38,8 @@ select ledger.pause_source($1, $2, $3, $4);
 select ledger.record_pass($1, $2, $3, $4, $5, $6, $7);
 
 -- name: sync_states
--- Every source that has a schedule, a pass or a commit, unless it was forgotten since. $1 selects a name.
+-- Every source that has a schedule, a pass or a commit, unless it was forgotten since or its branch is finished.
+-- $1 selects a name.
 with committed as (
     select i.source, b.url, b.branch, max(i.received_at) as committed_at
     from ledger.inbox i join ledger.binding b on b.id = i.binding_id
@@ -61,6 +62,7 @@ full join ledger.last_pass p using (source, url, branch)
 full join committed c using (source, url, branch)
 left join ledger.binding b using (url, branch)
 where (s.name is not null or url <> '' and (p.forgotten is not true or c.committed_at > p.checked_at))
+  and (s.name is not null or not exists (select from ledger.finished_branch f where f.binding_id = b.id))
   and ($1::text is null or $1 = coalesce(s.name, source))
 order by 1, s.name nulls last, url, branch;
 
@@ -129,6 +131,7 @@ with repeated as (
     select w.node_id as target, n.kind, w.field, w.new::text as value, w.repeats as attempts, w.position
     from ledger.field_write w join ledger.node n using (binding_id, node_id)
     where (w.binding_id, w.source) = ($1, $2) and w.repeats > 1 and w.repeats >= $3
+      and w.position > (select start_position from ledger.present_life where binding_id = $1)
       and not exists (
           select from ledger.field_write later
           where (later.binding_id, later.node_id, later.field) = (w.binding_id, w.node_id, w.field)
@@ -138,6 +141,7 @@ with repeated as (
     from (select operation_id, kind, array_agg(node_id) as node_ids from ledger.operation
           where (binding_id, source, action, outcome) = ($1, $2, 'create', 'applied')
             and recorded_at > now() - interval '7 days'
+            and position > (select start_position from ledger.present_life where binding_id = $1)
             -- This saves reading the operations of a first import.
             and (select count(*) from ledger.run where (binding_id, source) = ($1, $2) and created > 0
                  and committed_at > now() - interval '7 days') >= $3

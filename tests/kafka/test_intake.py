@@ -26,7 +26,7 @@ COMMITS = make_commits(BINDING, 8)
 
 @pytest.fixture
 def intake(topic: Topic, ledger: Ledger) -> Intake:
-    return Intake(topic.settings, ledger, [BINDING])
+    return Intake(topic.settings, ledger, BINDING.same_as)
 
 
 async def list_received(ledger: Ledger) -> list[str]:

@@ -84,7 +84,7 @@ async def list_event_kinds(ledger: Ledger) -> list[str]:
 
 @pytest.mark.rules("G7", "G10")
 async def test_redelivered_messages_are_recorded_once_with_their_origin(ledger: Ledger) -> None:
-    intake = Intake(KafkaSettings(), ledger, [BINDING])
+    intake = Intake(KafkaSettings(), ledger, BINDING.same_as)
     conflicting = encode_commit(make_commit(checksum="e" * 64))
     for _ in range(2):
         await intake.handle(VALID, MessageLocation("commits", 0, 6))
@@ -96,7 +96,9 @@ async def test_redelivered_messages_are_recorded_once_with_their_origin(ledger: 
 
 @pytest.mark.rules("G10")
 async def test_commit_for_an_undeclared_destination_is_refused(ledger: Ledger) -> None:
-    await Intake(KafkaSettings(), ledger, [BINDING]).handle(encode_commit(make_commit(binding=UNDECLARED)), LOCATION)
+    await Intake(KafkaSettings(), ledger, BINDING.same_as).handle(
+        encode_commit(make_commit(binding=UNDECLARED)), LOCATION
+    )
 
     assert "is not declared" in (await ledger.get_message_refusal(LOCATION) or "")
     assert await ledger.get_binding(UNDECLARED) is None
@@ -110,7 +112,7 @@ async def test_internal_error_refuses_the_message_without_its_text(
         raise KeyError(SECRET)
 
     monkeypatch.setattr("consumers.intake.decode_commit", fail)
-    await Intake(KafkaSettings(), ledger, [BINDING]).handle(VALID, LOCATION)
+    await Intake(KafkaSettings(), ledger, BINDING.same_as).handle(VALID, LOCATION)
 
     reason = await ledger.get_message_refusal(LOCATION) or ""
     assert "KeyError" in reason

@@ -1,0 +1,94 @@
+"""Noticing that branches were merged or deleted, before a use case relies on the ledger."""
+
+from __future__ import annotations
+
+import asyncio
+
+import structlog
+
+from consumers.writer.branches import record_endings
+from consumers.writer.control import wait_for_any
+from consumers.writer.hooks import WriterHooks
+from ledger.app.apply import create_writer
+from ledger.app.context import Context
+from ledger.app.destinations import build_infrahub_settings
+from ledger.app.settings import DestinationSettings
+from ledger.core.cancellation import wait_unless_stopped
+from ledger.core.errors import ApplyLedgerError, UnavailableError
+from ledger.infrahub.branches import BranchClient
+from ledger.infrahub.gateway import open_gateway
+from ledger.infrahub.settings import InfrahubSettings
+
+_log = structlog.get_logger(__name__)
+
+WATCH_SECONDS = 10.0
+"""How often a worker asks about open branches. A planner that can only commit waits this long after a merge."""
+
+_WATCH_TIMEOUT_SECONDS = 300.0
+_QUERY_TIMEOUT_SECONDS = 20.0
+
+
+async def notice_endings(
+    context: Context, destination: DestinationSettings, infrahub: InfrahubSettings | None = None
+) -> None:
+    """Return once every merge and deletion on a destination's server is recorded.
+
+    This sends no request unless the ledger has written to a branch whose end it has not recorded. ``infrahub``
+    replaces the destination's client settings.
+
+    Raises:
+        UnavailableError: The end of a branch could not be recorded.
+        ApplyLedgerError: Infrahub could not be asked.
+    """
+    ledger = await context.get_ledger()
+    lives = await ledger.list_open_lives(destination.binding.url)
+    if not lives:
+        return
+    base = await ledger.get_binding(lives[0].base_binding)
+    is_served = base is not None and await ledger.is_served(base)
+    claim = None
+    if (await ledger.read_login()).is_writer:
+        claim = create_writer(context, (await context.get_dsns()).writer, destination, WriterHooks()).claim_branch
+
+    def announce_wait(name: str) -> None:
+        if claim is None and not is_served:
+            raise UnavailableError(
+                f"Branch '{name}' or its proposal has ended, and this login cannot record that.",
+                next_action="start the writer with `apply-ledger work`, then try again",
+            )
+        context.reporter.info(f"Waiting until the end of branch '{name}' is complete and recorded.")
+
+    infrahub = infrahub or build_infrahub_settings(context.settings, destination)
+    # The destination's own branch may be the one that is gone.
+    async with open_gateway(infrahub.model_copy(update={"branch": lives[0].base})) as gateway:
+        await record_endings(ledger, BranchClient(gateway), claim, on_wait=announce_wait)
+
+
+async def try_noticing_endings(context: Context) -> None:
+    """Notice the endings on all servers, or warn. This is for queries, which must also work without Infrahub."""
+    ledger = await context.get_existing_ledger()
+    for life in {life.url: life for life in await ledger.list_open_lives()}.values():
+        settings = context.settings
+        try:
+            destination = settings.find_destination(life.base_binding.with_branch(life.branch))
+            async with asyncio.timeout(_QUERY_TIMEOUT_SECONDS):
+                await notice_endings(context, destination or settings.get_destination(life.base_binding))
+        except (ApplyLedgerError, TimeoutError) as error:
+            cause = error.message if isinstance(error, ApplyLedgerError) else "Checking it took too long."
+            context.reporter.warning(f"A merge into {life.base_binding} may not be recorded yet. {cause}")
+
+
+async def watch_branches(context: Context, stop: asyncio.Event) -> None:
+    """Record merges and deletions until ``stop`` is set, so that they show although no plan is made."""
+    destinations = {destination.binding.url: destination for destination in context.settings.destination}
+    while not stop.is_set():
+        for destination in destinations.values():
+            noticing = asyncio.create_task(notice_endings(context, destination))
+            await wait_for_any([stop], _WATCH_TIMEOUT_SECONDS, noticing)
+            noticing.cancel()  # It may be waiting for a merge or a lease.
+            [error] = await asyncio.gather(noticing, return_exceptions=True)
+            if isinstance(error, ApplyLedgerError):
+                _log.warning("could not check for merged branches", url=destination.binding.url, error=error.message)
+            elif isinstance(error, Exception):
+                raise error
+        await wait_unless_stopped(stop, WATCH_SECONDS)
