@@ -504,9 +504,9 @@ MUTANTS = (
     ),
     Mutant(
         "a schedule's approve_deletes binds every commit of its source",
-        "consumers/writer/policy.py",
-        '"approve_deletes": await ledger.list_approve_deletes(lease.binding_id),',
-        "",
+        "ledger/store/ledger.py",
+        "sources = set(await self.list_approve_deletes(binding_id))",
+        "sources: set[str] = set()",
         "tests/schedules/test_passes.py::test_schedule_makes_the_deletes_of_a_manual_sync_wait",
     ),
     Mutant(

@@ -11,6 +11,7 @@ from typing import Any, Literal
 
 from pydantic import Field
 
+from ledger.app.branches import try_noticing_endings
 from ledger.app.context import Context
 from ledger.app.destinations import Target, read_destination, resolve_run_destination
 from ledger.app.lookup import require_kind, select_binding, select_bindings
@@ -90,6 +91,7 @@ async def check_drift(context: Context, target: Target = Target(), *, kind: str 
     Raises the same errors as :meth:`DriftChecker.check`.
     """
     ledger = await context.get_existing_ledger()
+    await try_noticing_endings(context)
     row = await select_binding(ledger, target.url, target.branch)
     destination = await _find_destination(context, ledger, row, target)
     return await DriftChecker(context.settings).check(ledger, row, kind, destination)

@@ -7,6 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from consumers.writer.history import RunHistory, read_history
+from ledger.app.branches import notice_endings
 from ledger.app.context import Context
 from ledger.app.destinations import Target, read_destination, resolve_run_destination
 from ledger.app.lookup import find_plan_origin, parse_run_id
@@ -43,6 +44,7 @@ async def plan_revert(context: Context, run: str, target: Target = Target()) -> 
     ledger = await context.get_existing_ledger()
     run_id = parse_run_id(run)
     committed = await select_run_binding(context, run_id, target)
+    await notice_endings(context, resolve_run_destination(context, committed.binding, run, target))
     log, row = await _find_bindings(ledger, committed, run_id)
     destination = resolve_run_destination(context, row.binding, run, target)
     configuration = _find_configuration(context, run, target)

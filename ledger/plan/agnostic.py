@@ -18,7 +18,7 @@ AGNOSTIC_HOLD = Hold(
 def find_agnostic_targets(
     operations: Iterable[PlannedOperation], coverage: Iterable[CoverageLine], schema: DestinationSchema
 ) -> set[str]:
-    """Return the targets of the changes that write an object of a branch-agnostic kind, or update such an attribute."""
+    """Return the targets of the changes that write an object of a branch-agnostic kind, or update such a field."""
     # An update also sends the object's identity, so its line tells better what it changes.
     changed = {line.target: line.differences for line in coverage if line.action == "update"}
     targets = set()
@@ -28,8 +28,9 @@ def find_agnostic_targets(
         if any(schema.kinds[kind].is_branch_agnostic for kind in operation.affected_kinds):
             targets.add(operation.target)
         elif operation.action == "update" and operation.created_by is None:
-            attributes = schema.kinds[operation.kind].attributes
-            names = attributes.keys() & changed.get(operation.target, operation.field_values)
-            if any(attributes[name].is_branch_agnostic for name in names):
+            kind = schema.kinds[operation.kind]
+            names = changed.get(operation.target, operation.field_values)
+            fields = (kind.attributes.get(name) or kind.relationships.get(name) for name in names)
+            if any(field is not None and field.is_branch_agnostic for field in fields):
                 targets.add(operation.target)
     return targets

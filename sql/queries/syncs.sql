@@ -89,6 +89,7 @@ with runs as (
     from ledger.run r
     left join ledger.binding own on (own.url, own.branch) = (r.url, r.details #>> '{proposal,branch}')
     where (r.binding_id, r.source) = ($1, $2) and r.committed_at > now() - interval '7 days'
+      and r.ended_position > (select start_position from ledger.present_life where binding_id = $1)
 ), failures as (
     select o.operation_id, coalesce(r.delivered_position, o.position) as position, o.recorded_at, o.ordinal, o.error,
            o.message, r.run_id, r.url, r.branch, d.is_denied
