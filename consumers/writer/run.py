@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -271,7 +271,7 @@ class _Run:
         return await asyncio.to_thread(read_committed_plan, downloads, commit)
 
     async def _admit(
-        self, commit: PlanCommit, policy: Policy, resources: AsyncExitStack, suppress
+        self, commit: PlanCommit, policy: Policy, resources: AsyncExitStack
     ) -> tuple[AdmittedPlan, GateResult, bool]:
         """Return the plan, what it has to wait for, and whether it is to be delivered through a branch."""
         self._keeper.hooks.on_failpoint(Failpoint.BEFORE_ADMISSION)

@@ -67,15 +67,15 @@ async def notice_endings(
 async def try_noticing_endings(context: Context) -> None:
     """Notice the endings on all servers, or warn. This is for queries, which must also work without Infrahub."""
     ledger = await context.get_existing_ledger()
-    for life in {life.url: life for life in await ledger.list_open_lives()}.values():
-        settings = context.settings
+    destinations = {destination.binding.url: destination for destination in context.settings.destination}
+    for base in {life.base_binding for life in await ledger.list_open_lives()}:
         try:
-            destination = settings.find_destination(life.base_binding.with_branch(life.branch))
+            destination = destinations.get(base.url) or context.settings.get_destination(base)
             async with asyncio.timeout(_QUERY_TIMEOUT_SECONDS):
-                await notice_endings(context, destination or settings.get_destination(life.base_binding))
+                await notice_endings(context, destination)
         except (ApplyLedgerError, TimeoutError) as error:
             cause = error.message if isinstance(error, ApplyLedgerError) else "Checking it took too long."
-            context.reporter.warning(f"A merge into {life.base_binding} may not be recorded yet. {cause}")
+            context.reporter.warning(f"A merge into {base} may not be recorded yet. {cause}")
 
 
 async def watch_branches(context: Context, stop: asyncio.Event) -> None:

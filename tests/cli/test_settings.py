@@ -34,7 +34,7 @@ def test_alias_resolves_to_declared_url(tmp_path: Path, spelling: str) -> None:
 
 def test_undeclared_binding_is_only_normalised(tmp_path: Path) -> None:
     settings = _load_settings(tmp_path, 'url = "http://one.example:8000"\naliases = ["http://proxy.example"]')
-    other = DestinationBinding(url="http://proxy.example/", branch="other")
+    other = DestinationBinding(url="http://ELSEWHERE.example", branch="other")
     assert settings.resolve_alias(other) == other.normalised()
 
 
