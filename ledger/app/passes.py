@@ -1,4 +1,4 @@
-"""The status of a sync's last pass, and the removal of run directories that are no longer needed.
+"""The status of a sync's last pass, and the removal of run directories and branches that are no longer needed.
 
 The status is kept outside the log, so that an idle pass appends no event.
 """
@@ -12,9 +12,13 @@ from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 
+from consumers.writer.hooks import WriterHooks
+from consumers.writer.proposals import list_expired_proposals, remove_expired_branches
+from ledger.app.apply import create_writer
 from ledger.app.context import Context
 from ledger.app.inputs import ResolvedSource
 from ledger.app.plans import Plan
+from ledger.app.settings import DestinationSettings
 from ledger.core.errors import ApplyLedgerError, format_sentence
 from ledger.plan.files import MANIFEST_FILE
 from ledger.store.errors import StoreError
@@ -86,6 +90,19 @@ async def remove_old_runs(context: Context, source: str) -> None:
         await asyncio.to_thread(_remove_runs, ages, is_final, context.settings.retention_days)
     except OSError as exc:
         context.reporter.warning(f"Old runs of {source} could not be removed: {exc}")
+
+
+async def remove_old_branches(context: Context, destination: DestinationSettings) -> None:
+    """Remove the expired branches of proposals. A writer does so after each run, but an idle pass makes none."""
+    with suppress(StoreError):  # The login may not be a writer's, or another writer may be at work.
+        ledger = await context.get_ledger()
+        row = await ledger.get_binding(destination.binding)
+        if row is None or not await list_expired_proposals(ledger, row.id, context.settings.retention_days):
+            return
+        writer = create_writer(context, (await context.get_dsns()).writer, destination, WriterHooks())
+        async with writer.claim() as session:
+            await remove_expired_branches(session)
+            await session.update_projections()
 
 
 def list_run_ages(sync_directory: Path) -> dict[Path, float]:

@@ -27,6 +27,7 @@ from ledger.app.passes import (
     record_commit,
     record_failure,
     record_pass,
+    remove_old_branches,
     remove_old_runs,
 )
 from ledger.app.plans import Plan, Review, review_plan
@@ -157,6 +158,8 @@ class Pass:
             result = await self._plan_and_apply(shortcut.watch)
             if result.outcome in ("unchanged", "duplicate"):
                 shortcut.save(result.plan)
+        if result.outcome in ("unchanged", "duplicate"):
+            await remove_old_branches(self.context, self.source.destination)
         return result
 
     async def _repeat(self, plan: Plan) -> SyncResult | None:

@@ -78,6 +78,16 @@ async def test_pass_without_changes_creates_nothing(site: Installation) -> None:
     assert list(site.cli.sandbox.store.branches) == ["main"]
 
 
+async def test_idle_pass_removes_the_expired_branch_of_a_merged_proposal(site: Installation) -> None:
+    write(site, "a")
+    site.cli.sync("--propose")
+    merge(site)
+    site.cli.sync("--propose")
+    assert len(site.cli.sandbox.store.branches) == 2
+    site.cli.expect(0, *SYNC, "--propose", APPLY_LEDGER_RETENTION_DAYS="0")
+    assert list(site.cli.sandbox.store.branches) == ["main"]
+
+
 async def test_new_changes_wait_until_the_open_proposal_is_merged(site: Installation) -> None:
     await sync(site, "a")
     first = await propose(site, "ab", a=NEW)
