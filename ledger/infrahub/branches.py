@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import time
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
@@ -16,6 +18,9 @@ from ledger.infrahub.responses import Shape
 
 MAX_LISTED_BRANCHES = 1000
 """The server's limit for a list of all branches."""
+
+_MAX_MERGE_SECONDS = 300.0
+"""How long a write waits for a merge that blocks it."""
 
 _FIELDS = "id name status is_default origin_branch branched_from description"
 _BY_NAME = f"query Branch($name: String!) {{ Branch(name: $name) {{ {_FIELDS} }} }}"
@@ -208,7 +213,11 @@ class BranchClient:
 
     async def _write(self, mutation: str, variables: Mapping[str, Any], action: str) -> None:
         """Raise ``DestinationUnavailableError`` if a later attempt may succeed, and else ``ApplyLedgerError``."""
+        deadline = time.monotonic() + _MAX_MERGE_SECONDS
         exchange = await self._gateway.write(mutation, variables)
+        while exchange.server_code == "MERGE_IN_PROGRESS" and time.monotonic() < deadline:
+            await asyncio.sleep(self._gateway.settings.retry_wait_max)
+            exchange = await self._gateway.write(mutation, variables)
         if exchange.status == 200 and exchange.body.shape is Shape.DATA:
             return
         message = format_sentence(f"Could not {action} at {self.binding.url}: {self._gateway.describe(exchange)}")

@@ -179,6 +179,11 @@ async def test_refused_proposed_change_can_be_resumed(lab: DeliveryLab) -> None:
     assert (await lab.pipeline.resume(refused.run_id)).ending == "run.proposed"
 
 
+async def test_delivery_waits_for_a_merge_in_progress(lab: DeliveryLab) -> None:
+    lab.fail(mutation="CoreProposedChangeCreate", answer=FaultAnswer.MERGE_IN_PROGRESS, count=5)
+    assert (await lab.propose(hosts(a="1"))).ending == "run.proposed"
+
+
 # The end of a proposal
 
 
