@@ -776,6 +776,20 @@ MUTANTS = (
         "tests/store/test_lease.py::test_replaced_relay_cannot_move_the_cursor",
     ),
     Mutant(
+        "G8 verify compares a merge with the log of its branch",
+        "ledger/audit/verify.py",
+        "head_hash) != (merge.branch_id, merge.head_hash):",
+        "head_hash) != (merge.branch_id, head_hash):",
+        "tests/audit/test_merges.py::test_merge_must_name_the_head_of_its_branch",
+    ),
+    Mutant(
+        "a merge keeps the claims that the default branch has changed",
+        "ledger/projections/branches.py",
+        "if on_default == before:",
+        "if True:",
+        "tests/projections/test_branches.py::test_merge_keeps_what_the_default_branch_changed_after_the_fork",
+    ),
+    Mutant(
         "G8 verify checks the chain",
         "ledger/audit/verify.py",
         "for chain_break in self._chain.feed(event):",

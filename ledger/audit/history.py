@@ -17,7 +17,7 @@ from ledger.audit.state import get_state, list_attempts_by_name
 from ledger.core.models import Position, View
 from ledger.ownership import ObjectOwnership
 from ledger.plan.records import asserted_fields, observed_values
-from ledger.store.history import END_OF_LOG, Action, FieldWrite, Merge, Node, Outcome, OutcomeRow
+from ledger.store.history import END_OF_LOG, Action, FieldWrite, Node, Outcome, OutcomeRow, RecordedMerge
 from ledger.store.ledger import Ledger
 
 
@@ -51,7 +51,9 @@ class HistoryEntry(View):
 
     position: Position = Field(description="The event of the outcome or, for a write on a branch, of its merge.")
     recorded_at: datetime
-    merge: Merge | None = Field(description="The merge that brought the write here, if it was made on a branch.")
+    merge: RecordedMerge | None = Field(
+        description="The merge that brought the write here, if it was made on a branch."
+    )
     branch_position: Position = Field(description="The event of the outcome in the log of that branch, or 0.")
     outcome: Outcome = Field(description="`failed` is proven to have written nothing, and `unknown` may have written.")
     rejected: bool = Field(description="Whether the outcome is unknown because Infrahub answered with an error.")
@@ -195,7 +197,7 @@ async def _load_entries(ledger: Ledger, node: Node, positions: Collection[int]) 
 
 
 def _build_entry(
-    node: Node, attempt: OutcomeRow, writes: Sequence[FieldWrite], merge: Merge | None = None
+    node: Node, attempt: OutcomeRow, writes: Sequence[FieldWrite], merge: RecordedMerge | None = None
 ) -> HistoryEntry:
     approval = Signoff.model_validate(attempt.approval) if attempt.approval else None
     resumption = Signoff.model_validate(attempt.resumption) if attempt.resumption else None

@@ -63,7 +63,7 @@ class NameMatch(View):
         return self.name != self.node.name
 
 
-class Merge(View):
+class RecordedMerge(View):
     """The merge of a branch into the default branch."""
 
     url: str
@@ -280,10 +280,10 @@ class HistoryQueries:
         row = await self._session.fetch_one("branch_of_run", binding_id, run_id)
         return None if row is None or row["merged"] is None else BranchEnd(*row)
 
-    async def list_merges(self, binding_id: int, positions: Collection[int] | None = None) -> list[Merge]:
+    async def list_merges(self, binding_id: int, positions: Collection[int] | None = None) -> list[RecordedMerge]:
         """Return the merges into a binding, or those at some positions, oldest first."""
         rows = await self._session.fetch_all("merges", binding_id, None if positions is None else list(positions))
-        return [Merge(**row) for row in rows]
+        return [RecordedMerge(**row) for row in rows]
 
     async def list_attempts_without_node(
         self, binding_id: int, object_keys: Sequence[bytes] | None = None

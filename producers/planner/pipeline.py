@@ -53,6 +53,7 @@ def compute_plan(context: Context, extracted: Sequence[SourceRecord] | Declarati
     else:
         other_needs = report_undone_edits(context, diff.matches, ordered.drafts, problems)
         check_unlisted_copies(context, ordered.drafts, context.mapping.kinds, problems)
+    claims = build_claim_changes(context, resolution, ordered.untouched, problems)
     warnings = [
         *problems.warnings,
         *ordered.warnings,
@@ -61,7 +62,7 @@ def compute_plan(context: Context, extracted: Sequence[SourceRecord] | Declarati
     ]
     return ComputedPlan(
         operations=ordered.operations,
-        claims=build_claim_changes(context, resolution, ordered.untouched, problems),
+        claims=claims,
         coverage=build_coverage(context, diff, ordered, problems),  # Last, to reuse the memory that the claims needed.
         findings=problems.list_errors(),
         warnings=warnings,

@@ -1,0 +1,136 @@
+"""What the ledger knows follows the data through branches and their merges."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from scripts.servers.sandbox.store.store import SandboxStore
+from tests.support.harness.cli import PLAN, SCHEMA, SYNC, TOKEN, CommandLine, make_tags, reviewed
+from tests.support.servers.sandbox import RunningSandbox
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def cli(tmp_path: Path, cli_database: Path) -> Iterator[CommandLine]:
+    """Yield a command line for the default branch of its own server."""
+    with RunningSandbox(SCHEMA, token=TOKEN) as sandbox:
+        yield CommandLine(tmp_path, sandbox, "main", cli_database)
+
+
+@pytest.fixture
+def store(cli: CommandLine) -> SandboxStore:
+    return cli.sandbox.store
+
+
+def sync(cli: CommandLine, branch: str, rows: list[dict[str, Any]], *options: str, source: str = "tags") -> str:
+    """Sync rows whose ids are their places in the list, and return the id of the run."""
+    cli.source(*rows, name=source)
+    with (cli.folder / "config.yml").open("a") as file:
+        file.write("track_renames: true\n")
+    return str(cli.read(0, *SYNC, "--branch", branch, *options)["run"]["run_id"])
+
+
+def query(cli: CommandLine, *arguments: str) -> Any:
+    return cli.read(0, *arguments, "--url", cli.sandbox.url)
+
+
+def read_tags(store: SandboxStore, branch: str = "main") -> dict[str, str]:
+    tags = [node.values for node in store.branches[branch].nodes.values() if node.kind.name == "BuiltinTag"]
+    assert len({tag["name"] for tag in tags}) == len(tags)
+    return {tag["name"]: tag["description"] for tag in tags}
+
+
+def find_id(store: SandboxStore, name: str, branch: str = "main") -> str:
+    [node] = [node for node in store.branches[branch].nodes.values() if node.values.get("name") == name]
+    return node.id
+
+
+def test_renames_pruning_and_owners_carry_over_a_merge(cli: CommandLine, store: SandboxStore) -> None:
+    store.create_branch("week1")
+    first_run = sync(cli, "week1", make_tags("abcd"))
+    store.merge_branch("week1")
+    node_id = find_id(store, "a")
+
+    store.create_branch("week2")
+    sync(cli, "week2", make_tags("b", "second"), source="second")
+    sync(cli, "week2", make_tags("xbc"), "--prune")
+    assert read_tags(store, "week2") == dict.fromkeys("xbc", "old")
+    assert find_id(store, "x", "week2") == node_id
+
+    sync(cli, "main", make_tags("xbc"), "--prune")
+    assert read_tags(store) == dict.fromkeys("xbc", "old")
+    assert find_id(store, "x") == node_id
+    assert f"Run {first_run} wrote to branch week1, which was merged" in cli.expect(
+        0, "blame", "c", "--branch", "main", "--url", cli.sandbox.url
+    )
+
+    store.merge_branch("week2")
+    assert query(cli, "drift") == []
+    [conflict] = query(cli, "conflicts", "--branch", "main")
+    assert (conflict["owner"], conflict["source"]) == ("tags", "second")
+
+
+def test_branch_does_not_release_what_was_created_after_its_fork(cli: CommandLine, store: SandboxStore) -> None:
+    sync(cli, "main", make_tags("a"))
+    store.create_branch("early")
+    sync(cli, "main", make_tags("ab"))
+    assert "This branch lacks 1 object" in cli.expect(0, *PLAN, "--branch", "early")
+    sync(cli, "early", make_tags("a", "new"), "--prune")
+    store.merge_branch("early")
+
+    [blame] = query(cli, "blame", "b")
+    assert (blame["claimed_by"], read_tags(store)) == (["tags"], {"a": "new", "b": "old"})
+
+
+def test_merged_run_is_reverted_on_the_default_branch_apart_from_drift(cli: CommandLine, store: SandboxStore) -> None:
+    sync(cli, "main", make_tags("ab"))
+    store.create_branch("week")
+    run_id = sync(cli, "week", make_tags("abc", "new"))
+    store.update(find_id(store, "b"), {"description": "edited"}, branch="week")
+    store.merge_branch("week")
+    store.delete_branch("week")
+
+    revert = cli.read(0, "revert", run_id)
+    [drift] = query(cli, "drift")
+    assert (drift["written"], drift["current"], drift["run_id"]) == ("new", "edited", run_id)
+    events = query(cli, "replay", "--branch", "main", "--run", run_id)
+    assert [event["kind"] for event in events].count("operation.applied") == 3
+    [event] = query(cli, "replay", "--branch", "main", "--identity", "c")
+    assert (event["branch"], event["run_id"]) == ("week", run_id)
+
+    cli.expect(0, "apply", *reviewed(revert), "--allow-deletes")
+    assert read_tags(store) == {"a": "old", "b": "edited"}
+
+
+def test_run_on_a_deleted_branch_cannot_be_reverted(cli: CommandLine, store: SandboxStore) -> None:
+    store.create_branch("week")
+    run_id = sync(cli, "week", make_tags("a"))
+    store.delete_branch("week")
+    assert "deleted without a merge" in cli.expect(64, "revert", run_id)
+
+
+def test_merged_proposal_is_blamed_exported_and_reverted_through_a_new_one(
+    cli: CommandLine, store: SandboxStore
+) -> None:
+    sync(cli, "main", make_tags("a"))
+    cli.declare('deliver = "proposed_change"')
+    run_id = sync(cli, "main", make_tags("ab", "new"))
+    assert "has not been merged" in cli.expect(64, "revert", run_id)
+    [change] = store.proposed_changes.items
+    store.proposed_changes.merge(change.id)
+
+    blame = cli.expect(0, "blame", "a", "--url", cli.sandbox.url)
+    for text in (f"Run {run_id} wrote to branch", f"/proposed-changes/{change.id}"):
+        assert text in blame
+    cli.expect(0, "export", "export", "--url", cli.sandbox.url)
+    cli.expect(0, "verify", "--export", "export")
+
+    cli.expect(0, "apply", *reviewed(cli.read(0, "revert", run_id)), "--allow-deletes")
+    assert read_tags(store) == {"a": "new", "b": "new"}
+    store.proposed_changes.merge(store.proposed_changes.items[-1].id)
+    assert read_tags(store) == {"a": "old"}
