@@ -1,6 +1,8 @@
 """Requests to one Infrahub branch, with retries and redaction.
 
-Each request holds one operation, with a constant document and all values in variables.
+Each request holds one operation, with a constant document and all values in variables. Mutations and the schema go
+through infrahub-sdk, on top of :class:`Transport`. Queries do not, because importing the SDK would take a third of a
+pass that finds nothing to write.
 """
 
 from __future__ import annotations
@@ -10,7 +12,7 @@ import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import replace
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 from urllib.parse import quote
 
 import httpx
@@ -23,6 +25,9 @@ from ledger.infrahub.errors import DestinationReadError, DestinationUnavailableE
 from ledger.infrahub.responses import Ending, Exchange, FailedExchange, ResponseBody, Shape
 from ledger.infrahub.settings import InfrahubSettings
 from ledger.infrahub.transport import DispatchGuard, Transport, TransportFactory, is_query
+
+if TYPE_CHECKING:
+    from ledger.infrahub.sdk import SdkClient
 
 MASK = "[redacted]"
 
@@ -44,11 +49,13 @@ class InfrahubGateway:
         self.transport = transport
         self._graphql_url = httpx.URL(f"{settings.url}/graphql/{quote(settings.branch, safe='')}")
         self._retry_timeout = retry_timeout
+        self._sdk: SdkClient | None = None
 
     async def write(self, mutation: str, variables: Mapping[str, Any]) -> Exchange:
         """Send a mutation and return the outcome of the last attempt, whether or not it succeeded."""
+        sdk = self.load_sdk()
         try:
-            data = await self._retry(lambda: self._execute(mutation, variables), when=lambda failed: failed.never_ran)
+            data = await self._retry(lambda: sdk.execute(mutation, variables), when=lambda failed: failed.never_ran)
         except FailedExchange as failure:
             return failure.exchange
         return Exchange(Ending.RESPONDED, status=200, body=ResponseBody(Shape.DATA, data))
@@ -57,7 +64,7 @@ class InfrahubGateway:
         """Send a query and return its ``data``, or raise ``FailedExchange``."""
         if not is_query(query):
             raise ValueError("read() cannot send a document that may write")
-        return await self._retry_read(lambda: self._execute(query, variables))
+        return await self._retry_read(lambda: self._send_query(query, variables))
 
     async def fetch(self, query: str, variables: Mapping[str, Any], subject: str) -> Mapping[str, Any]:
         """Send a query and return its ``data``, or raise a ``DestinationReadError`` about ``subject``."""
@@ -80,8 +87,16 @@ class InfrahubGateway:
             return failure.exchange
         return Exchange(Ending.RESPONDED, status=200)
 
-    async def _execute(self, document: str, variables: Mapping[str, Any]) -> Mapping[str, Any]:
-        payload: dict[str, Any] = {"query": document}
+    def load_sdk(self) -> SdkClient:
+        """Return the SDK client. The first call in a process blocks for about half a second."""
+        if self._sdk is None:
+            from ledger.infrahub.sdk import SdkClient
+
+            self._sdk = SdkClient(self.settings, self.transport)
+        return self._sdk
+
+    async def _send_query(self, query: str, variables: Mapping[str, Any]) -> Mapping[str, Any]:
+        payload: dict[str, Any] = {"query": query}
         if variables:
             payload["variables"] = dict(variables)
         body = await self.transport.send("POST", self._graphql_url, self._build_headers(), payload)
@@ -94,12 +109,10 @@ class InfrahubGateway:
 
     async def fetch_schema_document(self) -> Mapping[str, Any]:
         """Fetch the schema in the format of ``GET /api/schema``, or raise ``DestinationReadError``."""
-        # Importing the SDK would take a third of a short sync, which usually finds its schema in the cache.
-        from ledger.infrahub.sdk import download_schema
-
+        sdk = self.load_sdk()
         try:
             with self.parsing("the schema"):
-                return await self._retry_read(lambda: download_schema(self.settings, self.transport))
+                return await self._retry_read(sdk.fetch_schema_document)
         except FailedExchange as failure:
             raise self.build_read_error(failure.exchange, "the schema") from None
 
@@ -205,6 +218,9 @@ async def open_gateway(
     # A hung server must not stall a run, so the writer does not retry a read that used up its time limit.
     retry_timeout = math.inf if guard is None else timeout
     try:
-        yield InfrahubGateway(settings, transport, retry_timeout=retry_timeout)
+        gateway = InfrahubGateway(settings, transport, retry_timeout=retry_timeout)
+        if guard is not None:
+            gateway.load_sdk()  # A writer must not pause for this once an operation is marked as in flight.
+        yield gateway
     finally:
         await transport.aclose()

@@ -1,4 +1,4 @@
-"""Downloading and validating a schema with an infrahub-sdk client that ignores the environment.
+"""An infrahub-sdk client that ignores the environment. No other module imports the SDK.
 
 By default, the SDK reads every unset option from ``INFRAHUB_*`` variables, including retries, the branch, proxies and a
 recorder that writes tokens to files. This module passes every option explicitly. It also disables the environment as a
@@ -33,21 +33,34 @@ _SCHEMA_SECTIONS = {
 }
 
 
-async def download_schema(settings: InfrahubSettings, requester: AsyncRequester) -> Mapping[str, Any]:
-    """Fetch a branch's schema in the format of ``GET /api/schema``. The errors of ``requester`` propagate.
+class SdkClient:
+    """The SDK client of one branch. All its requests go through ``requester``, whose errors propagate."""
 
-    Raises:
-        ValueError, LookupError, TypeError, AttributeError: The document is malformed.
-    """
-    client = InfrahubClient(config=_build_config(settings, requester))
-    try:
-        kinds = await client.schema.all(settings.branch, refresh=True)
-    except SdkError as error:
-        raise ValueError("infrahub-sdk cannot parse the schema") from error
-    document: dict[str, Any] = {"main": client.schema.cache[settings.branch].hash or None}
-    for section, model in _SCHEMA_SECTIONS.items():
-        document[section] = [kind.model_dump(mode="json") for kind in kinds.values() if isinstance(kind, model)]
-    return document
+    def __init__(self, settings: InfrahubSettings, requester: AsyncRequester) -> None:
+        self._branch = settings.branch
+        self._client = InfrahubClient(config=_build_config(settings, requester))
+
+    async def execute(self, document: str, variables: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Send a GraphQL document and return the ``data`` of the response."""
+        data: Mapping[str, Any] = await self._client.execute_graphql(
+            document, variables=dict(variables), branch_name=self._branch
+        )
+        return data
+
+    async def fetch_schema_document(self) -> Mapping[str, Any]:
+        """Fetch the schema in the format of ``GET /api/schema``.
+
+        Raises:
+            ValueError, LookupError, TypeError, AttributeError: The document is malformed.
+        """
+        try:
+            kinds = await self._client.schema.all(self._branch, refresh=True)
+        except SdkError as error:
+            raise ValueError("infrahub-sdk cannot parse the schema") from error
+        document: dict[str, Any] = {"main": self._client.schema.cache[self._branch].hash or None}
+        for section, model in _SCHEMA_SECTIONS.items():
+            document[section] = [kind.model_dump(mode="json") for kind in kinds.values() if isinstance(kind, model)]
+        return document
 
 
 class _ExplicitConfig(Config):
