@@ -54,9 +54,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         if options.only and case.name not in options.only:
             continue
         print(f"{case.name} …", file=sys.stderr, flush=True)
-        rounds = options.rounds or sizes.rounds
-        if case.name == "steady-state":  # A round takes minutes.
-            rounds = 1 if options.rounds is None else options.rounds
+        rounds = sizes.rounds if options.rounds is None else options.rounds
         results.append(run_case(case, state, rounds=rounds, smoke=options.sizes == "tiny"))
     report_results(results, state, smoke=options.sizes == "tiny", output=options.output)
     return 0

@@ -12,10 +12,9 @@ import os
 import shutil
 import sys
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
-from itertools import starmap
 from pathlib import Path
 
 import psutil
@@ -23,6 +22,7 @@ import psutil
 from benchmarks.live.config import LiveConfig
 from benchmarks.live.netbox import CONFIG, count_cypher_queries
 from benchmarks.live.processes import Usage, run_measured
+from benchmarks.live.proxy import count_traffic
 from benchmarks.model import Figure, RunOptions, Series, Target, compute_ratio
 from benchmarks.server import ledger_server
 from tests.live.infrahub import HOME, LiveBranch
@@ -30,12 +30,11 @@ from tests.live.program import LiveProgram
 from tests.live.sources.inventory import NetBoxInventory
 from tests.live.sources.server import SourceServer, run_source
 
-_OURS, _OURS_FULL = "apply-ledger", "apply-ledger --full-extract"
-_THEIRS, _THEIRS_INCREMENTAL = "infrahub-sync", "infrahub-sync --no-full-extract"
-_PROGRAMS = (_OURS, _THEIRS, _THEIRS_INCREMENTAL, _OURS_FULL)
+_OURS, _THEIRS, _THEIRS_INCREMENTAL = "apply-ledger", "infrahub-sync", "infrahub-sync --no-full-extract"
 _CHANGES, _IDLE = "1 % changes", "no changes"
 _BRANCH_PREFIX = "bench-steady"
 _PORTS = 48
+_SWITCHES_OF_SMALL_INVENTORY = 2
 _TIMEOUTS = {"APPLY_LEDGER_WRITER__REQUEST_TIMEOUT": "300", "APPLY_LEDGER_WRITER__LEASE_TTL": "400"}
 """A cold Neo4j on a busy machine can take minutes to plan a query."""
 _WRITTEN = """query($since: DateTime, $text: String) {
@@ -47,7 +46,6 @@ _WRITTEN = """query($since: DateTime, $text: String) {
 def measure(config: LiveConfig, options: RunOptions) -> Sequence[Figure]:
     """Load both servers and compare the programs. With no rounds, only load."""
     with run_source("netbox", config.sources_home, keep=config.reuse, reuse=config.reuse) as netbox:
-        _load_netbox(netbox, config.sizes.switches)
         names = (item["name"] for item in config.infrahub.query("{ Branch { name } }")["Branch"])
         kept = next((name for name in names if config.reuse and name.startswith(_BRANCH_PREFIX)), None)
         branch = LiveBranch(config.infrahub, kept) if kept else config.infrahub.new_branch(_BRANCH_PREFIX)
@@ -58,10 +56,8 @@ def measure(config: LiveConfig, options: RunOptions) -> Sequence[Figure]:
                 branch.discard()
 
 
-def _load_netbox(netbox: SourceServer, switches: int) -> None:
-    """Load two demo sites, and add switches until there are enough."""
-    if not netbox.read("dcim.sites", fields="id"):
-        NetBoxInventory(netbox, sites=2).load()
+def _add_switches(netbox: SourceServer, switches: int) -> None:
+    """Add switches until there are that many."""
     devices = {row["name"]: row for row in netbox.read("dcim.devices", fields="name,device_type,role,site")}
     peers = {name: devices["dmi01-akron-sw01"][name]["id"] for name in ("device_type", "role", "site")}
     for name in sorted({f"access-{number:03}" for number in range(switches)} - devices.keys()):
@@ -78,46 +74,68 @@ class _Comparison:
         self._folder = folder
         self._values: dict[tuple[str, str], dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
         self._errors: list[str] = []
-        self._failures: list[str] = []
         self._text = ""
 
     async def run(self, rounds: int) -> Sequence[Figure]:
         shutil.copy(CONFIG, self._folder)  # infrahub-sync generates its models next to the configuration.
+        figures = []
         async with ledger_server(self._folder):
+            if not self._netbox.read("dcim.sites", fields="id"):
+                figures.append(await self._load_and_count_requests())
             output, _ = await self._run_program(_OURS)
             objects = sum(json.loads(output)["plan"]["counts"].values())
-            interfaces = [row["id"] for row in self._netbox.read("dcim.interfaces", fields="id", ordering="id")]
-            count = math.ceil(objects / 100)
-            if rounds:  # Generate the models of infrahub-sync, and fill our cache.
-                await self._run_program(_THEIRS, "generate")
-                await self._run_program(_OURS)
-            for _ in range(rounds):
-                for program in _PROGRAMS:
-                    await self._time_passes(program, interfaces[:: len(interfaces) // count][:count])
-        errors, failures = (Series("passes", "passes", (float(len(item)),)) for item in (self._errors, self._failures))
-        measured = [(name, *key) for name in _PROGRAMS[1:] for key, values in self._values.items() if name in values]
+            if rounds:
+                await self._time_rounds(rounds, math.ceil(objects / 100))
+                figures += self._build_ratios(_IDLE, _THEIRS_INCREMENTAL, speedup=3)
+                figures += self._build_ratios(_CHANGES, _THEIRS, speedup=60)
+        errors = Series("passes", "passes", (float(len(self._errors)),))
         return [
             Figure("objects", Series("objects", "objects", (float(objects),))),
-            *starmap(self._build_ratio, measured),
-            Figure(f"failed passes of {_THEIRS_INCREMENTAL}", failures, remarks=tuple(self._failures)),
+            *figures,
             Figure("passes with missing or extra writes", errors, Target("at most", 0), remarks=tuple(self._errors)),
         ]
 
-    async def _time_passes(self, program: str, interfaces: Sequence[int]) -> None:
-        """Time a pass that applies edits of these interfaces, and one without changes."""
-        if program != _THEIRS_INCREMENTAL:
-            self._edit(interfaces)
-            await self._time_pass(program, _CHANGES, len(interfaces))
-            if program == _OURS:  # The first pass after a change plans, to see that the values have stayed.
-                await self._run_program(program)
-            await self._time_pass(program, _IDLE, 0)
-            return
-        await self._time_pass(program, _IDLE, 0)
-        self._edit(interfaces)
-        try:
-            await self._time_pass(program, _CHANGES, len(interfaces))
-        except RuntimeError as error:  # In 2.0.1, a changed row cannot refer to a cached one.
-            self._failures += [line for line in str(error).splitlines() if line.startswith("ERROR")] or [str(error)]
+    async def _load_and_count_requests(self) -> Figure:
+        """Load NetBox in two steps, and compare what one edited interface costs after each."""
+        NetBoxInventory(self._netbox, sites=2).load()
+        _add_switches(self._netbox, min(_SWITCHES_OF_SMALL_INVENTORY, self._config.sizes.switches))
+        small = await self._count_requests()
+        _add_switches(self._netbox, self._config.sizes.switches)
+        large = await self._count_requests()
+        return compute_ratio("requests to NetBox for one edited interface", large, small, Target("at most", 1))
+
+    async def _count_requests(self) -> Series:
+        async with count_traffic(self._netbox.url) as traffic:
+            variables = {"NETBOX_ADDRESS": traffic.url}
+            await self._run_program(_OURS, "plan", variables)  # This fills the cache.
+            self._edit(self._list_interfaces()[:1])
+            before = traffic.requests
+            output, _ = await self._run_program(_OURS, "plan", variables)
+        objects = sum(json.loads(output)["counts"].values())
+        return Series(f"{objects:,} objects", "requests", (float(traffic.requests - before),))
+
+    async def _time_rounds(self, rounds: int, changes: int) -> None:
+        interfaces = self._list_interfaces()
+        edited = interfaces[:: len(interfaces) // changes][:changes]
+
+        # The default mode takes a quarter of an hour, so it runs once. It also fills the cache of the incremental mode.
+        await self._run_program(_THEIRS, "generate")
+        self._edit(edited)
+        await self._time_pass(_THEIRS, _CHANGES, changes)
+
+        # In 2.0.1, the incremental mode fails if a row has changed, so these passes come before any further edit.
+        await self._run_program(_OURS)  # Record the claims of the values that infrahub-sync has written.
+        await self._run_program(_OURS)  # The first pass after a commit always plans.
+        for _ in range(rounds):
+            await self._time_pass(_THEIRS_INCREMENTAL, _IDLE, 0)
+            await self._time_pass(_OURS, _IDLE, 0)
+
+        for _ in range(rounds):
+            self._edit(edited)
+            await self._time_pass(_OURS, _CHANGES, changes)
+
+    def _list_interfaces(self) -> list[int]:
+        return [row["id"] for row in self._netbox.read("dcim.interfaces", fields="id", ordering="id")]
 
     def _edit(self, interfaces: Sequence[int]) -> None:
         self._text = f"Edited at {datetime.now(UTC)}"
@@ -130,21 +148,25 @@ class _Comparison:
         values |= {name: value - before[name] for name, value in self._read_server_load().items()}
         print(f"{step}, {program}: {values}", file=sys.stderr, flush=True)
         for quantity, value in values.items():
-            self._values[step, quantity][program].append(value)
+            self._values[step, program][quantity].append(value)
         counts = self._branch.query(_WRITTEN, {"since": started.isoformat(), "text": self._text})
         written, current = counts["written"]["count"], counts["current"]["count"]
         if written != expected or current < expected:
             self._errors.append(f"{step}, {program}: {written} interfaces written, {current} of {expected} up to date")
 
-    async def _run_program(self, program: str, action: str = "sync") -> tuple[str, Usage]:
+    async def _run_program(
+        self, program: str, action: str = "sync", overrides: Mapping[str, str] | None = None
+    ) -> tuple[str, Usage]:
         name, *flags = program.split()
         folder = self._folder / name  # A full pass fills the cache for the incremental one that follows.
         folder.mkdir(exist_ok=True)
-        variables = self._netbox.variables | _TIMEOUTS
+        variables = self._netbox.variables | _TIMEOUTS | dict(overrides or {})
         environment = LiveProgram(folder, self._folder / "ledger", self._branch, variables).environment
         flags += ["--config-file", str(self._folder / CONFIG.name), "--branch", self._branch.name]
         if name == _OURS:
-            flags += ["--yes", "--output", "json"]
+            flags += ["--output", "json"]
+            if action == "sync":
+                flags.append("--yes")
         command = [str(self._config.ours if name == _OURS else self._config.sync), action, *flags]
         return await run_measured(command, folder=folder, environment=environment, report=folder / "usage.json")
 
@@ -158,11 +180,17 @@ class _Comparison:
             load["Infrahub processor time"] = _sum_cpu_seconds(pid for pid, _ in processes.values())
         return load | {"Cypher queries": count_cypher_queries(self._branch.url)}
 
-    def _build_ratio(self, program: str, step: str, quantity: str) -> Figure:
-        unit = "s" if quantity.endswith("time") else "queries"
-        other, ours = (Series(name, unit, tuple(self._values[step, quantity][name])) for name in (program, _OURS))
-        target = Target("at least", 3.0) if (program, quantity) == (_THEIRS, "wall time") else None
-        return compute_ratio(f"{step}, {quantity}: {program} ÷ {_OURS}", other, ours, target)
+    def _build_ratios(self, step: str, program: str, *, speedup: float) -> list[Figure]:
+        figures = []
+        for quantity, ours in self._values[step, _OURS].items():
+            theirs = self._values[step, program][quantity]
+            if len(theirs) == 1:
+                theirs = theirs * len(ours)
+            unit = "s" if quantity.endswith("time") else "queries"
+            sides = Series(program, unit, tuple(theirs)), Series(_OURS, unit, tuple(ours))
+            target = Target("at least", speedup) if quantity == "wall time" else None
+            figures.append(compute_ratio(f"{step}, {quantity}", *sides, target))
+        return figures
 
 
 def _sum_cpu_seconds(pids: Iterable[int]) -> float:
