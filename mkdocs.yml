@@ -62,6 +62,7 @@ nav:
       - concepts/plans.md
       - concepts/mapping.md
       - concepts/held-changes.md
+      - concepts/branches.md
       - concepts/freshness.md
       - concepts/incremental-reads.md
       - concepts/lineage.md

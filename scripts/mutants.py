@@ -503,6 +503,13 @@ MUTANTS = (
         "tests/plans/test_commands.py::test_editing_unchecksummed_data_does_not_hide_that_a_plan_is_stale",
     ),
     Mutant(
+        "a run is not resumed on a new branch of the same name",
+        "consumers/writer/branches.py",
+        "    _require_same_life(history, branch, life)\n",
+        "",
+        "tests/branches/test_lives.py::test_run_cannot_be_resumed_on_a_new_branch_of_the_same_name",
+    ),
+    Mutant(
         "a schedule's approve_deletes binds every commit of its source",
         "ledger/store/ledger.py",
         "sources = set(await self.list_approve_deletes(binding_id))",

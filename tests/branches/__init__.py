@@ -1,0 +1,1 @@
+"""Branches that people create, merge, rebase and delete."""

@@ -1,0 +1,23 @@
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.live.infrahub import LiveInfrahub
+from tests.support.harness.branching import Team, build_team
+from tests.support.harness.cli import SCHEMA, TOKEN
+from tests.support.servers.sandbox import RunningSandbox
+
+
+@pytest.fixture
+def sandbox() -> Iterator[RunningSandbox]:
+    """Run a sandbox of its own, because these tests change the default branch."""
+    with RunningSandbox(SCHEMA, token=TOKEN) as running:
+        yield running
+
+
+@pytest.fixture
+def team(tmp_path: Path, cli_database: Path, sandbox: RunningSandbox) -> Team:
+    return build_team(tmp_path, cli_database, LiveInfrahub(sandbox.url, TOKEN))
