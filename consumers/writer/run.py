@@ -280,8 +280,6 @@ class _Run:
         destination = await self._control.read(partial(self._open_destination, resources))
         await self._prepare_branch(destination)
         recorded_policy = await record_policy(self._ledger, self._keeper, destination.schema, self._base)
-        if self._delivery is not None:
-            _, recorded_policy = await self._ledger.get_last_policy(self._delivery.binding_id)
         approval = await self._get_approval(commit)
         admission = Admission(
             ledger=self._ledger,

@@ -127,8 +127,13 @@ class BranchClient:
         await self._write(_CREATE, {"name": name, "description": description}, f"create branch '{name}'")
 
     async def delete(self, name: str) -> None:
-        """Delete a branch. After an error it may be gone, so call :meth:`find` first."""
-        await self._write(_DELETE, {"name": name}, f"delete branch '{name}'")
+        """Delete a branch. An error is raised only if it is still there."""
+        try:
+            await self._write(_DELETE, {"name": name}, f"delete branch '{name}'")
+        except ApplyLedgerError:
+            # Infrahub 1.11 can delete a branch and then fail to cancel its closed Proposed Change.
+            if await self.find(name) is not None:
+                raise
 
     async def list_proposed_changes(self, names: Collection[str]) -> list[ProposedChange]:
         """Return the Proposed Changes of the branches with these names, in any state."""

@@ -84,6 +84,17 @@ async def test_approval_on_the_default_branch_is_enough(lab: DeliveryLab) -> Non
     await lab.verify()
 
 
+@pytest.mark.slow
+async def test_recorded_limits_of_the_default_branch_hold_on_the_branch(lab: DeliveryLab) -> None:
+    lab.pipeline.max_deletes = 500
+    await lab.admit_anything()
+    lab.pipeline.max_deletes = None
+    branch = lab.on_branch((await lab.propose(hosts(a="1"))).run_id)
+    async with branch.open_ledger() as ledger:
+        _, policy = await ledger.get_last_policy(branch.binding_id)
+    assert (policy.max_deletes, policy.deliver) == (500, "direct")
+
+
 async def test_commit_to_the_branch_gets_no_privileges(lab: DeliveryLab) -> None:
     lab.pipeline.require_approval = "always"
     plan = await lab.plan("netbox", hosts(a="1"))
@@ -270,8 +281,19 @@ async def test_lost_response_to_a_deletion_leaves_the_branch_removed(lab: Delive
     lab.close()
     lab.pipeline.retention_days = 0
     lab.fail(mutation="BranchDelete", answer=FaultAnswer.DROP)
-    for _ in range(2):
+    await lab.admit_anything()
+    assert (lab.branches, lab.pipeline.kinds(run_id)[-1]) == ([], "branch.removed")
+
+
+@pytest.mark.slow
+async def test_crash_after_a_deletion_leaves_the_branch_removed(lab: DeliveryLab) -> None:
+    run_id = (await lab.propose(hosts(a="1"))).run_id
+    lab.merge()
+    lab.pipeline.retention_days = 0
+    lab.at(Failpoint.AFTER_BRANCH_DELETED, die)
+    with pytest.raises(LeaseLostError):
         await lab.admit_anything()
+    await lab.admit_anything()
     assert (lab.branches, lab.pipeline.kinds(run_id)[-1]) == ([], "branch.removed")
 
 
