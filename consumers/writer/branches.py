@@ -32,7 +32,7 @@ from ledger.store.runs import RunFilter
 if TYPE_CHECKING:
     from consumers.writer.run import BranchClaimer, WriterSession
 
-POLL_SECONDS = 1.0
+_POLL_SECONDS = 1.0
 _MAX_WAIT_SECONDS = 900.0
 _MAX_SOLE_WRITES = 1000
 """How many nodes and values of a deleted branch are looked for on the default branch."""
@@ -105,7 +105,7 @@ async def record_endings(
         if on_wait is not None:
             on_wait(first.branch)
             on_wait = None
-        await asyncio.sleep(POLL_SECONDS)
+        await asyncio.sleep(_POLL_SECONDS)
 
 
 def require_writable(branch: Branch) -> None:
@@ -218,10 +218,11 @@ async def _build_closing(
     session: WriterSession, branches: BranchClient, life: BranchLife, branch: Branch | None
 ) -> BranchClosed:
     merge = await branches.find_merge(life.branch, life.branched_from)
-    if merge is None and (branch is None or branch.status == "DELETING"):
-        is_merged = await _has_reached_default_branch(session, life)
+    if branch is not None and branch.status == "MERGED":
+        is_merged = True
+        merge = merge or await branches.read_merge(branch)
     else:
-        is_merged = merge is not None or (branch is not None and branch.status == "MERGED")
+        is_merged = merge is not None or await _has_reached_default_branch(session, life)
     return BranchClosed(
         branch=life.branch,
         branch_id=life.branch_id,

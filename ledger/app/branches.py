@@ -21,7 +21,7 @@ from ledger.infrahub.settings import InfrahubSettings
 
 _log = structlog.get_logger(__name__)
 
-WATCH_SECONDS = 10.0
+_WATCH_SECONDS = 10.0
 """How often a worker asks about open branches. A planner that can only commit waits this long after a merge."""
 
 _WATCH_TIMEOUT_SECONDS = 300.0
@@ -91,4 +91,4 @@ async def watch_branches(context: Context, stop: asyncio.Event) -> None:
                 _log.warning("could not check for merged branches", url=destination.binding.url, error=error.message)
             elif isinstance(error, Exception):
                 raise error
-        await wait_unless_stopped(stop, WATCH_SECONDS)
+        await wait_unless_stopped(stop, _WATCH_SECONDS)

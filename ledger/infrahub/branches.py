@@ -42,6 +42,8 @@ _PROPOSE = """mutation Propose($branch: String!, $base: String!, $name: String!,
                                   name: {value: $name}, description: {value: $description}}) { ok } }"""
 _CLOSE = """mutation Close($id: String!, $description: String!) {
   CoreProposedChangeUpdate(data: {id: $id, state: {value: "closed"}, description: {value: $description}}) { ok } }"""
+_LAST_UPDATE = """query LastUpdate($name: String!) { InfrahubBranch(name__value: $name) {
+  edges { node_metadata { updated_at updated_by { name { value } } } } } }"""
 _ACCOUNT = "query Account($id: ID!) { CoreGenericAccount(ids: [$id]) { edges { node { name { value } } } } }"
 
 
@@ -186,12 +188,29 @@ class BranchClient:
                 events = [edge["node"] for edge in data["InfrahubEvent"]["edges"]]
                 if not events or events[0]["event"] != "infrahub.branch.merged":
                     return None
-                merged_at = datetime.fromisoformat(events[0]["occurred_at"]).astimezone(UTC)
+                merged_at = _format_time(events[0]["occurred_at"])
                 account_id, proposal = events[0]["account_id"], events[0]["primary_node"]
                 proposal_id = None if proposal is None else self._gateway.redact(proposal["id"])
         except DestinationReadError:
             return None
-        return Merge(merged_at.isoformat(timespec="microseconds"), await self._find_account(account_id), proposal_id)
+        return Merge(merged_at, await self._find_account(account_id), proposal_id)
+
+    async def read_merge(self, branch: Branch) -> Merge | None:
+        """Return the merge of a branch with the status ``MERGED``, or None if the server does not tell.
+
+        Infrahub publishes the event only some time after it has set the status, which is a branch's last update.
+        """
+        subject = f"the last update of branch '{branch.name}'"
+        try:
+            data = await self._gateway.fetch(_LAST_UPDATE, {"name": branch.name}, subject)
+            with self._gateway.parsing(subject):
+                update = data["InfrahubBranch"]["edges"][0]["node_metadata"]
+                account = update["updated_by"] and self._gateway.redact(update["updated_by"]["name"]["value"])
+                merged_at = _format_time(update["updated_at"])
+            changes = await self.list_proposed_changes([branch.name])
+        except DestinationReadError:
+            return None
+        return Merge(merged_at, account, next((change.id for change in changes if change.state == "merging"), None))
 
     async def _find_account(self, account_id: str | None) -> str | None:
         if account_id is not None:
@@ -229,3 +248,8 @@ class BranchClient:
         is_transient = exchange.is_transient or exchange.server_code == "MERGE_IN_PROGRESS"
         error = DestinationUnavailableError if is_transient else ApplyLedgerError
         raise error(message, next_action=f"{classify(exchange).advice}, then try again")
+
+
+def _format_time(text: str) -> str:
+    """Return a time in UTC with microseconds, so that times can be sorted as text."""
+    return datetime.fromisoformat(text).astimezone(UTC).isoformat(timespec="microseconds")

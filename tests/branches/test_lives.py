@@ -44,6 +44,21 @@ def test_data_tells_whether_a_branch_that_is_gone_was_merged(
     assert [(body["merged"], body["merged_at"]) for body in team.list_closings()] == [(is_merged, None)]
 
 
+def test_merge_has_its_time_and_account_before_infrahub_publishes_the_event(
+    team: Team, sandbox: RunningSandbox
+) -> None:
+    team.change_branch("Create", "work")
+    team.sync("work", ROWS)
+    team.change_branch("Merge", "work")
+    sandbox.store.events.clear()
+
+    team.plan("main", ROWS)
+
+    [closing] = team.list_closings()
+    assert closing["merged_at"]
+    assert closing["merged_by"] == "admin"
+
+
 def test_value_that_the_default_branch_wrote_too_is_no_sign_of_a_merge(team: Team) -> None:
     team.sync("main", ROWS)
     team.change_branch("Create", "work")

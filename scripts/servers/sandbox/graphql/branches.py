@@ -27,7 +27,7 @@ from scripts.servers.sandbox.model.attribute_types import DATE_TIME
 from scripts.servers.sandbox.model.branch import BranchInfo
 from scripts.servers.sandbox.store.store import DEFAULT_BRANCH, SandboxStore
 
-BRANCH_QUERIES = ("Branch", "InfrahubEvent", "CoreGenericAccount")
+BRANCH_QUERIES = ("Branch", "InfrahubBranch", "InfrahubEvent", "CoreGenericAccount")
 
 _STATUSES = ("OPEN", "NEED_REBASE", "NEED_UPGRADE_REBASE", "DELETING", "MERGING", "MERGE_FAILED", "MERGED")
 _STATUS = GraphQLEnumType("BranchStatus", {name: name for name in _STATUSES})
@@ -50,12 +50,13 @@ _BRANCH = GraphQLObjectType(
 )
 
 
+_ACCOUNT = {"name": {"value": "admin"}}
 _ACCOUNT_ID = "18000000-0000-4000-8000-000000000000"
 """The account to which the sandbox attributes every event."""
 
 
 def build_branch_queries() -> dict[str, GraphQLField]:
-    """Return the query fields for branches, their events and the account of those. The last two are reduced."""
+    """Return the query fields for branches, their events and the account of those. Only ``Branch`` is complete."""
     text, texts = GraphQLField(GraphQLString), GraphQLList(GraphQLNonNull(GraphQLString))
     by_branch = GraphQLInputObjectType("BranchEventTypeFilter", {"branches": GraphQLInputField(texts)})
     type_filter = GraphQLInputObjectType("EventTypeFilter", {"branch_merged": GraphQLInputField(by_branch)})
@@ -71,7 +72,14 @@ def build_branch_queries() -> dict[str, GraphQLField]:
     account = {"name": GraphQLField(GraphQLObjectType("EventAccountName", {"value": text}))}
     ids = {"ids": GraphQLArgument(GraphQLList(GraphQLID))}
     branches = GraphQLNonNull(GraphQLList(GraphQLNonNull(_BRANCH)))
+    updated_by = GraphQLField(GraphQLObjectType("BranchAccount", account))
+    metadata = GraphQLObjectType("BranchMetadata", {"updated_at": text, "updated_by": updated_by})
+    edges = GraphQLList(GraphQLObjectType("InfrahubBranchEdge", {"node_metadata": GraphQLField(metadata)}))
     return {
+        "InfrahubBranch": GraphQLField(
+            GraphQLObjectType("InfrahubBranchType", {"edges": GraphQLField(edges)}),
+            {"name__value": GraphQLArgument(GraphQLString)},
+        ),
         "Branch": GraphQLField(branches, {**ids, "name": GraphQLArgument(GraphQLString)}),
         "InfrahubEvent": GraphQLField(_build_connection("Event", event), event_arguments),
         "CoreGenericAccount": GraphQLField(_build_connection("EventAccount", account), ids),
@@ -132,7 +140,11 @@ def resolve_branch_query(
     """Resolve one of the :data:`BRANCH_QUERIES`."""
     if item.name == "Branch":
         return select_fields(_list_branches(store, arguments), item, selector)
-    nodes = _list_events(store, arguments) if item.name == "InfrahubEvent" else [{"name": {"value": "admin"}}]
+    if item.name == "InfrahubBranch":
+        info = store.branches[arguments["name__value"]].info
+        metadata = {"updated_at": info.merged_at or info.branched_from, "updated_by": _ACCOUNT}
+        return select_fields({"edges": [{"node_metadata": metadata}]}, item, selector)
+    nodes = _list_events(store, arguments) if item.name == "InfrahubEvent" else [_ACCOUNT]
     return select_fields({"edges": [{"node": node} for node in nodes]}, item, selector)
 
 

@@ -23,6 +23,7 @@ class BranchInfo:
     sync_with_git: bool
     fork_sequence: int
     status: str = "OPEN"
+    merged_at: str | None = None
 
 
 class BranchStore:

@@ -175,7 +175,7 @@ class SandboxStore:
             if messages := list(find_violations(branch, trial, find_changed_fields(branch, self.default_branch))):
                 raise build_validation_error(",\n".join(messages))
             copy_changes(branch, self.default_branch, self.now())
-            branch.info = replace(branch.info, status=MERGED)
+            branch.info = replace(branch.info, status=MERGED, merged_at=self.now())
             self.proposed_changes.cancel(name)
             self.events.append(BranchEvent("infrahub.branch.merged", name, self.now(), proposal_id))
 
