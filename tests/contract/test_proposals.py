@@ -36,8 +36,8 @@ schema_mapping:
       - {{name: description, mapping: description}}
       - {{name: manufacturer, mapping: maker, reference: OrganizationManufacturer}}
 """
-READ = """query($prefix: String!) {
-  DcimPlatform(name__value: $prefix, partial_match: true) {
+READ = """{
+  DcimPlatform {
     edges { node { id name { value } description { value } manufacturer { node { id name { value } } } } }
   }
 }"""
@@ -78,8 +78,8 @@ class Network:
         return self.program.sync(configuration, "--prune", *options)
 
     def list_nodes(self) -> list[dict[str, Any]]:
-        edges = self.program.branch.query(READ, {"prefix": self.prefix})["DcimPlatform"]["edges"]
-        return [edge["node"] for edge in edges]
+        edges = self.program.branch.query(READ)["DcimPlatform"]["edges"]
+        return [edge["node"] for edge in edges if edge["node"]["name"]["value"].startswith(self.prefix)]
 
     def read(self) -> list[tuple[str, ...]]:
         """Return the name, description and manufacturer of each platform on the default branch."""
