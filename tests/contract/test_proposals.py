@@ -69,7 +69,7 @@ class Network:
         folder.mkdir(exist_ok=True)
         (folder / "makers.jsonl").write_text(json.dumps({"id": 1, "name": f"{self.prefix}acme"}))
         lines = [
-            json.dumps({"id": row_id, "name": self.prefix + platform, "description": description, "maker": 1})
+            json.dumps({"id": row_id, "name": self.prefix + platform, "description": description, "maker": {"id": 1}})
             for row_id, (platform, description) in rows.items()
         ]
         (folder / "platforms.jsonl").write_text("\n".join(lines))
