@@ -6,6 +6,7 @@ from pydantic import BaseModel
 
 from consumers.freshness import FreshnessMonitor
 from consumers.writer.admission import Admission, read_committed_plan
+from consumers.writer.delivery import check_delivery
 from consumers.writer.history import read_history
 from ledger.app.context import Context
 from ledger.app.destinations import Target, build_infrahub_settings, get_schema_cache
@@ -86,6 +87,9 @@ async def dry_run(
             reasons = list_approval_reasons(
                 admitted.artifact, opened.schema, enforced.get_approval_policy(commit.source)
             )
+            manifest = admitted.artifact.manifest
+            if not (reasons or manifest.holds or manifest.withdraws):  # Otherwise the open proposal may end first.
+                await check_delivery(admission, admitted.artifact, enforced.deliver)
         except ErrorGroup as refusal:
             findings = list(refusal.findings)
     return DryRunResult(

@@ -32,7 +32,7 @@ from ledger.core.errors import ApplyLedgerError, ConfigurationError
 from ledger.events.commit import Delivery
 from ledger.infrahub.branches import Branch
 from ledger.infrahub.errors import IncompleteExtractionError
-from ledger.infrahub.reader import InfrahubReader, open_reader
+from ledger.infrahub.reader import open_reader
 from ledger.infrahub.revisions import Watch
 from ledger.plan.files import write_durably
 from ledger.plan.manifest import SourceRevision
@@ -90,7 +90,7 @@ async def plan_source(
             validate_approval_kinds(source.destination.require_approval, await reader.schema())
         state = await read_ledger_state(context, source, branch, apply_here=apply_here)
         if deliver == "proposed_change":
-            await _require_default_branch(reader)
+            _require_default_branch(branch)
             state = replace(state, deliver=deliver)
         with context.reporter.progress("objects") as report:
             request = PlanRequest(
@@ -110,11 +110,11 @@ async def plan_source(
     return plan
 
 
-async def _require_default_branch(reader: InfrahubReader) -> None:
-    if not await reader.is_default_branch():
+def _require_default_branch(branch: Branch) -> None:
+    if not branch.is_default:
         raise ConfigurationError(
-            f"Only plans for the default branch can be proposed, and this one is for '{reader.binding.branch}'.",
-            next_action="sync to the default branch, or without --propose and deliver",
+            f"Only plans for the default branch can be proposed, and this one is for '{branch.name}'.",
+            next_action="sync to the default branch, or leave out --propose (deliver in a [[sync]])",
         )
 
 

@@ -63,6 +63,8 @@ async def plan_revert(context: Context, run: str, target: Target = Target()) -> 
                 )
         plan = describe_plan(planned)
         await _report_policy(context, plan, reader)
+        if log.branch == get_branch_name(run_id):
+            context.reporter.info(f"Run {run_id} was a Proposed Change. Use `apply --propose` to revert it with one.")
         return plan
 
 

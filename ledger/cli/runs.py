@@ -27,6 +27,7 @@ from ledger.cli.output import (
 )
 from ledger.core.text import format_count, format_rate, shorten_text
 from ledger.projections.run import Run
+from ledger.proposals import BRANCH_PREFIX
 
 COLUMNS = ("title", "state", "destination", "planned", "applied", "skipped", "queued", "committed_at", "run")
 OPTIONAL_COLUMNS = ("committed_at", "skipped", "destination", "planned", "applied")
@@ -97,6 +98,7 @@ def show_run(context: typer.Context, run: RunArgument, output: OutputOption = Ou
 
 
 def _print_run_table(latest: Sequence[Run], total: int, bindings: Sequence[BindingView]) -> None:
+    bindings = [binding for binding in bindings if not binding.branch.startswith(BRANCH_PREFIX)]
     for binding in bindings:
         stderr.print(format_binding(binding))
     rows = [_build_table_row(run) for run in latest]

@@ -141,7 +141,7 @@ class PlanHeader(StrictModel):
         source_fingerprints: The fingerprints of the settings that decide which rows the source returns.
         reverts: The id of the run that the plan undoes.
         holds: Why the whole plan must wait for a person's decision. The writer enforces this.
-        withdraws: The changes of waiting or rejected runs that this plan's pass has replaced, or that the source no
+        withdraws: The waiting, proposed or rejected changes that this plan's pass has replaced, or that the source no
             longer asks for. Each is a ``PlannedOperation.target``, by run id.
         narrows: The run that first asked for these changes, if the plan is what is left of that run after some of its
             changes were taken out. Such a plan has no run directory.

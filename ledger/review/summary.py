@@ -230,7 +230,7 @@ def print_notes(printer: Printer, saved: SavedPlan, resources: Sequence[Resource
         if saved.claims:
             notes.append("Applying it records the changed claims of this source.")
     for run_id, targets in (saved.manifest.withdraws or {}).items():
-        changes = format_count(len(targets), "waiting or rejected change")
+        changes = format_count(len(targets), "earlier change")
         notes.append(f"This plan withdraws or replaces {changes} of run {escape_name(run_id)}.")
     if kind is not None:
         notes.append(_describe_filter(saved, resources, kind))

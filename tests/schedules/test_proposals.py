@@ -18,7 +18,7 @@ from ledger.core.errors import ConfigurationError
 from ledger.core.exit_codes import ExitCode
 from scripts.servers.sandbox.store.proposed_changes import ProposedChange
 from tests.schedules.installation import Installation
-from tests.support.harness.cli import CONFIGURATION, SYNC, TOKEN, CommandLine, make_tags
+from tests.support.harness.cli import CONFIGURATION, SYNC, TOKEN, CommandLine, make_tags, reviewed
 from tests.support.plans.sandbox_schema import attribute, kind, relationship
 from tests.support.servers.sandbox import RunningSandbox
 from tests.support.servers.webhook import Webhook
@@ -27,16 +27,22 @@ pytestmark = pytest.mark.slow
 
 FIELDS = [attribute("name", optional=False, unique=True), attribute("description")]
 PARENT = relationship("parent", "LabTag", "parent", max_count=1, direction="outbound")
-TAG = kind("Tag", [*FIELDS, attribute("serial") | {"branch": "agnostic"}], [PARENT], hfid=["name__value"])
 MAPPING = """      - {name: serial, mapping: serial}
       - {name: parent, mapping: parent, reference: LabTag}
 """
 
 
 @pytest.fixture
-def cli(tmp_path: Path, cli_database: Path) -> Iterator[CommandLine]:
+def serial_branch() -> str:
+    """Return the branch support of the attribute ``serial``. With an agnostic one, no pass takes the shortcut."""
+    return "aware"
+
+
+@pytest.fixture
+def cli(tmp_path: Path, cli_database: Path, serial_branch: str) -> Iterator[CommandLine]:
     """Yield a command line for the default branch of a sandbox of its own."""
-    with RunningSandbox({"main": "proposals", "nodes": [TAG], "generics": []}, token=TOKEN) as sandbox:
+    tag = kind("Tag", [*FIELDS, attribute("serial") | {"branch": serial_branch}], [PARENT], hfid=["name__value"])
+    with RunningSandbox({"main": "proposals", "nodes": [tag], "generics": []}, token=TOKEN) as sandbox:
         yield CommandLine(tmp_path, sandbox, "main", cli_database)
 
 
@@ -144,8 +150,8 @@ async def test_direct_pass_closes_the_proposal_that_it_repeats(site: Installatio
 async def test_closing_rejects_the_changes_until_that_is_lifted(site: Installation) -> None:
     rejected = (await propose(site, "a")).run
     assert rejected is not None
-    for _ in range(2):  # The next pass could take the shortcut.
-        await propose(site, "a")
+    await propose(site, "a")
+    assert (await propose(site, "a")).shortcut
     site.cli.sandbox.store.proposed_changes.close(list_changes(site)[0].id, by="grace")
     assert (await propose(site, "a")).outcome == "unchanged"
     await propose(site, "ab")
@@ -194,6 +200,7 @@ async def test_held_change_that_needs_a_proposed_one_is_requested_after_the_merg
     assert list(site.read()) == ["a"]
 
 
+@pytest.mark.parametrize("serial_branch", ["agnostic"])
 async def test_agnostic_write_is_held_apart_and_applied_directly(site: Installation) -> None:
     await sync(site, "abcde")
     fields = {"a": {"serial": "1"}, "b": NEW}
@@ -211,6 +218,7 @@ async def test_agnostic_write_is_held_apart_and_applied_directly(site: Installat
     assert [hold.cause for hold in later.plan.holds] == ["mass_delete"]
 
 
+@pytest.mark.parametrize("serial_branch", ["agnostic"])
 async def test_plan_that_mixes_in_agnostic_writes_needs_an_approver(site: Installation) -> None:
     await sync(site, "ab")
     write(site, "ab", a={"serial": "1"}, b=NEW)
@@ -236,6 +244,25 @@ async def test_plain_sync_proposes_if_the_destination_says_so(site: Installation
     assert link in site.cli.expect(0, "syncs")
     [run] = json.loads(site.cli.run("runs", "--output", "json").stdout)
     assert link in site.cli.expect(0, "runs", "show", run["run_id"])
+
+
+async def test_saved_plan_is_refused_while_a_proposal_with_other_changes_is_open(site: Installation) -> None:
+    await sync(site, "abc")
+    await propose(site, "ab")
+    write(site, "abd")
+    planned = site.cli.plan()  # Without --prune, it says nothing about the proposed delete.
+    for options in (["--dry-run"], []):
+        assert "already has an open Proposed Change" in site.cli.expect(
+            ExitCode.REFUSED, "apply", *reviewed(planned), "--propose", *options
+        )
+
+
+async def test_destination_that_requires_proposals_lets_other_branches_be_written(site: Installation) -> None:
+    write(site, "a")
+    site.cli.declare('deliver = "proposed_change"')
+    site.cli.sync()
+    site.cli.sandbox.store.create_branch("week1")
+    assert site.cli.sync("--branch", "week1")["run"]["state"] == "applied"
 
 
 async def test_schedule_reports_its_proposal_once(site: Installation, monkeypatch: pytest.MonkeyPatch) -> None:
