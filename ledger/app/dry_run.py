@@ -14,7 +14,7 @@ from ledger.app.policy import predict_policy
 from ledger.app.submit import prepare_commit
 from ledger.approvals import list_approval_reasons
 from ledger.core.binding import DestinationBinding
-from ledger.core.errors import ErrorGroup, Finding
+from ledger.core.errors import ErrorGroup, Finding, RefusalError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.events.refusals import get_refusal_exit_code
@@ -90,7 +90,7 @@ async def dry_run(
             manifest = admitted.artifact.manifest
             if not (reasons or manifest.holds or manifest.withdraws):  # Otherwise the open proposal may end first.
                 await check_delivery(admission, admitted.artifact, enforced.deliver)
-        except ErrorGroup as refusal:
+        except (ErrorGroup, RefusalError) as refusal:
             findings = list(refusal.findings)
     return DryRunResult(
         run_id=commit.run_id,
