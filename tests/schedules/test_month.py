@@ -11,11 +11,13 @@ import pytest
 from pydantic import SecretStr
 
 from ledger.app import Application, load_settings
+from ledger.app.audit import rebuild_projections, verify
 from ledger.app.tokens import Role, create_token
 from tests.schedules.month.checks import Checks
 from tests.schedules.month.delivery import ScheduledDelivery, build_schedules
 from tests.schedules.month.model import Model
 from tests.schedules.month.person import Person
+from tests.schedules.month.proposals import MonthWithProposals
 from tests.schedules.month.servers import run_servers
 from tests.schedules.month.simulation import Clock, Month
 from tests.support.harness.cli import CommandLine, accept_test_cluster
@@ -31,15 +33,16 @@ def list_seeds() -> range:
 
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("seed", list_seeds())
+@pytest.mark.parametrize("deliver", ["direct", pytest.param("proposed_change", marks=pytest.mark.slow)])
 async def test_month_harms_no_object_and_ends_equal_to_the_model(
-    seed: int, tmp_path: Path, private_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
+    deliver: str, seed: int, tmp_path: Path, private_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     rng, clock = random.Random(seed), Clock()
     model = Model(rng)
     log: list[str] = []
     accept_test_cluster(monkeypatch)
     monkeypatch.chdir(tmp_path)
-    (tmp_path / "apply-ledger.toml").write_text(build_schedules(model))
+    (tmp_path / "apply-ledger.toml").write_text(build_schedules(model, deliver))
     variables = {"APPLY_LEDGER_DSN": private_dsns["admin"], "APPLY_LEDGER_WRITER__SETTLE_SECONDS": "0"}
 
     with run_servers(tmp_path, seed) as servers:
@@ -50,7 +53,10 @@ async def test_month_harms_no_object_and_ends_equal_to_the_model(
                 token = await create_token(app, "grace", Role.APPROVER)
                 person = Person(app, SecretStr(token.text), model, log)
                 delivery = ScheduledDelivery(app, private_dsns["admin"], monkeypatch)
+                month_class = Month if deliver == "direct" else MonthWithProposals
                 try:
-                    await Month(rng, model, servers, delivery, person, Checks(model), clock, log).run()
+                    await month_class(rng, model, servers, delivery, person, Checks(model), clock, log).run()
                 finally:  # pytest shows this if the test fails.
                     print(f"Repeat this month with {SEEDS_VARIABLE}={seed}.", *log, sep="\n")
+                assert [report.problems for report in (await verify(app)).reports if not report.is_intact] == []
+                assert [binding for binding in await rebuild_projections(app) if not binding.equal] == []

@@ -14,8 +14,12 @@
     The invariants.
 ``simulation``
     The loop that puts these together.
+``reviewer``
+    The person who merges and closes Proposed Changes in Infrahub.
+``proposals``
+    The same loop with delivery by Proposed Change, and the invariants that this adds.
 """
 
 import pytest
 
-pytest.register_assert_rewrite("tests.schedules.month.checks")
+pytest.register_assert_rewrite("tests.schedules.month.checks", "tests.schedules.month.proposals")

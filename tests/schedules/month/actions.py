@@ -7,7 +7,6 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from consumers.writer.hooks import Failpoint
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.schedules.month.checks import Edit
 from tests.schedules.month.delivery import Delivery
@@ -26,15 +25,6 @@ from tests.schedules.month.model import (
 from tests.schedules.month.servers import Node, Servers
 
 _MIN_OBJECTS = 2
-_FAILPOINTS = (
-    Failpoint.BEFORE_ADMISSION,
-    Failpoint.BEFORE_RUN_STARTED,
-    Failpoint.AFTER_RUN_STARTED,
-    Failpoint.BEFORE_DISPATCH,
-    Failpoint.AFTER_WRITE_BEFORE_APPEND,
-    Failpoint.BEFORE_TERMINAL,
-    Failpoint.AFTER_TERMINAL,
-)
 
 
 class Event(NamedTuple):
@@ -298,7 +288,7 @@ def delete_by_hand(scene: Scene) -> Event | None:
 
 
 def crash(scene: Scene) -> Event:
-    failpoint = scene.rng.choice(_FAILPOINTS)
+    failpoint = scene.rng.choice(scene.delivery.failpoints)
     scene.delivery.crash_at(failpoint)
     return Event(f"the worker will crash {failpoint}")
 

@@ -16,6 +16,9 @@ from tests.schedules.month.model import Identity, Item, Model
 from tests.schedules.month.person import describe_change
 from tests.schedules.month.servers import ATTRIBUTES, PARENT_FIELDS, Node, Nodes
 
+_WAITING_REASONS = ("the next proposal", "the open proposal", "must be merged first", "is approved in run")
+"""How a plan says that a change waits for a proposal. That counts only while one is open."""
+
 
 @dataclass(frozen=True)
 class Edit:
@@ -29,11 +32,12 @@ class Edit:
 
 @dataclass(frozen=True)
 class Writes:
-    """What one source did to Infrahub, in a pass or after a review.
+    """What one source did to Infrahub, in a pass, after a review or by a merge.
 
     Attributes:
         held: The source's changes that were waiting or rejected beforehand.
         approved: Those that the person has approved.
+        is_complete: False if the source's claims may wait for a merge. It then knows only the nodes that it wrote.
     """
 
     source: str
@@ -41,6 +45,7 @@ class Writes:
     after: Nodes
     held: Sequence[HeldChange]
     approved: Sequence[HeldChange]
+    is_complete: bool = True
 
     def is_approved(self, target: str) -> bool:
         return any(target in _list_targets(change) for change in self.approved)
@@ -96,10 +101,11 @@ class Checks:
             # A change without a hold waits only for another one, and is free once that is withdrawn.
             if change.hold is not None and not writes.is_approved(change.target):
                 assert not _has_run(change, writes, synced), f"{describe_change(change)} ran without approval."
-        self._note_known_nodes(writes.source, writes.after)
+        written = {node.id: node for node in writes.after.values() if writes.before.get(node.id) != node}
+        self._note_known_nodes(writes.source, writes.after if writes.is_complete else written)
 
     def check_pass(self, source: str, nodes: Nodes, report: PassReport, held: Sequence[HeldChange]) -> None:
-        """Check that each remaining difference is held, a listed problem, or skipped by a decision or a setting."""
+        """Check that each remaining difference is held, proposed, waiting, a listed problem, or skipped on purpose."""
         assert report.status.error is None, f"The pass of {source} failed: {report.status.error}"
         explanations = _Explanations(report, held, self._model.export(source))
         for difference in self._iter_differences(source, nodes):
@@ -217,16 +223,17 @@ class Checks:
 
 
 class _Explanations:
-    """What the product says after a pass: its waiting and rejected changes, its problems and its skipped objects."""
+    """What the product says after a pass: its held and proposed changes, its problems and its skipped objects."""
 
     def __init__(self, report: PassReport, held: Sequence[HeldChange], rows: Sequence[Item]) -> None:
         self._coverage = report.coverage
         self._problems = report.status.problems
         self._held = held
+        self._proposed = report.proposed
         self._has_nameless_row = any(item.exported_values["name"] is None for item in rows)
 
     def covers(self, difference: Difference) -> bool:
-        if any(_resolves(change, difference) for change in self._held):
+        if any(_resolves(change, difference) for change in [*self._held, *self._proposed]):
             return True
         if any(map(self._is_skipped_for_listed_reason, self._find_lines(difference))):
             return True
@@ -267,6 +274,8 @@ class _Explanations:
             return False
         if line.problem is not None:
             return any(problem.key == line.problem for problem in self._problems)
+        if self._proposed and any(words in line.reason for words in _WAITING_REASONS):
+            return True
         name = format_object(line.kind, line.identity)
         for problem in self._problems:
             has_unnamed_objects = problem.count > len(problem.examples) or problem.held_back or problem.unlinked
@@ -300,7 +309,7 @@ def _has_run(change: HeldChange, writes: Writes, synced: Set[Identity]) -> bool:
 
 
 def _resolves(change: HeldChange, difference: Difference) -> bool:
-    """Return whether a waiting or rejected change would remove a difference."""
+    """Return whether a held or proposed change would remove a difference."""
     operation, item, node, field = change.operation, difference.item, difference.node, difference.field
     written = operation.field_values
     # With reassigned ids, the change that has a row's values is one to another node.

@@ -17,25 +17,48 @@ from ledger.app.inputs import ResolvedSource
 from ledger.app.planning import plan_source
 from ledger.app.plans import Plan
 from ledger.app.schedules import SyncStatus, get_sync, run_pass
+from ledger.approvals import HeldChange
 from ledger.plan.coverage import CoverageLine
 from tests.schedules.month.model import Model
 from tests.support.ledgers.store import expire_lease
 from tests.support.plans.artifacts import read_coverage
 
 BINDING_ID = 1
-"""The id of the only destination."""
+"""The id of the default branch's binding."""
+
+_FAILPOINTS = (
+    Failpoint.BEFORE_ADMISSION,
+    Failpoint.BEFORE_RUN_STARTED,
+    Failpoint.AFTER_RUN_STARTED,
+    Failpoint.BEFORE_DISPATCH,
+    Failpoint.AFTER_WRITE_BEFORE_APPEND,
+    Failpoint.BEFORE_TERMINAL,
+    Failpoint.AFTER_TERMINAL,
+)
+_PROPOSAL_FAILPOINTS = (
+    Failpoint.BEFORE_PROPOSAL_CLOSED,
+    Failpoint.AFTER_PROPOSAL_CLOSED,
+    Failpoint.BEFORE_BRANCH_CREATED,
+    Failpoint.AFTER_BRANCH_CREATED,
+    Failpoint.AFTER_BRANCH_COMMIT,
+    Failpoint.BEFORE_PROPOSAL_OPENED,
+    Failpoint.AFTER_PROPOSAL_OPENED,
+)
 
 
 @dataclass(frozen=True)
 class PassReport:
-    """What a pass tells the operator: the status of its sync, and the coverage of its last plan."""
+    """What a pass tells the operator: its sync's status, its last plan's coverage, and what the open proposal has."""
 
     status: SyncStatus
     coverage: Sequence[CoverageLine]
+    proposed: Sequence[HeldChange]
 
 
 class Delivery(Protocol):
-    """A way to run passes."""
+    """A way to run passes. ``failpoints`` are the places at which its writer can crash."""
+
+    failpoints: Sequence[Failpoint]
 
     async def run_pass(self, source: str) -> PassReport:
         """Run a complete pass, and repeat it if it crashes."""
@@ -47,12 +70,13 @@ class Delivery(Protocol):
         """Make the writer die when it next reaches a failpoint."""
 
 
-def build_schedules(model: Model) -> str:
+def build_schedules(model: Model, deliver: str) -> str:
     """Return the settings that schedule the model's sources."""
     lines = []
     for source in model.sources.values():
         lines += ["[[sync]]", f'name = "{source.name}"', f'config_file = "{source.name}.yml"', 'schedule = "@daily"']
         lines += ["prune = true", f"approve_deletes = {str(source.approve_deletes).lower()}"]
+        lines.append(f'deliver = "{deliver}"')
     return "\n".join(lines)
 
 
@@ -64,6 +88,9 @@ class ScheduledDelivery:
     """Runs scheduled passes and their writer in this process."""
 
     def __init__(self, app: Application, admin_dsn: str, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.failpoints: Sequence[Failpoint] = _FAILPOINTS
+        if any(entry.deliver == "proposed_change" for entry in app.settings.sync):
+            self.failpoints = _FAILPOINTS + _PROPOSAL_FAILPOINTS
         self._app = app
         self._admin_dsn = admin_dsn
         self._coverage: dict[str, list[CoverageLine]] = {}  # Of the last plan of each source, which a pass may repeat.
@@ -80,7 +107,8 @@ class ScheduledDelivery:
             async with self._restarting_after_crash():
                 assert await run_pass(self._app, entry), "The pass found its source busy."
                 is_complete = True
-        return PassReport(await get_sync(self._app, source), self._coverage.get(source, []))
+        status = await get_sync(self._app, source)
+        return PassReport(status, self._coverage.get(source, []), await self._list_proposed(status))
 
     async def apply_queued_runs(self) -> None:
         ledger = await self._app.get_ledger()
@@ -90,6 +118,12 @@ class ScheduledDelivery:
 
     def crash_at(self, failpoint: Failpoint) -> None:
         self._failpoint = failpoint
+
+    async def _list_proposed(self, status: SyncStatus) -> list[HeldChange]:
+        if status.proposal is None:
+            return []
+        ledger = await self._app.get_ledger()
+        return await ledger.list_proposed_changes(await self._app.get_run(status.proposal.run_id))
 
     async def _plan_and_read_coverage(
         self, app: Application, source: ResolvedSource, *arguments: Any, **options: Any
@@ -119,6 +153,7 @@ class ScheduledDelivery:
         except _Crash:
             self._is_dead, self._failpoint = False, None
             admin = await asyncpg.connect(self._admin_dsn)
-            await expire_lease(admin, BINDING_ID)
+            for binding in await (await self._app.get_ledger()).list_bindings():
+                await expire_lease(admin, binding.id)
             await admin.close()
             await self.apply_queued_runs()

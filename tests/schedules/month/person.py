@@ -35,6 +35,7 @@ class Person:
 
     Attributes:
         approved: The changes that she has approved, until the checks take them.
+        rejected_runs: The runs of which she has rejected a change.
     """
 
     def __init__(self, app: Application, token: SecretStr, model: Model, log: list[str]) -> None:
@@ -43,12 +44,17 @@ class Person:
         self._model = model
         self._log = log
         self.approved: list[HeldChange] = []
+        self.rejected_runs: set[str] = set()
 
     async def list_waiting(self, source: str) -> list[HeldChange]:
         return await (await self._api.get_ledger()).list_waiting_changes(BINDING_ID, source)
 
     async def list_rejected(self, source: str) -> list[HeldChange]:
         return await (await self._api.get_ledger()).list_rejected_changes(BINDING_ID, source)
+
+    async def get_proposal_state(self, run_id: str) -> str | None:
+        proposal = (await self._api.get_run(run_id)).proposal
+        return None if proposal is None else proposal.state
 
     async def trigger(self, source: str) -> None:
         await trigger_sync(self._api, source)
@@ -73,6 +79,7 @@ class Person:
     async def _reject(self, run: str, changes: list[HeldChange], *, whole: bool) -> str | None:
         """Reject some changes of a request, and return the run that has the rest."""
         self._note("rejects", changes)
+        self.rejected_runs.add(run)
         only = [] if whole else [change.target for change in changes]
         return (await self._api.reject(run, reason="Not this.", only=only, token=self._token)).remainder
 

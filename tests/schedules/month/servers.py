@@ -75,10 +75,10 @@ class Servers:
         configuration = _build_configuration(model.sources[source], api.url)
         (self.folder / f"{source}.yml").write_text(json.dumps(configuration))
 
-    def read_nodes(self) -> Nodes:
-        """Return what Infrahub has, by node id."""
+    def read_nodes(self, branch: str = "main") -> Nodes:
+        """Return what a branch of Infrahub has, by node id."""
         with self.infrahub.store.lock:
-            stored = self.infrahub.store.default_branch.nodes
+            stored = self.infrahub.store.branches[branch].nodes
             return {node_id: _read_node(node, stored) for node_id, node in stored.items()}
 
 

@@ -15,7 +15,7 @@ from tests.schedules.month.checks import Checks, Writes
 from tests.schedules.month.delivery import Delivery, PassReport
 from tests.schedules.month.model import SOURCES, Model
 from tests.schedules.month.person import Person, describe_change
-from tests.schedules.month.servers import Servers
+from tests.schedules.month.servers import Nodes, Servers
 
 DAYS = 30
 MAX_CLOSING_ROUNDS = 6
@@ -50,7 +50,7 @@ class Month:
         """Run the month, and raise ``AssertionError`` at the first invariant that does not hold."""
         self.log += [str(source) for source in self.model.sources.values()]
         for source in SOURCES:
-            await self._run_pass(source)
+            await self._deliver(source)
         for day in range(1, DAYS + 1):
             self.clock.time += timedelta(days=1)
             self.log.append(f"Day {day}")
@@ -71,7 +71,7 @@ class Month:
 
         if any(event.needs_review for event in events):
             await self._review(source)
-            await self._run_pass(source)
+            await self._deliver(source)
         elif self.rng.random() < 0.4:
             if self.rng.random() < 0.3:
                 await self.person.lift_rejections(source, self.servers.read_nodes())
@@ -119,6 +119,10 @@ class Month:
                     self.servers.infrahub.store.update(edit.node_id, {edit.field: item.values[edit.field]})
                     self.log.append(f"  somebody takes back the edit of {node}")
 
+    async def _deliver(self, source: str) -> None:
+        """Bring a source's safe changes into Infrahub before anything else happens."""
+        await self._run_pass(source)
+
     async def _run_pass(self, source: str) -> PassReport:
         self.servers.publish(self.model, source)
         async with self._checking_writes(source):
@@ -148,10 +152,15 @@ class Month:
         before, held = self.servers.read_nodes(), await self._list_held(source)
         self.person.approved.clear()
         yield
-        after = self.servers.read_nodes()
+        await self._check_writes(Writes(source, before, self.servers.read_nodes(), held, list(self.person.approved)))
+
+    async def _check_writes(self, writes: Writes) -> None:
+        self._log_changes(writes.before, writes.after)
+        self.checks.check_writes(writes)
+
+    def _log_changes(self, before: Nodes, after: Nodes) -> None:
         self.log += [f"    - {node} {node.values}" for node in before.values() if after.get(node.id) != node]
         self.log += [f"    + {node} {node.values}" for node in after.values() if before.get(node.id) != node]
-        self.checks.check_writes(Writes(source, before, after, held, self.person.approved))
 
     async def _list_held(self, source: str) -> list[HeldChange]:
         return [*await self.person.list_waiting(source), *await self.person.list_rejected(source)]

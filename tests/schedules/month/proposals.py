@@ -1,0 +1,164 @@
+"""The month with delivery by Proposed Change. A merge must satisfy all the invariants of a direct write."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
+from functools import cached_property
+
+from ledger.approvals import HeldChange
+from ledger.proposals import BRANCH_PREFIX
+from scripts.servers.sandbox.store.proposed_changes import ProposedChange
+from tests.schedules.month.checks import Writes
+from tests.schedules.month.delivery import PassReport
+from tests.schedules.month.model import SOURCES
+from tests.schedules.month.person import describe_change
+from tests.schedules.month.reviewer import REVIEWER, Reviewer
+from tests.schedules.month.simulation import Month
+
+MAX_MERGES_IN_A_ROW = 5
+"""An open proposal can be followed by approved runs, by the changes that have waited, and by those that need them."""
+
+
+@dataclass(frozen=True)
+class OpenedProposal:
+    """A Proposed Change that the ledger has yet to show as ended. ``held`` are its source's changes before it opened."""
+
+    change: ProposedChange
+    source: str
+    held: Sequence[HeldChange]
+
+    @property
+    def run_id(self) -> str:
+        return self.change.source_branch.removeprefix(BRANCH_PREFIX)
+
+    @property
+    def expected_state(self) -> str:
+        """The state that the ledger must show."""
+        if self.change.state != "closed":
+            return self.change.state
+        return "rejected" if self.change.updated_by == REVIEWER else "withdrawn"
+
+
+@dataclass
+class MonthWithProposals(Month):
+    """A month in which the reviewer looks at the open proposals every evening."""
+
+    _proposals: dict[str, OpenedProposal] = field(default_factory=dict)  # By branch.
+    _approved: list[HeldChange] = field(default_factory=list)
+    _closed_runs: set[str] = field(default_factory=set)
+
+    @cached_property
+    def _reviewer(self) -> Reviewer:
+        return Reviewer(self.rng, self.servers, self.log)
+
+    # What happens
+
+    async def _run_day(self, source: str) -> None:
+        await super()._run_day(source)
+        for name in SOURCES:
+            for change in self._reviewer.list_open(name):
+                await self._consider(self._proposals[change.source_branch])
+
+    async def _consider(self, proposal: OpenedProposal) -> None:
+        [decision] = self.rng.choices(["merge", "close", "leave"], [4, 1, 7])
+        if decision == "leave":
+            return
+        if decision == "close":
+            self._close_proposal(proposal)
+        else:
+            await self._merge(proposal)
+        self._reviewer.tidy_up()
+        if self.rng.random() < 0.4:  # Otherwise a pass of another source, or an approval, may notice it first.
+            await self._run_pass(proposal.source)
+
+    async def _deliver(self, source: str) -> None:
+        for _ in range(MAX_MERGES_IN_A_ROW):
+            await self._run_pass(source)
+            if not await self._merge_open_proposal(source):
+                return
+        raise AssertionError(f"{source} does not stop proposing.")
+
+    async def _settle(self, source: str) -> str:
+        await self._deliver(source)
+        state = await super()._settle(source)
+        await self._merge_open_proposal(source)
+        return state
+
+    async def _close(self) -> None:
+        await super()._close()
+        store = self.servers.infrahub.store
+        before = (list(store.branches), len(store.proposed_changes.items))
+        for source in SOURCES:
+            await self._run_pass(source)
+        assert (list(store.branches), len(store.proposed_changes.items)) == before, "An idle pass created something."
+
+    async def _merge_open_proposal(self, source: str) -> bool:
+        """Have the reviewer end a source's open proposal, and return whether there was one."""
+        changes = self._reviewer.list_open(source)
+        for change in changes:
+            await self._merge(self._proposals[change.source_branch])
+        return bool(changes)
+
+    async def _merge(self, proposal: OpenedProposal) -> None:
+        """Merge a proposal, or close it if Infrahub refuses."""
+        before = self.servers.read_nodes()
+        if not self._reviewer.merge(proposal.change):
+            self._close_proposal(proposal)
+            return
+        held = [*proposal.held, *await self._list_held(proposal.source)]
+        approved = [change for change in self._approved if change.approval.run_id == proposal.run_id]
+        writes = Writes(proposal.source, before, self.servers.read_nodes(), held, approved, is_complete=False)
+        await super()._check_writes(writes)
+
+    def _close_proposal(self, proposal: OpenedProposal) -> None:
+        self._reviewer.close(proposal.change)
+        self._closed_runs.add(proposal.run_id)
+
+    # The invariants that proposals add
+
+    async def _run_pass(self, source: str) -> PassReport:
+        branches = set(self.servers.infrahub.store.branches)
+        report = await super()._run_pass(source)
+        shown = [report.status.proposal.id] if report.status.proposal else []
+        assert shown == [change.id for change in self._reviewer.list_open(source)], "The status hides a proposal."
+
+        new_branches = self.servers.infrahub.store.branches.keys() - branches
+        if new_branches - self._proposals.keys():
+            assert self.servers.infrahub.faults.active(), "A branch has no proposal, although no write has failed."
+        await self._check_endings()
+        await self._check_rejections(source, report.proposed)
+        return report
+
+    async def _check_writes(self, writes: Writes) -> None:
+        assert writes.after == writes.before, "The default branch has changed without a merge."
+        changes = self._reviewer.list_open(writes.source)
+        assert len(changes) <= 1, f"{writes.source} has several open proposals."
+        self._approved += writes.approved
+        for change in changes:
+            if change.source_branch not in self._proposals:
+                self._proposals[change.source_branch] = OpenedProposal(change, writes.source, writes.held)
+                proposed = self.servers.read_nodes(change.source_branch)
+                self.log.append(f"    opened {change.name}")
+                self._log_changes(writes.before, proposed)
+                assert proposed != writes.before, f"{change.name} has no changes."
+        self.checks.check_writes(replace(writes, is_complete=not changes))
+
+    async def _check_endings(self) -> None:
+        """Check that a pass has noticed the end of every proposal, and that it knows who ended it."""
+        for branch, proposal in list(self._proposals.items()):
+            if proposal.change.state != "open":
+                self.log.append(f"    {proposal.expected_state}: {proposal.change.name}")
+                assert await self.person.get_proposal_state(proposal.run_id) == proposal.expected_state
+                del self._proposals[branch]
+
+    async def _check_rejections(self, source: str, proposed: Sequence[HeldChange]) -> None:
+        """Check that only people have rejected changes, and that those of a closed proposal are not proposed again."""
+        for change in await self.person.list_rejected(source):
+            if change.approval.run_id in self._closed_runs:
+                is_repeated = any(other.fingerprint == change.fingerprint for other in proposed)
+                assert not is_repeated, f"{describe_change(change)} was rejected, but is proposed again."
+            else:
+                assert change.approval.run_id in self.person.rejected_runs, (
+                    f"Nobody rejected {describe_change(change)}."
+                )
