@@ -193,6 +193,8 @@ class Pass:
                     run = await self._commit(plan)
                 else:
                     return self._decline(plan)
+            if run is None or run.state == "applied":
+                run = await self._resume_approved(plan) or run
             if run is None or not self._should_plan_again(plan, run):
                 return await self._finish(plan, run)
             self._earlier_runs.append(run)
@@ -285,9 +287,7 @@ class Pass:
         return await wait_for_run(self.context, receipt, self.wait)
 
     async def _finish(self, plan: Plan, safe_run: Run | None) -> SyncResult:
-        """Deal with the approved and the held changes of the last plan, and record the pass."""
-        if safe_run is None or safe_run.state == "applied":
-            safe_run = await self._resume_approved(plan) or safe_run
+        """Deal with the held changes of the last plan, and record the pass."""
         held = plan if plan.holds else plan.held
         if held is None:
             return await self._record(plan, safe_run)

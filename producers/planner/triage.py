@@ -196,18 +196,20 @@ def _divide(
 
     reasons = sorted({hold for _, hold in holds}, key=lambda hold: (hold.cause, hold.reason))
     held = PlanPart(held_content, reasons, select_fingerprints(context, matches, reasons), replaced, duplicate_of)
-    if _needs_safe_plan(context.ledger, safe, held):
+    if _needs_safe_plan(context.ledger, safe, held, closes_proposal=bool(withdrawn_from_proposal)):
         return [safe, held]
     # The held plan is the only one, so it also takes the unchanged objects and all withdrawals.
     return [replace(held, content=content, withdraws=[*ended, *replaced])]
 
 
-def _needs_safe_plan(ledger: LedgerState, safe: PlanPart, held: PlanPart) -> bool:
+def _needs_safe_plan(ledger: LedgerState, safe: PlanPart, held: PlanPart, *, closes_proposal: bool) -> bool:
     """Return whether the safe plan has changes, or must record something that the held plan cannot."""
     if safe.content.targets:
         return True
     if ledger.lost_run:  # Applying any plan would end the guard on lost runs.
         return False
+    if closes_proposal:  # An approved run takes the proposal's place before the held plan is committed.
+        return True
     if safe.withdraws and held.duplicate_of:  # A duplicate is not committed.
         return True
     # If the safe plan confirms new settings, keep it: the held plan may never be applied.

@@ -16,6 +16,7 @@ from ledger.app.settings import NotificationSettings
 from ledger.app.sync import SyncResult
 from ledger.core.errors import ConfigurationError
 from ledger.core.exit_codes import ExitCode
+from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from scripts.servers.sandbox.store.proposed_changes import ProposedChange
 from tests.schedules.installation import Installation
 from tests.support.harness.cli import CONFIGURATION, SYNC, TOKEN, CommandLine, make_tags, reviewed
@@ -183,6 +184,34 @@ async def test_run_approved_during_an_open_proposal_is_proposed_next(site: Insta
     await propose(site, "ad", a=NEW)
     merge(site)
     assert site.read() == {"a": "new", "d": "old"}
+
+
+async def defer_deletes(site: Installation) -> str:
+    """Approve the deletes of all tags but ``a`` and ``b`` while an update of ``a`` is proposed. Return their run."""
+    await sync(site, "abcde")
+    held = (await propose(site, "ab", a=NEW)).held_run
+    assert held is not None
+    await site.app.approve(held.run_id, reason="retired")
+    await site.app.wait(held.run_id)
+    return held.run_id
+
+
+async def test_approved_run_replaces_an_outdated_proposal_although_other_changes_are_held(site: Installation) -> None:
+    approved = await defer_deletes(site)
+    result = await propose(site, "ab", b={"serial": "2"})
+    assert result.run is not None
+    assert (result.run.run_id, list_states(site)) == (approved, ["closed", "open"])
+    assert result.held_run is not None
+
+
+async def test_pass_plans_again_if_the_approved_run_cannot_be_proposed(site: Installation) -> None:
+    await defer_deletes(site)
+    merge(site)
+    site.cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.INVALID_VALUE, contains=site.find("c"), count=None))
+    write(site, "ab", a=NEW, b=NEW)
+    options = PlanOptions(prune=True, continue_on_error=True)
+    await site.app.sync("config.yml", options, policy=Policy(deliver="proposed_change"))
+    assert list_states(site) == ["merged", "open"]
 
 
 async def test_held_change_that_needs_a_proposed_one_is_requested_after_the_merge(site: Installation) -> None:

@@ -35,8 +35,12 @@ def has_conflicts(source: BranchStore, target: BranchStore) -> bool:
 
 
 def is_changed(node: Node, since: str) -> bool:
-    """Return whether an object was written at or after ``since``."""
-    return node.updated_at is not None and node.updated_at >= since
+    """Return whether an object was written, or gained a peer, at or after ``since``.
+
+    Infrahub's diff lists a new link at each end that has a relationship for it, whichever end was written.
+    """
+    link_times = [time for end in node.kind.ends.values() for time in node.peer_ids(end.slot).values()]
+    return max([node.updated_at or "", *link_times]) >= since
 
 
 def _find_conflicting_attributes(node: Node, counterpart: Node, forked_at: str) -> Iterator[str]:
