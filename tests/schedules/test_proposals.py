@@ -207,7 +207,8 @@ async def test_approved_run_replaces_an_outdated_proposal_although_other_changes
 async def test_pass_plans_again_if_the_approved_run_cannot_be_proposed(site: Installation) -> None:
     await defer_deletes(site)
     merge(site)
-    site.cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.INVALID_VALUE, contains=site.find("c"), count=None))
+    fault = FaultRule(answer=FaultAnswer.INVALID_VALUE, mutation="LabTagDelete", contains=site.find("c"), count=None)
+    site.cli.sandbox.faults.add(fault)
     write(site, "ab", a=NEW, b=NEW)
     options = PlanOptions(prune=True, continue_on_error=True)
     await site.app.sync("config.yml", options, policy=Policy(deliver="proposed_change"))

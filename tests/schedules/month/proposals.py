@@ -22,7 +22,7 @@ MAX_MERGES_IN_A_ROW = 5
 
 @dataclass(frozen=True)
 class OpenedProposal:
-    """A Proposed Change that the ledger has yet to show as ended. ``held`` are its source's changes before it opened."""
+    """A Proposed Change that the ledger has yet to show as ended. ``held`` is what was held before it opened."""
 
     change: ProposedChange
     source: str

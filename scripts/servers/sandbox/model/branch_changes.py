@@ -12,10 +12,11 @@ from scripts.servers.sandbox.model.model import RelationshipEnd
 from scripts.servers.sandbox.model.records import Node
 
 
-def copy_changes(source: BranchStore, target: BranchStore, timestamp: str) -> None:
+def copy_changes(source: BranchStore, target: BranchStore, timestamp: str, sequence: int) -> None:
     """Apply to ``target`` the changes made on ``source`` since the fork.
 
-    An object that was deleted on ``target`` stays deleted.
+    An object that was deleted on ``target`` stays deleted. New objects get ``sequence``, which tells the branches that
+    were forked earlier that they have never had them.
     """
     forked_at, fork_sequence = source.info.branched_from, source.info.fork_sequence
     for node in [
@@ -27,6 +28,7 @@ def copy_changes(source: BranchStore, target: BranchStore, timestamp: str) -> No
     ]:
         counterpart = node.copy()
         counterpart.peers, counterpart.unique_keys = {}, ()
+        counterpart.sequence = sequence
         target.add(counterpart)
     for node in list(source.nodes.values()):
         existing = target.nodes.get(node.id)

@@ -171,10 +171,10 @@ class SandboxStore:
                     " resolve the conflicts or manually update them before merging."
                 )
             trial = self.default_branch.fork(self.default_branch.info)
-            copy_changes(branch, trial, self.now())
+            copy_changes(branch, trial, self.now(), self.next_sequence())
             if messages := list(find_violations(branch, trial, find_changed_fields(branch, self.default_branch))):
                 raise build_validation_error(",\n".join(messages))
-            copy_changes(branch, self.default_branch, self.now())
+            copy_changes(branch, self.default_branch, self.now(), self.next_sequence())
             branch.info = replace(branch.info, status=MERGED, merged_at=self.now())
             self.proposed_changes.cancel(name)
             self.events.append(BranchEvent("infrahub.branch.merged", name, self.now(), proposal_id))
@@ -197,7 +197,7 @@ class SandboxStore:
                 )
             info = replace(branch.info, branched_from=self.now(), fork_sequence=self.sequence)
             self.branches[name] = self.default_branch.fork(info)
-            copy_changes(branch, self.branches[name], info.branched_from)
+            copy_changes(branch, self.branches[name], info.branched_from, self.next_sequence())
 
     def _require_open_branch(self, name: str, merged_message: str) -> BranchStore:
         if name not in self.branches:
