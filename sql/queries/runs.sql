@@ -22,7 +22,9 @@ from (
          order by committed_at desc, binding_id desc, run_id desc)
     ) r
     where ($3::timestamptz is null or (committed_at, binding_id, run_id) < ($3, $4, $5))
-      and (binding_id = $6::bigint or $6 is null and branch <> 'apply-ledger-' || run_id collate "default")
+      and ($6::bigint is null or binding_id = $6)
+      -- A delivered run is listed under the default branch, unless the filter asks for the times of its writes.
+      and ($6 is not null or $13::timestamptz is not null or branch <> 'apply-ledger-' || run_id collate "default")
       and ($7::text is null or source = $7)
       and ($8::text[] is null or state = any($8))
       and ($9::timestamptz is null or committed_at >= $9)
