@@ -87,11 +87,10 @@ class MonthWithProposals(Month):
 
     async def _close(self) -> None:
         await super()._close()
-        store = self.servers.infrahub.store
-        before = (list(store.branches), len(store.proposed_changes.items))
+        before = self._list_created()
         for source in SOURCES:
             await self._run_pass(source)
-        assert (list(store.branches), len(store.proposed_changes.items)) == before, "An idle pass created something."
+        assert self._list_created() == before, "An idle pass created something."
 
     async def _merge_open_proposal(self, source: str) -> bool:
         """Have the reviewer end a source's open proposal, and return whether there was one."""
@@ -128,7 +127,17 @@ class MonthWithProposals(Month):
             assert self.servers.infrahub.faults.active(), "A branch has no proposal, although no write has failed."
         await self._check_endings()
         await self._check_rejections(source, report.proposed)
+
+        if report.status.proposal is not None and self.rng.random() < 0.15:
+            before = self._list_created()
+            await super()._run_pass(source)
+            assert self._list_created() == before, "The proposal did not stay, although nothing has changed."
         return report
+
+    def _list_created(self) -> list[str]:
+        """Return Infrahub's branches, and its Proposed Changes with their states."""
+        store = self.servers.infrahub.store
+        return [*store.branches, *(f"{change.name} is {change.state}" for change in store.proposed_changes.items)]
 
     async def _check_writes(self, writes: Writes) -> None:
         assert writes.after == writes.before, "The default branch has changed without a merge."

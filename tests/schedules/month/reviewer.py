@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 
 from scripts.servers.sandbox.model.errors import ResolverError
+from scripts.servers.sandbox.model.merge_checks import list_conflicts
 from scripts.servers.sandbox.store.proposed_changes import ProposedChange
 from tests.schedules.month.servers import Servers
 
@@ -25,6 +26,8 @@ class Reviewer:
 
     def merge(self, change: ProposedChange) -> bool:
         """Merge a Proposed Change, or return False if Infrahub refuses."""
+        if self._rng.random() < 0.7:
+            self._resolve_conflicts(change.source_branch)
         try:
             self._store.proposed_changes.merge(change.id, by=REVIEWER)
         except ResolverError as error:
@@ -46,3 +49,11 @@ class Reviewer:
         if self._rng.random() < 0.2:
             self._store.events.clear()
             self._log.append("  Infrahub's events expire")
+
+    def _resolve_conflicts(self, branch: str) -> None:
+        """Keep the default branch's value of each attribute that has changed on both sides."""
+        nodes = self._servers.read_nodes()
+        for path in list_conflicts(self._store.branches[branch], self._store.default_branch):
+            _, node_id, field, _ = path.split("/")
+            self._store.update(node_id, {field: nodes[node_id].values[field]}, branch=branch)
+            self._log.append(f"  he resolves a conflict, and keeps the {field} of {nodes[node_id]}")
