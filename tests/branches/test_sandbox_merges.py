@@ -1,0 +1,36 @@
+"""The sandbox merges overlapping branches as Infrahub does."""
+
+from __future__ import annotations
+
+import pytest
+
+from scripts.servers.sandbox.model.errors import ResolverError
+from scripts.servers.sandbox.store.store import SandboxStore
+from tests.support.plans.sandbox_schema import attribute, kind, relationship
+
+
+@pytest.fixture
+def store() -> SandboxStore:
+    name = [attribute("name")]
+    device = kind("Device", name, [relationship("ports", "LabPort", "device__port", cardinality="many")], hfid=[])
+    port = kind("Port", name, [relationship("device", "LabDevice", "device__port", max_count=1)], hfid=[])
+    return SandboxStore({"main": "merges", "nodes": [device, port], "generics": []})
+
+
+def test_merge_keeps_what_another_branch_has_merged_since_the_fork(store: SandboxStore) -> None:
+    created = set()
+    for branch in ("first", "second"):
+        store.create_branch(branch)
+        created.add(store.create("LabDevice", {"name": branch}, branch=branch))
+    store.merge_branch("first")
+    store.merge_branch("second")
+    assert store.default_branch.nodes.keys() == created
+
+
+def test_new_link_conflicts_with_the_delete_of_its_peer(store: SandboxStore) -> None:
+    device = store.create("LabDevice", {"name": "sw1"})
+    store.create_branch("retire")
+    store.delete(device, branch="retire")
+    store.create("LabPort", {"name": "eth0", "device": device})
+    with pytest.raises(ResolverError, match="conflicts"):
+        store.merge_branch("retire")
