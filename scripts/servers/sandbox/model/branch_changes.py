@@ -28,7 +28,8 @@ def copy_changes(source: BranchStore, target: BranchStore, timestamp: str, seque
     ]:
         counterpart = node.copy()
         counterpart.peers, counterpart.unique_keys = {}, ()
-        counterpart.sequence = sequence
+        counterpart.sequence, counterpart.updated_at = sequence, timestamp
+        counterpart.changed_at = dict.fromkeys(node.changed_at, timestamp)
         target.add(counterpart)
     for node in list(source.nodes.values()):
         existing = target.nodes.get(node.id)
