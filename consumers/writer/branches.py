@@ -20,10 +20,11 @@ from consumers.writer.log import RunLog
 from consumers.writer.proposal_endings import find_proposal_endings, record_proposal_ending
 from ledger.core.errors import RefusalError, Remedy, UnavailableError
 from ledger.events.catalog import WRITER_ACTOR, BranchClosed, BranchOpened, new_event
-from ledger.infrahub.branches import Branch, BranchClient
+from ledger.infrahub.branches import Branch, BranchClient, Merge
 from ledger.infrahub.destination import OpenDestination
 from ledger.infrahub.objects import FieldSelection
 from ledger.plan.canonical import same_bytes
+from ledger.proposals import BRANCH_PREFIX
 from ledger.store.branches import BranchLife
 from ledger.store.errors import LeaseHeldError
 from ledger.store.ledger import Ledger
@@ -222,6 +223,7 @@ async def _build_closing(
         is_merged = True
         merge = merge or await branches.read_merge(branch)
     else:
+        merge = merge or await _find_merged_proposal(branches, life)
         is_merged = merge is not None or await _has_reached_default_branch(session, life)
     return BranchClosed(
         branch=life.branch,
@@ -234,6 +236,16 @@ async def _build_closing(
         merged_by=merge.by if merge else None,
         proposal_id=merge.proposal_id if merge else None,
     )
+
+
+async def _find_merged_proposal(branches: BranchClient, life: BranchLife) -> Merge | None:
+    """Return the merge that one of our Proposed Changes shows. It outlasts its branch and Infrahub's events."""
+    if not life.branch.startswith(BRANCH_PREFIX):  # Any other name may have belonged to an earlier branch.
+        return None
+    for change in await branches.list_proposed_changes([life.branch]):
+        if change.state == "merged":
+            return Merge(None, change.updated_by, change.id)
+    return None
 
 
 async def _has_reached_default_branch(session: WriterSession, life: BranchLife) -> bool:

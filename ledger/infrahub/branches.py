@@ -77,9 +77,9 @@ class Branch:
 
 @dataclass(frozen=True, slots=True)
 class Merge:
-    """The time of a merge in UTC, the name of the account that made it, and its Proposed Change if it had one."""
+    """The time of a merge in UTC, the name of the account that made it, and its Proposed Change, as far as known."""
 
-    at: str
+    at: str | None
     by: str | None
     proposal_id: str | None
 

@@ -141,6 +141,18 @@ async def test_pass_that_could_not_ask_for_a_delete_leaves_its_proposal_open(sit
     assert (result.outcome, list_states(site)) == ("duplicate", ["open"])
 
 
+async def test_merge_of_a_link_is_recorded_after_its_branch_and_events_are_gone(site: Installation) -> None:
+    await sync(site, "abc", a={"parent": "b"})
+    run = (await propose(site, "abc", a={"parent": "c"})).run
+    assert run is not None
+    assert run.proposal is not None
+    merge(site)
+    site.cli.sandbox.store.delete_branch(run.proposal.branch)
+    site.cli.sandbox.store.events.clear()
+    assert (await propose(site, "abc", a={"parent": "c"})).outcome == "unchanged"
+    assert await (await site.app.get_ledger()).was_branch_merged(run.proposal)
+
+
 async def test_direct_pass_closes_the_proposal_that_it_repeats(site: Installation) -> None:
     await propose(site, "ab")
     await sync(site, "ab")

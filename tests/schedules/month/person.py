@@ -52,9 +52,11 @@ class Person:
     async def list_rejected(self, source: str) -> list[HeldChange]:
         return await (await self._api.get_ledger()).list_rejected_changes(BINDING_ID, source)
 
-    async def get_proposal_state(self, run_id: str) -> str | None:
+    async def get_ending(self, run_id: str) -> tuple[str, bool]:
+        """Return the state of a run's proposal, and whether the ledger counts the writes on its branch as merged."""
         proposal = (await self._api.get_run(run_id)).proposal
-        return None if proposal is None else proposal.state
+        assert proposal is not None
+        return proposal.state, bool(await (await self._api.get_ledger()).was_branch_merged(proposal))
 
     async def trigger(self, source: str) -> None:
         await trigger_sync(self._api, source)

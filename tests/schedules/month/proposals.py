@@ -157,8 +157,9 @@ class MonthWithProposals(Month):
         """Check that a pass has noticed the end of every proposal, and that it knows who ended it."""
         for branch, proposal in list(self._proposals.items()):
             if proposal.change.state != "open":
-                self.log.append(f"    {proposal.expected_state}: {proposal.change.name}")
-                assert await self.person.get_proposal_state(proposal.run_id) == proposal.expected_state
+                state = proposal.expected_state
+                self.log.append(f"    {state}: {proposal.change.name}")
+                assert await self.person.get_ending(proposal.run_id) == (state, state == "merged")
                 del self._proposals[branch]
 
     async def _check_rejections(self, source: str, proposed: Sequence[HeldChange]) -> None:
