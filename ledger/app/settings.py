@@ -87,11 +87,6 @@ class SyncSettings(BaseModel):
             raise ValueError("url does not apply to a config_file")
         return self
 
-    def resolve_paths(self, folder: Path) -> Self:
-        """Return a copy whose relative paths start at ``folder``."""
-        paths = {key: folder / value.expanduser() for key, value in self if isinstance(value, Path)}
-        return self.model_copy(update=paths)
-
     def get_next_pass(self, now: datetime) -> datetime:
         """Return the first scheduled time after ``now``."""
         return next(CronSim(self.schedule, now.astimezone(self.timezone or UTC))).astimezone(UTC)
@@ -423,7 +418,16 @@ def load_settings(*, config: Path | None = None) -> Settings:
     except (UnicodeDecodeError, tomllib.TOMLDecodeError, SettingsError) as exc:
         raise _build_settings_error(path, str(exc)) from exc
     folder = path.absolute().parent if path else Path.cwd()
-    return settings.model_copy(update={"sync": tuple(entry.resolve_paths(folder) for entry in settings.sync)})
+    tables = {}
+    for name in _REPEATED_TABLES:
+        tables[name] = tuple(_resolve_paths(entry, folder) for entry in getattr(settings, name))
+    return settings.model_copy(update=tables)
+
+
+def _resolve_paths(entry: BaseModel, folder: Path) -> BaseModel:
+    """Return a copy of an entry whose relative paths start at ``folder``."""
+    paths = {key: folder / value.expanduser() for key, value in entry if isinstance(value, Path)}
+    return entry.model_copy(update=paths)
 
 
 def _read_default_destination() -> dict[str, Any]:

@@ -32,6 +32,13 @@ def test_alias_resolves_to_declared_url(tmp_path: Path, spelling: str) -> None:
     assert settings.get_destination(DestinationBinding(url=spelling, branch="main")).binding == BINDING
 
 
+def test_paths_of_a_destination_start_at_the_settings_file(tmp_path: Path) -> None:
+    (tmp_path / "token").write_text("secret")
+    settings = _load_settings(tmp_path, 'url = "http://one.example:8000"\ntoken_file = "token"\nca_file = "ca.pem"')
+    destination = settings.get_destination(BINDING)
+    assert (destination.read_token({}), destination.ca_file) == (SecretStr("secret"), tmp_path / "ca.pem")
+
+
 def test_undeclared_binding_is_only_normalised(tmp_path: Path) -> None:
     settings = _load_settings(tmp_path, 'url = "http://one.example:8000"\naliases = ["http://proxy.example"]')
     other = DestinationBinding(url="http://ELSEWHERE.example", branch="other")
