@@ -160,7 +160,21 @@ class Pass:
                 shortcut.save(result.plan)
         if result.outcome in ("unchanged", "duplicate"):
             await remove_old_branches(self.context, self.source.destination)
+        await self._report_other_requests(result.held_run)
         return result
+
+    async def _report_other_requests(self, held_run: Run | None) -> None:
+        """Mention the waiting changes that this pass did not ask for, such as the deletes of an earlier prune."""
+        ledger = await self.context.get_ledger()
+        row = await ledger.get_binding(self.source.destination.binding)
+        if row is None:
+            return
+        held_run_id = None if held_run is None else held_run.run_id
+        for approval in await ledger.list_pending_approvals(row.id, self.source.name):
+            if approval.state == "waiting" and approval.run_id != held_run_id:
+                self.context.reporter.info(
+                    f"Changes of an earlier pass still wait for a decision. See `apply-ledger show {approval.run_id}`."
+                )
 
     async def _repeat(self, plan: Plan) -> SyncResult | None:
         """Report and record the plan of an earlier pass again. Return None if its held changes no longer wait."""

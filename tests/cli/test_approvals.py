@@ -51,6 +51,14 @@ def test_waiting_plan_is_applied_by_its_approval(cli: CommandLine, waiting: str,
     assert (cli.read(0, *approve, **approver)["state"], cli.mutations()) == ("applied", 4)
 
 
+def test_pass_without_prune_mentions_the_deletes_that_wait(cli: CommandLine, waiting: str) -> None:
+    mention = f"still wait for a decision. See `apply-ledger show {waiting}`"
+    planned, repeated = cli.expect(0, *SYNC), cli.expect(0, *SYNC)
+    assert mention in planned
+    assert mention in repeated
+    assert mention not in cli.expect(7, *SYNC, *PRUNE)
+
+
 def test_rejected_change_is_skipped_until_the_rejection_is_lifted(
     cli: CommandLine, waiting: str, approver: dict[str, str]
 ) -> None:
