@@ -57,6 +57,7 @@ def register(app: typer.Typer) -> None:
 def list_syncs(context: typer.Context, output: OutputOption = OutputFormat.TABLE) -> None:
     """Show the state of each sync."""
     if context.invoked_subcommand is not None:
+        context.default_map = {"show": {"output": output}}  # The option may come before the name.
         return
     settings = get_settings(context)
     _require_schedule_or_ledger(settings)
