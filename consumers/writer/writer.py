@@ -186,7 +186,7 @@ async def _require_files(session: WriterSession, command: RunCommand) -> None:
     if not has_files:
         raise UnavailableError(
             f"Run {commit.run_id} of source {commit.source} is ahead in the queue, but its files are not in {root}.",
-            next_action="run `apply` or `work` on the host that planned that run, then try again",
+            next_action="run `apply` or `work` on the host and in the folder where it was planned, then try again",
         )
 
 

@@ -104,8 +104,11 @@ def format_name(identity: Mapping[str, Any], *, kind: str = "", secrets: SecretF
 
 def _list_name_parts(kind: str, identity: Mapping[str, Any], secrets: SecretFields) -> list[str]:
     if _is_keyless(identity):
+        object_id = str(identity["id"])
+        if object_id.startswith("#"):  # A new object has the name that its document gives it.
+            return [object_id]
         # Infrahub's ids start with a timestamp, so objects that were created together differ only at the end.
-        return ["#" + str(identity["id"]).removeprefix("#")[-_SHORT_ID_LENGTH:]]
+        return ["#" + object_id[-_SHORT_ID_LENGTH:]]
     peer_names: list[str] = []
     values: list[str] = []
     for field in sorted(identity, key=_get_name_order):

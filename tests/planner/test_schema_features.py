@@ -131,7 +131,7 @@ async def test_partial_match_of_a_pattern_gives_a_warning(pipeline: Pipeline) ->
         {"hosts": [{"name": note, "model": "m", "note": note} for note in ("ok", "okay")]}, [HOSTS]
     )
     assert run.counts["create"] == 2
-    assert any("LabHost.note: the schema's pattern matches only the start of 1 " in text for text in run.warnings)
+    assert any("LabHost.note: the schema's pattern matches only the start of 1 value." in text for text in run.warnings)
 
 
 async def test_group_has_members_of_mixed_kinds(pipeline: Pipeline) -> None:

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from ledger.plan.describe import format_object, format_objects, format_value, format_values
+from ledger.plan.describe import format_name, format_object, format_objects, format_value, format_values
 from tests.support.plans.validation import pair
 
 MX80 = {"name": "MX80", "manufacturer": pair("OrganizationManufacturer", name="Juniper")}
@@ -28,6 +28,11 @@ MX80 = {"name": "MX80", "manufacturer": pair("OrganizationManufacturer", name="J
 def test_object_is_shown_by_kind_and_name(identity: dict[str, Any], expected: str) -> None:
     assert format_object("Kind", identity) == expected
     assert format_value([pair("Kind", **identity)]) == f"[{expected}]"
+
+
+@pytest.mark.parametrize(("object_id", "name"), [("18d52a8a-9aa5f52866e2", "#f52866e2"), ("#peer-link", "#peer-link")])
+def test_keyless_object_is_named_by_the_end_of_its_id_or_by_its_client_id(object_id: str, name: str) -> None:
+    assert format_name({"id": object_id}) == name
 
 
 def test_objects_that_would_read_the_same_are_spelled_out() -> None:

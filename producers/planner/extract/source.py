@@ -124,8 +124,8 @@ class SourceSide:
                     counts[f"{record.kind}.{mapped.name}"] += 1
         for name, count in sorted(counts.items()):
             yield (
-                f"{name}: the schema's pattern matches only the start of {count:,} values. Infrahub stores them, "
-                "but refuses to merge a branch that has them"
+                f"{name}: the schema's pattern matches only the start of {format_count(count, 'value')}. "
+                "Infrahub stores such values, but refuses to merge a branch that has them"
             )
 
 
