@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
+from ledger.app.branches import try_noticing_endings
 from ledger.app.context import Context, describe_ledger
 from ledger.app.lookup import select_binding, select_bindings
 from ledger.audit.checkpoint import (
@@ -125,6 +126,7 @@ async def export(
 ) -> ExportManifest:
     """Export the events, plans and latest checkpoint of one binding to a new or empty folder."""
     ledger = await context.get_existing_ledger()
+    await try_noticing_endings(context, url)
     row = await select_binding(ledger, url, branch)
     with context.reporter.progress("events") as show:
         return await export_binding(ledger, row, folder, progress=partial(show, "exporting"))

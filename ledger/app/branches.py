@@ -12,6 +12,7 @@ from consumers.writer.hooks import WriterHooks
 from ledger.app.apply import create_writer
 from ledger.app.context import Context
 from ledger.app.destinations import build_infrahub_settings
+from ledger.app.lookup import parse_url_option
 from ledger.app.settings import DestinationSettings
 from ledger.core.cancellation import wait_unless_stopped
 from ledger.core.errors import ApplyLedgerError, UnavailableError
@@ -64,11 +65,12 @@ async def notice_endings(
         await record_endings(ledger, BranchClient(gateway), claim, on_wait=announce_wait)
 
 
-async def try_noticing_endings(context: Context) -> None:
-    """Notice the endings on all servers, or warn. This is for queries, which must also work without Infrahub."""
-    ledger = await context.get_existing_ledger()
+async def try_noticing_endings(context: Context, url: str | None = None) -> None:
+    """Notice the endings on one server or all, or warn. This is for queries, which must also work without Infrahub."""
+    ledger = await context.get_ledger()
+    lives = await ledger.list_open_lives(None if url is None else parse_url_option(url))
     destinations = {destination.binding.url: destination for destination in context.settings.destination}
-    for base in {life.base_binding for life in await ledger.list_open_lives()}:
+    for base in {life.base_binding for life in lives}:
         try:
             destination = destinations.get(base.url) or context.settings.get_destination(base)
             async with asyncio.timeout(_QUERY_TIMEOUT_SECONDS):

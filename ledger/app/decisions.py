@@ -9,6 +9,7 @@ from contextlib import suppress
 from pydantic import SecretStr
 
 from consumers.writer.narrowing import narrow_rejected
+from ledger.app.branches import try_noticing_endings
 from ledger.app.context import Context
 from ledger.app.destinations import Target
 from ledger.app.lookup import parse_run_id
@@ -60,6 +61,8 @@ async def approve_plan(
     _validate_decision_reason(context, reason)
     ledger = await context.get_ledger()
     row = await select_run_binding(context, parse_run_id(run), target)
+    if any(proposal.run_id == parse_run_id(run) for proposal in await ledger.list_open_proposals(row.url)):
+        await try_noticing_endings(context, row.url)  # A person may have just closed it, which is a rejection.
     approval = await _get_approval(ledger, row, run)
     if warning := await describe_outdated_request(ledger, row.id, approval):
         context.reporter.warning(warning)

@@ -79,6 +79,7 @@ async def find_conflicts(
 ) -> list[ConflictView]:
     """Return the open conflicts and, with ``resolved``, those that the recorded precedence decides."""
     ledger = await context.get_existing_ledger()
+    await try_noticing_endings(context, url)
     conflicts = []
     for row in await select_bindings(ledger, url, branch):
         conflicts += await list_conflicts(ledger, row, resolved=resolved)
@@ -91,7 +92,7 @@ async def check_drift(context: Context, target: Target = Target(), *, kind: str 
     Raises the same errors as :meth:`DriftChecker.check`.
     """
     ledger = await context.get_existing_ledger()
-    await try_noticing_endings(context)
+    await try_noticing_endings(context, target.url)
     row = await select_binding(ledger, target.url, target.branch)
     destination = await _find_destination(context, ledger, row, target)
     return await DriftChecker(context.settings).check(ledger, row, kind, destination)

@@ -6,13 +6,15 @@ from pydantic import BaseModel
 
 from consumers.freshness import FreshnessMonitor
 from consumers.writer.admission import Admission, read_committed_plan
+from consumers.writer.approval import check_approval
+from consumers.writer.branches import require_writable
 from consumers.writer.delivery import check_delivery
 from consumers.writer.history import read_history
+from ledger.app.branches import notice_endings
 from ledger.app.context import Context
 from ledger.app.destinations import Target, build_infrahub_settings, get_schema_cache
 from ledger.app.policy import predict_policy
 from ledger.app.submit import prepare_commit
-from ledger.approvals import list_approval_reasons
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ErrorGroup, Finding, RefusalError
 from ledger.core.exit_codes import ExitCode
@@ -58,11 +60,12 @@ async def dry_run(
     expected_checksum: str | None = None,
     target: Target = Target(),
 ) -> DryRunResult:
-    """Check a saved plan as the writer would. Nothing is written or recorded. The arguments are those of a commit."""
+    """Check a saved plan as the writer would, and neither commit nor apply it. The arguments are a commit's."""
     settings = context.settings
     commit, destination = prepare_commit(
         context, run, expected_checksum=expected_checksum, reason="", policy=policy, target=target
     )
+    await notice_endings(context, destination)
     enforced = await predict_policy(context, destination.binding)
     ledger = await context.get_ledger()
     row = await ledger.get_binding(destination.binding)
@@ -83,12 +86,15 @@ async def dry_run(
             max_deletes=enforced.max_deletes,
         )
         try:
+            if opened.branches is not None:
+                require_writable(await opened.branches.read_own())
             admitted = await admission.admit(read_committed_plan(settings.cache_dir, commit))
-            reasons = list_approval_reasons(
-                admitted.artifact, opened.schema, enforced.get_approval_policy(commit.source)
-            )
-            manifest = admitted.artifact.manifest
-            if not (reasons or manifest.holds or manifest.withdraws):  # Otherwise the open proposal may end first.
+            gate = await check_approval(admission, admitted.artifact, enforced)
+            if gate.request is not None:
+                reasons = [hold.reason for hold in gate.request.holds]
+            elif gate.duplicate is not None:
+                reasons = [f"run {gate.duplicate.superseded_by} already waits with the same changes"]
+            elif not admitted.artifact.manifest.withdraws:  # Otherwise the writer may close the open proposal first.
                 await check_delivery(admission, admitted.artifact, enforced.deliver)
         except (ErrorGroup, RefusalError) as refusal:
             findings = list(refusal.findings)

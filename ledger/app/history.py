@@ -86,8 +86,8 @@ async def history(
         NotFoundError: No object matches, or unrelated objects do.
     """
     selector = parse_selector(terms)
-    await try_noticing_endings(context)
     ledger = await context.get_existing_ledger()
+    await try_noticing_endings(context, url)
     rows = await select_bindings_in_use(ledger, url, branch)
     return [await get_history(ledger, node) for node in await _find_nodes(ledger, rows, selector)]
 
@@ -100,8 +100,8 @@ async def blame(
     The terms, the order and the errors are those of :func:`history`.
     """
     selector = parse_selector(terms)
-    await try_noticing_endings(context)
     ledger = await context.get_existing_ledger()
+    await try_noticing_endings(context, url)
     rows = await select_bindings_in_use(ledger, url, branch)
     rows_by_id = {row.id: row for row in rows}
     blames = []

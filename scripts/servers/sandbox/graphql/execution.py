@@ -175,9 +175,10 @@ class Engine:
                 return None
 
     def _resolve_root(self, plan: OperationPlan, root: RootField, context: ReadContext) -> Any:
-        if root.listing is not None:
-            return root.listing(context)
         name = root.selected.name
+        # The schema of a real server has Proposed Changes as a kind, but the sandbox does not store them as nodes.
+        if root.listing is not None and name != proposed_changes.KIND:
+            return root.listing(context)
         if name in BRANCH_QUERIES:
             definition = _get_root_fields(self.schema.query_type)[name]
             arguments = context.get_arguments(definition, root.selected.node)
