@@ -19,7 +19,7 @@ from consumers.writer.lease import LeaseGuard, read_clock, run_to_completion
 from consumers.writer.log import RunLog
 from consumers.writer.proposal_endings import find_proposal_endings, record_proposal_ending
 from ledger.core.errors import RefusalError, Remedy, UnavailableError
-from ledger.events.catalog import WRITER_ACTOR, BranchClosed, BranchOpened, new_event
+from ledger.events.catalog import WRITER_ACTOR, BranchClosed, BranchOpened, PlanDecided, new_event
 from ledger.infrahub.branches import Branch, BranchClient, Merge
 from ledger.infrahub.destination import OpenDestination
 from ledger.infrahub.objects import FieldSelection
@@ -33,6 +33,7 @@ from ledger.store.runs import RunFilter
 if TYPE_CHECKING:
     from consumers.writer.run import BranchClaimer, WriterSession
 
+_BRANCH_ENDED = "the branch was merged or deleted"
 _POLL_SECONDS = 1.0
 _MAX_WAIT_SECONDS = 900.0
 _MAX_SOLE_WRITES = 1000
@@ -180,6 +181,7 @@ async def _close_lives(session: WriterSession, branches: BranchClient, endings: 
     binding = session.binding
     for ending in endings:
         await _stop_abandoned_run(session, ending.life)
+        await _reject_waiting_plans(session, ending.life)
 
     # List the lives again: their heads may have moved, and the previous holder of the lease may have closed them.
     ended = {ending.life.branch_id: ending.branch for ending in endings}
@@ -210,9 +212,24 @@ async def _stop_abandoned_run(session: WriterSession, life: BranchLife) -> None:
         for command in await ledger.list_open_commands(life.binding_id):
             log = RunLog(branch_session.keeper, await branch_session.read_history(command.run_id))
             if log.history.run.running:
-                log.add_stop(WRITER_ACTOR, "the branch was merged or deleted")
+                log.add_stop(WRITER_ACTOR, _BRANCH_ENDED)
             if log.history.started:
                 await log.finish([command.inbox_id])
+
+
+async def _reject_waiting_plans(session: WriterSession, life: BranchLife) -> None:
+    """End the requests that no approval could apply any more. A rejection binds only this life."""
+    waiting = [item for item in await session.ledger.list_pending_approvals(life.binding_id) if item.state == "waiting"]
+    if not waiting:
+        return
+    async with session.claim_branch(life.branch) as branch_session:
+        for approval in waiting:
+            checksum = approval.request.plan_checksum
+            decision = PlanDecided(plan_checksum=checksum, actor=WRITER_ACTOR, token_id=None, reason=_BRANCH_ENDED)
+            log = RunLog(branch_session.keeper, await branch_session.read_history(approval.run_id))
+            log.add_event("plan.rejected", decision)
+            await log.flush()
+        await branch_session.update_projections()
 
 
 async def _build_closing(

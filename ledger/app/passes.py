@@ -10,6 +10,7 @@ import shutil
 import time
 from collections.abc import Mapping
 from contextlib import suppress
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 from consumers.writer.hooks import WriterHooks
@@ -98,6 +99,10 @@ async def remove_old_branches(context: Context, destination: DestinationSettings
         ledger = await context.get_ledger()
         row = await ledger.get_binding(destination.binding)
         if row is None or not await list_expired_proposals(ledger, row.id, context.settings.retention_days):
+            return
+        # Each attempt appends ``writer.opened``, so one that has removed nothing is not repeated for a day.
+        *_, last = [event async for event in ledger.iter_events(row.id, after=row.head_position - 1)]
+        if last.kind == "writer.opened" and datetime.now(UTC) - last.recorded_at < timedelta(days=1):
             return
         writer = create_writer(context, (await context.get_dsns()).writer, destination, WriterHooks())
         async with writer.claim() as session:

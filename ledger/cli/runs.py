@@ -292,11 +292,16 @@ def suggest_commands(run: Run, name: str, plan_command: str) -> list[str]:
 def _suggest_recovery(run: Run, name: str, plan_command: str) -> list[str]:
     """Suggest how to go on after a run that did not complete. Its findings name any option that overrides them."""
     resume = f"apply-ledger resume {name} --reason TEXT"
+    # The new plan's own suggestion would write to the default branch.
+    delivery = "; apply it with --propose" if run.policy.deliver == "proposed_change" else ""
     if not run.is_resumable or run.needs_new_plan:
-        return [f"{plan_command}   (to create a new plan)"]
+        return [f"{plan_command}   (to create a new plan{delivery})"]
     if run.state in ("interrupted", "stopped"):
         return [resume]
-    return [f"{resume}   (if the cause was fixed outside the plan)", f"{plan_command}   (if the plan is the cause)"]
+    return [
+        f"{resume}   (if the cause was fixed outside the plan)",
+        f"{plan_command}   (if the plan is the cause{delivery})",
+    ]
 
 
 def format_binding(binding: BindingView) -> Text:

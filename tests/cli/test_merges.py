@@ -134,3 +134,39 @@ def test_merged_proposal_is_blamed_exported_and_reverted_through_a_new_one(
     assert read_tags(store) == {"a": "new", "b": "new"}
     store.proposed_changes.merge(store.proposed_changes.items[-1].id)
     assert read_tags(store) == {"a": "old"}
+
+
+def test_dry_run_notices_a_merge(cli: CommandLine, store: SandboxStore) -> None:
+    store.create_branch("week")
+    sync(cli, "week", make_tags("a"))
+    cli.source(*make_tags("b"))
+    for_main, for_branch = (cli.read(0, *PLAN, "--branch", branch)["run"] for branch in ("main", "week"))
+    store.merge_branch("week")
+
+    cli.expect(6, "apply", for_main, "--dry-run")
+    assert "has been merged" in cli.expect(3, "apply", for_branch, "--dry-run")
+
+
+def test_queries_notice_merges_on_the_selected_server_only(cli: CommandLine, store: SandboxStore) -> None:
+    with RunningSandbox(SCHEMA, token=TOKEN) as other:
+        other.store.create_branch("week")
+        sync(CommandLine(cli.folder, other, "main", cli.data_dir), "week", make_tags("z"))
+    store.create_branch("week")
+    sync(cli, "week", make_tags("a"))
+    store.merge_branch("week")
+
+    assert "may not be recorded" not in cli.expect(0, "export", "export", "--url", cli.sandbox.url)
+    assert "1 run" in cli.expect(0, "verify", "--export", "export")  # That of the merged branch.
+
+
+def test_plan_that_waits_on_a_branch_ends_with_it(cli: CommandLine, store: SandboxStore) -> None:
+    cli.declare('require_approval = "always"')
+    cli.source(*make_tags("a"))
+    run_ids = []
+    for _ in range(2):  # The rejection does not bind the second branch of that name.
+        store.create_branch("week")
+        run_ids.append(cli.read(7, *SYNC, "--branch", "week")["run"]["run_id"])
+        store.delete_branch("week")
+
+    assert [cli.read(0, "runs", "show", run_id)["state"] for run_id in run_ids] == ["rejected", "waiting"]
+    cli.expect(0, "verify", "--url", cli.sandbox.url)

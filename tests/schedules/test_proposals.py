@@ -28,6 +28,8 @@ pytestmark = pytest.mark.slow
 
 FIELDS = [attribute("name", optional=False, unique=True), attribute("description")]
 PARENT = relationship("parent", "LabTag", "parent", max_count=1, direction="outbound")
+PROPOSED_CHANGE = kind("ProposedChange", FIELDS) | {"kind": "CoreProposedChange", "namespace": "Core"}
+"""A real server's schema has this kind, which must not hide the sandbox's own Proposed Changes."""
 MAPPING = """      - {name: serial, mapping: serial}
       - {name: parent, mapping: parent, reference: LabTag}
 """
@@ -43,7 +45,8 @@ def serial_branch() -> str:
 def cli(tmp_path: Path, cli_database: Path, serial_branch: str) -> Iterator[CommandLine]:
     """Yield a command line for the default branch of a sandbox of its own."""
     tag = kind("Tag", [*FIELDS, attribute("serial") | {"branch": serial_branch}], [PARENT], hfid=["name__value"])
-    with RunningSandbox({"main": "proposals", "nodes": [tag], "generics": []}, token=TOKEN) as sandbox:
+    schema = {"main": "proposals", "nodes": [tag, PROPOSED_CHANGE], "generics": []}
+    with RunningSandbox(schema, token=TOKEN) as sandbox:
         yield CommandLine(tmp_path, sandbox, "main", cli_database)
 
 
@@ -93,6 +96,27 @@ async def test_idle_pass_removes_the_expired_branch_of_a_merged_proposal(site: I
     assert len(site.cli.sandbox.store.branches) == 2
     site.cli.expect(0, *SYNC, "--propose", APPLY_LEDGER_RETENTION_DAYS="0")
     assert list(site.cli.sandbox.store.branches) == ["main"]
+
+
+async def test_idle_passes_do_not_keep_trying_to_remove_a_branch(site: Installation) -> None:
+    write(site, "a")
+    site.cli.sync("--propose")
+    merge(site)
+    site.cli.sandbox.faults.add(FaultRule(mutation="BranchDelete", write=False, answer=FaultAnswer.TEXT_500))
+    site.cli.expect(0, *SYNC, "--propose", APPLY_LEDGER_RETENTION_DAYS="0")
+    before = site.cli.read(0, "replay", "--url", site.cli.sandbox.url)
+    site.cli.expect(0, *SYNC, "--propose", APPLY_LEDGER_RETENTION_DAYS="0")
+    assert len(site.cli.sandbox.store.branches) == 2
+    assert site.cli.read(0, "replay", "--url", site.cli.sandbox.url) == before
+
+
+async def test_rejection_can_be_lifted_before_a_pass_has_noticed_the_closing(site: Installation) -> None:
+    run = (await propose(site, "a")).run
+    assert run is not None
+    site.cli.sandbox.store.proposed_changes.close(list_changes(site)[0].id)
+    site.cli.expect(0, "approve", run.run_id, "--reason", "closed by mistake")
+    await propose(site, "a")
+    assert list_states(site) == ["closed", "open"]
 
 
 async def test_new_changes_wait_until_the_open_proposal_is_merged(site: Installation) -> None:
@@ -208,6 +232,7 @@ async def defer_deletes(site: Installation) -> str:
     return held.run_id
 
 
+@pytest.mark.parametrize("serial_branch", ["agnostic"])
 async def test_approved_run_replaces_an_outdated_proposal_although_other_changes_are_held(site: Installation) -> None:
     approved = await defer_deletes(site)
     result = await propose(site, "ab", b={"serial": "2"})
@@ -297,6 +322,15 @@ async def test_saved_plan_is_refused_while_a_proposal_with_other_changes_is_open
         assert "already has an open Proposed Change" in site.cli.expect(
             ExitCode.REFUSED, "apply", *reviewed(planned), "--propose", *options
         )
+    assert "apply it with --propose" in site.cli.run("runs", "show", planned["run_id"]).stderr
+
+
+@pytest.mark.parametrize("serial_branch", ["agnostic"])
+async def test_dry_run_predicts_the_hold_of_an_agnostic_write(site: Installation) -> None:
+    await sync(site, "a")
+    write(site, "a", a={"serial": "1"})
+    output = site.cli.expect(0, "apply", site.cli.plan()["run"], "--propose", "--dry-run")
+    assert "wait for approval, because it writes branch-agnostic data" in output
 
 
 async def test_destination_that_requires_proposals_lets_other_branches_be_written(site: Installation) -> None:
