@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from scripts.servers.sandbox.graphql.execution import Engine
 from scripts.servers.sandbox.model.errors import ResolverError
 from scripts.servers.sandbox.store.store import SandboxStore
 from tests.support.plans.sandbox_schema import attribute, kind, relationship
@@ -34,3 +35,14 @@ def test_new_link_conflicts_with_the_delete_of_its_peer(store: SandboxStore) -> 
     store.create("LabPort", {"name": "eth0", "device": device})
     with pytest.raises(ResolverError, match="conflicts"):
         store.merge_branch("retire")
+
+
+def test_proposed_changes_are_listed_although_the_schema_has_their_kind() -> None:
+    proposed_change = kind("ProposedChange", [attribute("name")], [], hfid=[])
+    proposed_change |= {"namespace": "Core", "kind": "CoreProposedChange"}
+    store = SandboxStore({"main": "proposals", "nodes": [proposed_change], "generics": []})
+    store.create_branch("work")
+    store.proposed_changes.create("work")
+    engine = Engine(store)
+    request = engine.prepare(store.default_branch, "{ CoreProposedChange { count } }", {})
+    assert engine.run_query(request) == {"data": {"CoreProposedChange": {"count": 1}}}
