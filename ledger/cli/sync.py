@@ -31,6 +31,7 @@ from ledger.cli.output import (
     print_line,
     print_next,
     print_problem,
+    print_warning,
     stderr,
     write_result,
 )
@@ -164,6 +165,8 @@ class _Dialogue:
         plan = result.plan
         if run.state == "waiting" and run.run_id not in [part.run_id for part in plan.parts]:
             stderr.print(f"Run {run.run_id} already has the held changes, so they were not committed again.")
+            if run.planned > plan.parts[-1].operations_count:
+                print_warning(f"It also has other changes. Before approving it, see `apply-ledger show {run.run_id}`.")
         # A run is named ``<sync-name>/<run-id>``. That of the held changes has the plan's sync, but another id.
         sync_prefix = plan.run.removesuffix(plan.run_id)
         name = sync_prefix + run.run_id

@@ -51,6 +51,14 @@ def test_partial_pass_replaces_only_selected_waiting_changes(cli: CommandLine) -
     assert sorted([item["identity"]["name"] for item in review["resources"]] for review in reviews) == [["a"], ["b"]]
 
 
+def test_partial_pass_warns_that_its_request_has_other_changes(cli: CommandLine) -> None:
+    cli.declare('require_approval = "always"')
+    cli.source(*make_tags("ab"))
+    cli.sync(code=7)
+    assert "also has other changes" in cli.expect(7, *SYNC, "--only", "a")
+    assert "also has other changes" not in cli.expect(7, *SYNC)
+
+
 def test_approved_partial_delete_does_not_confirm_changed_settings(cli: CommandLine) -> None:
     cli.source(*make_tags("abcde"))
     cli.sync()
