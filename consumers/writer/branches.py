@@ -41,7 +41,7 @@ _MAX_SOLE_WRITES = 1000
 
 
 @dataclass(frozen=True, slots=True)
-class Ending:
+class BranchEnding:
     """A life that is over or about to be. ``branch`` is None if Infrahub no longer has it."""
 
     life: BranchLife
@@ -53,13 +53,13 @@ class Ending:
         return self.branch is not None and self.branch.status == "MERGING"
 
 
-async def find_endings(ledger: Ledger, branches: BranchClient) -> list[Ending]:
+async def find_endings(ledger: Ledger, branches: BranchClient) -> list[BranchEnding]:
     """Return the ends that a server's default branch has not recorded. Without an open life, this sends no request."""
     lives = await ledger.list_open_lives(branches.binding.url)
     if not lives:
         return []
     present = {branch.id: branch for branch in await branches.list_branches([life.branch_id for life in lives])}
-    endings = [Ending(life, present.get(life.branch_id)) for life in lives]
+    endings = [BranchEnding(life, present.get(life.branch_id)) for life in lives]
     return [ending for ending in endings if ending.branch is None or ending.branch.has_ended or ending.is_merging]
 
 
@@ -92,6 +92,7 @@ async def record_endings(
             return
         first = endings[0].life if endings else proposals[0].proposal
         if claim is not None and not any(ending.is_merging for ending in endings):
+            # Each round records the branches or one proposal, and then asks again. A held lease means waiting below.
             with suppress(LeaseHeldError):
                 async with claim(first.base) as session:
                     if endings:
@@ -173,10 +174,11 @@ def _require_same_life(history: RunHistory, branch: Branch, life: BranchLife | N
 async def record_deletion(session: WriterSession, branches: BranchClient, branch: Branch) -> None:
     """Close the life of a branch that the default branch's writer has just deleted. ``branch`` is as it was before."""
     lives = await session.ledger.list_open_lives(session.binding.url)
-    await _close_lives(session, branches, [Ending(life, branch) for life in lives if life.branch_id == branch.id])
+    endings = [BranchEnding(life, branch) for life in lives if life.branch_id == branch.id]
+    await _close_lives(session, branches, endings)
 
 
-async def _close_lives(session: WriterSession, branches: BranchClient, endings: Sequence[Ending]) -> None:
+async def _close_lives(session: WriterSession, branches: BranchClient, endings: Sequence[BranchEnding]) -> None:
     """Append ``branch.closed`` for each life, in the order of the merges. ``session`` is the default branch's."""
     binding = session.binding
     for ending in endings:

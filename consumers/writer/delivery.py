@@ -174,7 +174,7 @@ class DeliverySteps:
 
     async def _find_proposal(self, branches: BranchClient) -> ProposedChange | None:
         changes = await branches.list_proposed_changes([self._branch])
-        return min(changes, key=lambda change: change.has_ended, default=None)
+        return min(changes, key=lambda change: change.has_ended, default=None)  # An open one, if there is any.
 
     async def _propose(self, branches: BranchClient) -> None:
         from ledger.review.markdown import render_markdown  # Most writers never need to import the terminal's code.
