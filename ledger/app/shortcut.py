@@ -22,7 +22,6 @@ from pydantic_core import to_jsonable_python
 
 from consumers.writer.branches import find_endings
 from consumers.writer.proposal_endings import find_proposal_endings
-from ledger.app.branches import notice_endings
 from ledger.app.context import Context
 from ledger.app.destinations import get_schema_cache, open_infrahub_connector
 from ledger.app.inputs import ResolvedSource
@@ -122,8 +121,6 @@ class Shortcut:
             return None
         settings = self.source.build_infrahub_settings(self.context.settings)
         with suppress(LedgerUnavailableError):  # Planning reports this.
-            # Closing a proposal changes neither the source nor the destination, and only the ledger shows it.
-            await notice_endings(self.context, self.source.destination, settings)
             async with open_reader(settings, schema_cache=get_schema_cache()) as reader:
                 return await self._compare(reader, source_revision)
         return None
