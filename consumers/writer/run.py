@@ -360,11 +360,21 @@ class _Run:
                 next_action="free that resource or raise its limit; the run stays queued",
             ) from exception
         if isinstance(exception, StopRequested):
-            return await self.refuse(_describe_stop(self._command.run_id, exception))
+            return await self._stop_during_admission(exception)
         if isinstance(exception, ApplyLedgerError):
             return await self.refuse([_complete_finding(finding) for finding in exception.findings])
         await self.refuse(_describe_internal_error(exception))
         raise exception
+
+    async def _stop_during_admission(self, stop: StopRequested) -> RunOutcome:
+        if not self._history.run.running:  # Otherwise the last writer has left the run open.
+            return await self.refuse(_describe_stop(self._command.run_id, stop))
+        self._log.add_stop(stop.actor, stop.reason)
+        inbox_ids = [self._command.inbox_id]
+        if stop.inbox_id is not None:
+            inbox_ids.append(stop.inbox_id)
+        await self._log.finish(inbox_ids)
+        return RunOutcome(self._command.run_id, "run.stopped")
 
     async def _end_at_gate(self, kind: CommandEnding, body: ApprovalRequested | PlanSuperseded) -> RunOutcome:
         """Close the command without starting the run, so that it blocks nobody."""

@@ -10,6 +10,8 @@ from typing import Any
 
 import pytest
 
+from consumers.writer.errors import LeaseLostError
+from consumers.writer.hooks import Failpoint
 from consumers.writer.run import RunOutcome
 from ledger.core.binding import DestinationBinding
 from ledger.core.exit_codes import ExitCode
@@ -241,6 +243,21 @@ async def test_stop_reaches_a_run_that_waits_for_its_destination(harness: Harnes
     fail_opening(harness, *[DestinationUnavailableError("Down.", next_action="wait")] * 2)
     assert (await harness.drain()).exit_code is ExitCode.INTERRUPTED
     assert await harness.steps() == ["plan.refused"]
+
+
+async def test_run_that_was_left_open_is_stopped_and_not_refused(harness: Harness) -> None:
+    def die() -> None:
+        raise LeaseLostError("Simulated death.", next_action="wait")
+
+    await harness.plan(tag("a"))
+    harness.at_failpoint[Failpoint.AFTER_RUN_STARTED] = die
+    with pytest.raises(LeaseLostError):
+        await harness.drain()
+    await harness.stop()
+    fail_opening(harness, *[DestinationUnavailableError("Down.", next_action="wait")] * 2)
+
+    assert (await harness.drain()).ending == "run.stopped"
+    assert await harness.open_commands() == []
 
 
 @pytest.mark.rules("P141", "G10", "G12")
