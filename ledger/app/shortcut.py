@@ -17,8 +17,7 @@ from importlib.metadata import version
 from pathlib import Path
 from typing import Any, Self
 
-from pydantic import AwareDatetime, BaseModel, SecretStr
-from pydantic_core import to_jsonable_python
+from pydantic import AwareDatetime, BaseModel, SecretStr, TypeAdapter
 
 from consumers.writer.branches import find_endings
 from consumers.writer.proposal_endings import find_proposal_endings
@@ -46,6 +45,8 @@ from producers.sources import close_source, has_revision, open_source, read_sour
 from producers.sources.context import SourceContext
 
 _EMPTY_LOG = (0, bytes(32).hex())
+
+_ANY: TypeAdapter[Any] = TypeAdapter(Any)
 
 
 class _Revisions(BaseModel):
@@ -296,4 +297,4 @@ def _hash(parts: list[Any], *, salt: str) -> str:
 def _encode(value: Any) -> Any:
     if isinstance(value, SecretStr):
         return value.get_secret_value()
-    return to_jsonable_python(value, fallback=repr)
+    return _ANY.dump_python(value, mode="json", fallback=repr)

@@ -476,6 +476,8 @@ class Run(View):
 def format_policy(policy: Policy) -> str:
     """Return a policy on one line, such as "on unknown stop, on crash resume, allow deletes"."""
     settings = {name.replace("_", " "): value for name, value in policy}
+    if policy.deliver == "direct":
+        del settings["deliver"]  # Only the exception is worth a mention.
     choices = [f"{name} {value}" for name, value in settings.items() if isinstance(value, str)]
     flags = [name for name, value in settings.items() if value is True]
     return ", ".join(choices + flags)

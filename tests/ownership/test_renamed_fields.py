@@ -28,9 +28,7 @@ def build_schema(**ids: str) -> dict[str, Any]:
 @pytest.fixture
 def lab(tmp_path: Path) -> Iterator[Lab]:
     with RunningSandbox(build_schema(note="1", mtu="2"), token="rename-token") as sandbox:
-        name = tmp_path.name[-30:].replace("_", "-")
-        sandbox.store.create_branch(name)
-        yield Lab(Pipeline(tmp_path, sandbox, name))
+        yield Lab(Pipeline(tmp_path, sandbox, "main"))  # Only the default branch renames the stored claims.
 
 
 def change_schema(lab: Lab, **ids: str) -> None:

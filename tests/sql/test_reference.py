@@ -28,7 +28,7 @@ ANSWERS: dict[str, list[tuple[Any, ...]]] = {
     "Which objects were deleted, and by whom?": [(ANY, "LabHost", "sw3", "eve", "CHG-1004")],
     "Which runs changed or deleted objects without an approval?": [(ANY, "netbox", "eve", "CHG-1004", 0, 1, ANY)],
     "On which attributes do sources disagree?": [("LabHost", "sw1", "note", "netbox", '"uplink"', "cmdb", '"spare"')],
-    "How far are the tables behind the log?": [(ANY, ANY, 0)],
+    "How far are the tables behind the log?": [(ANY, ANY, 0), (ANY, ANY, 0)],  # A branch and its base.
 }
 """The rows that each query returns in the scenario. ``jsonb`` is text, and ``ANY`` stands for what varies."""
 

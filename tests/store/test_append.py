@@ -164,7 +164,7 @@ async def test_malformed_events_are_refused(writer: WriterStore, lease: Lease, l
 
 @pytest.mark.rules("G8")
 @pytest.mark.parametrize(
-    "kind", ["writer.opened", "plan.committed", "plan.approved", "plan.rejected", "rejection.lifted", "no.such"]
+    "kind", ["writer.opened", "plan.committed", "plan.approved", "plan.narrowed", "rejection.lifted", "no.such"]
 )
 async def test_reserved_kinds_cannot_be_forged(writer: WriterStore, lease: Lease, ledger: Ledger, kind: str) -> None:
     event = build_event(kind, run_id=RUN)

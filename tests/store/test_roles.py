@@ -25,7 +25,7 @@ PROJECTION_TABLES = {"projection_cursor", "run", "operation", "node", "node_name
 UNPROTECTED_TABLES = {"schema_migration", "event_kind", "schedule", "last_pass", "receiver", "worker"}
 
 TABLE_WRITES = [
-    "insert into {table} overriding user value select * from {table} where false",
+    "insert into {table} ({column}) select {column} from {table} where false",
     "update {table} set {column} = {column} where false",
     "delete from {table} where false",
     "select from {table} for update",
@@ -94,7 +94,8 @@ FUNCTIONS = """
 TABLES = """
     select table_name, max(column_name) from information_schema.columns
     join information_schema.tables using (table_schema, table_name)
-    where table_schema = 'ledger' and table_type = 'BASE TABLE' and is_identity = 'NO' group by table_name
+    where table_schema = 'ledger' and table_type = 'BASE TABLE' and is_identity = 'NO' and is_generated = 'NEVER'
+    group by table_name
 """
 
 
