@@ -9,7 +9,7 @@ from functools import cached_property
 from ledger.approvals import HeldChange
 from ledger.proposals import BRANCH_PREFIX
 from scripts.servers.sandbox.store.proposed_changes import ProposedChange
-from tests.schedules.month.checks import Writes
+from tests.schedules.month.checks import Edit, Writes
 from tests.schedules.month.delivery import PassReport
 from tests.schedules.month.model import SOURCES
 from tests.schedules.month.person import describe_change
@@ -22,11 +22,17 @@ MAX_MERGES_IN_A_ROW = 5
 
 @dataclass(frozen=True)
 class OpenedProposal:
-    """A Proposed Change that the ledger has yet to show as ended. ``held`` is what was held before it opened."""
+    """A Proposed Change that the ledger has yet to show as ended.
+
+    Attributes:
+        held: The source's changes that were waiting or rejected before it opened.
+        targets: The ids of the existing nodes that it changes or deletes.
+    """
 
     change: ProposedChange
     source: str
     held: Sequence[HeldChange]
+    targets: set[str]
 
     @property
     def run_id(self) -> str:
@@ -67,10 +73,22 @@ class MonthWithProposals(Month):
         if decision == "close":
             self._close_proposal(proposal)
         else:
+            if self.rng.random() < 0.3:
+                self._edit_proposed_object(proposal)
             await self._merge(proposal)
         self._reviewer.tidy_up()
         if self.rng.random() < 0.4:  # Otherwise a pass of another source, or an approval, may notice it first.
             await self._run_pass(proposal.source)
+
+    def _edit_proposed_object(self, proposal: OpenedProposal) -> None:
+        """Describe an object by hand that a proposal changes or deletes, when no pass can notice it any more."""
+        for node in self.servers.read_nodes().values():
+            if node.id in proposal.targets:
+                edit = Edit(node.id, "description", self.model.invent("manual"), previous=node.values["description"])
+                self.checks.edits.append(edit)
+                self.servers.infrahub.store.update(node.id, {edit.field: edit.value})
+                self.log.append(f"  somebody sets the description of {node} to {edit.value}")
+                return
 
     async def _deliver(self, source: str) -> None:
         for _ in range(MAX_MERGES_IN_A_ROW):
@@ -146,8 +164,9 @@ class MonthWithProposals(Month):
         self._approved += writes.approved
         for change in changes:
             if change.source_branch not in self._proposals:
-                self._proposals[change.source_branch] = OpenedProposal(change, writes.source, writes.held)
                 proposed = self.servers.read_nodes(change.source_branch)
+                targets = {node.id for node in writes.before.values() if proposed.get(node.id) != node}
+                self._proposals[change.source_branch] = OpenedProposal(change, writes.source, writes.held, targets)
                 self.log.append(f"    opened {change.name}")
                 self._log_changes(writes.before, proposed)
                 assert proposed != writes.before, f"{change.name} has no changes."
