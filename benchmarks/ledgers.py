@@ -51,6 +51,7 @@ _COPIED_COLUMNS: dict[str, dict[str, str]] = {
     "operation": {"action": "'update'"},
     "field_write": {
         "action": "'update'",
+        "branch_position": "branch_position",
         "old": "to_jsonb('revision ' || (copy - 1))",
         "new": "to_jsonb('revision ' || copy)",
     },

@@ -38,8 +38,8 @@ from producers.scaffold.report import Report
 from producers.sources.context import SourceContext
 
 TESTED_SERIES = (1, 11)
-OLDEST_SERIES = (1, 1)
-"""Infrahub 1.0 creates an object when an upsert has an unknown id."""
+OLDEST_SERIES = (1, 5)
+"""Earlier versions do not tell the status of a branch."""
 
 _MAX_FINDINGS = 10
 
