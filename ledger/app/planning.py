@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
+from contextlib import AsyncExitStack
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -180,7 +181,13 @@ async def _add_earlier_runs(state: LedgerState, ledger: Ledger, row: BindingRow,
 async def run_planner(context: Context, source: ResolvedSource, request: PlanRequest) -> PlannedRun:
     """Read a source and save its plan below ``request.root``."""
     if isinstance(source.content, LoadedConfiguration):
-        async with open_infrahub_connector(source.build_infrahub_settings(context.settings)) as connector:
+        infrahub = source.build_infrahub_settings(context.settings)
+        base = (await request.reader.read_branch()).base
+        async with AsyncExitStack() as stack:
+            connector = await stack.enter_async_context(open_infrahub_connector(infrahub))
+            if base is not None:
+                opening = open_reader(infrahub.model_copy(update={"branch": base}), schema_cache=get_schema_cache())
+                request = replace(request, default_reader=await stack.enter_async_context(opening))
             credentials = list_credentials(context.settings, source.content.config)
             return await make_plan(source.content, request, infrahub=connector, credentials=credentials)
     files = read_files(source.content)

@@ -12,7 +12,7 @@ An edit changes no claim. The source goes on claiming its own value, so every pa
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from enum import Enum, IntEnum, auto
 from functools import cached_property
@@ -24,6 +24,7 @@ from ledger.plan.canonical import same_bytes
 from ledger.plan.claims import Claim
 from ledger.plan.holds import Hold
 from producers.config.model import DriftPolicy
+from producers.errors import PlanningError
 from producers.planner.extract.mapping import FieldMapping
 from producers.planner.extract.records import Node, ObjectRef
 from producers.planner.model import Context, DesiredObject, Draft, End, Matches, Need, ObjectId, Row
@@ -61,6 +62,23 @@ def _decide(edit: _Edit, policy: DriftPolicy) -> _Verdict:
 
 
 # Differences that are left alone
+
+
+def block_default_only_rows(context: Context, matches: Matches, problems: Problems) -> None:
+    """Leave out the rows whose objects only the default branch has.
+
+    Infrahub refuses to create such an object on a branch if it has a key. Otherwise the merge would duplicate it.
+    """
+    if not context.default_only:
+        return
+    missing = _index_by_name_and_row(context, context.default_only)
+    for row in matches.rows:
+        if matches.get_node(row) is None and _find_former_node(missing, row) is not None:
+            error = PlanningError(
+                f"{row.label} exists on the default branch, but not on this branch.",
+                next_action="rebase the branch in Infrahub or, if the object was deleted on it, sync to a new branch",
+            )
+            problems.block(row.record, error, "missing from the branch")
 
 
 def keep_edits(context: Context, matches: Matches, drafts: Sequence[Draft]) -> dict[ObjectId, DesiredObject]:
@@ -115,12 +133,12 @@ def _list_fields_to_judge(context: Context, draft: Draft) -> Sequence[str]:
 def report_undone_edits(context: Context, matches: Matches, drafts: Sequence[Draft], problems: Problems) -> list[Need]:
     """Note or hold the final writes of a sync that undo an edit, and return the needs that follow from that."""
     judge = DriftJudge(context, matches)
-    deleted_nodes = _find_deleted_nodes(context) if drafts else {}
+    deleted_ids = context.claims.own.difference(context.destination.nodes, context.default_only) if drafts else ()
+    deleted_nodes = _index_by_name_and_row(context, deleted_ids)
     needs = []
     for draft in drafts:
         verdicts = {name: judge.judge_field(draft.desired, name) for name in _list_fields_to_judge(context, draft)}
-        row_key = (draft.row.kind, draft.record.entry.endpoint, draft.record.row_id)
-        deleted_id = deleted_nodes.get(row_key) or deleted_nodes.get(draft.row.source_ref)
+        deleted_id = _find_former_node(deleted_nodes, draft.row)
         if draft.node is None and deleted_id is not None:
             # Even with ``keep``, a person decides, because staying deleted also stops the rows that need the object.
             verdicts["the deletion"] = _decide(_Edit.REPLACE, context.on_drift)
@@ -135,20 +153,24 @@ def report_undone_edits(context: Context, matches: Matches, drafts: Sequence[Dra
     return needs
 
 
-def _find_deleted_nodes(context: Context) -> dict[ObjectRef | _RowKey, str]:
-    """Return the ids of the nodes that this source maps and that no longer exist, by their claimed names and rows.
+def _index_by_name_and_row(context: Context, node_ids: Iterable[str]) -> dict[ObjectRef | _RowKey, str]:
+    """Return the ids of some nodes that the destination lacks, by the names and rows that this source has claimed.
 
-    A row that is renamed, or whose parent is, still stands for the object that was deleted.
+    A row that is renamed, or whose parent is, still stands for the same object.
     """
     claims = context.claims
-    deleted: dict[ObjectRef | _RowKey, str] = {}
-    for node_id in claims.own.difference(context.destination.nodes):
+    index: dict[ObjectRef | _RowKey, str] = {}
+    for node_id in node_ids:
         state, claim = claims.get(node_id), claims.get_own_claim(node_id)
         if state is not None and claim is not None and claim.identity is not None:
-            deleted[ObjectRef.build(state.kind, claim.identity)] = node_id
+            index[ObjectRef.build(state.kind, claim.identity)] = node_id
             for endpoint, row_id in claim.rows.items():
-                deleted[state.kind, endpoint, row_id] = node_id
-    return deleted
+                index[state.kind, endpoint, row_id] = node_id
+    return index
+
+
+def _find_former_node(index: Mapping[ObjectRef | _RowKey, str], row: Row) -> str | None:
+    return index.get((row.kind, row.record.entry.endpoint, row.record.row_id)) or index.get(row.source_ref)
 
 
 class DriftJudge:

@@ -67,6 +67,7 @@ class Context:
         incomplete_read: Why rows may be missing although the source was read without an error.
         on_drift: What to do about manual edits of the fields that have no policy of their own.
         excluded_rows: The rows that filters have excluded.
+        default_only: The nodes of this source that the default branch has and the destination, another branch, lacks.
         read_cascades: Set only for a sync. Documents and reverts plan their deletes themselves.
     """
 
@@ -87,6 +88,7 @@ class Context:
     incomplete_read: str | None = None
     on_drift: DriftPolicy = "overwrite"
     excluded_rows: ExcludedRows = field(default_factory=dict)
+    default_only: frozenset[str] = frozenset()
     read_cascades: ReadCascades | None = None
 
     @property

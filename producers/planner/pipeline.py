@@ -11,7 +11,7 @@ from producers.planner.coverage import build_coverage
 from producers.planner.decisions import drop_rejected_values
 from producers.planner.declared import Declaration, match_declared_objects
 from producers.planner.diff import Diff, compute_diff
-from producers.planner.drift import keep_edits, report_undone_edits
+from producers.planner.drift import block_default_only_rows, keep_edits, report_undone_edits
 from producers.planner.extract.records import SourceRecord
 from producers.planner.match import match_rows
 from producers.planner.merge import merge_identical_rows
@@ -92,4 +92,6 @@ def _match(context: Context, extracted: Sequence[SourceRecord] | Declaration, pr
     source = resolve_references(context, extracted, problems)
     source = replace(source, rows=merge_identical_rows(source.rows, problems))
     check_rows(context, source.rows, problems)
-    return match_rows(context, source, problems)
+    matches = match_rows(context, source, problems)
+    block_default_only_rows(context, matches, problems)
+    return matches

@@ -119,6 +119,7 @@ class PlanRequest:
 
     Attributes:
         reader: The destination. The manifest records its binding.
+        default_reader: The default branch, if the destination is another one.
         root: The directory that holds the runs of all sources.
         clock: Returns the current time, with a time zone.
         progress: Called in the event loop's thread.
@@ -134,3 +135,4 @@ class PlanRequest:
     progress: Callable[[PlanProgress], None] | None = None
     explain: Explainer | None = None
     retry_policy: RetryPolicy = field(default_factory=RetryPolicy)
+    default_reader: InfrahubReader | None = None

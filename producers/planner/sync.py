@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import partial
@@ -16,7 +17,9 @@ from pydantic import SecretStr
 
 from ledger.core.schema import DestinationSchema
 from ledger.infrahub.cascades import DeleteGraph, read_graph_for_review
-from ledger.infrahub.objects import PeerPointer
+from ledger.infrahub.objects import FieldSelection, PeerPointer
+from ledger.infrahub.reader import InfrahubReader
+from ledger.infrahub.nodes import iter_batches
 from ledger.plan.coverage import Providers
 from producers.config.loader import LoadedConfiguration
 from producers.config.model import IncrementalTable, SyncConfiguration
@@ -38,6 +41,8 @@ from producers.sources import Source, close_source, get_location, open_configure
 from producers.sources.cache import CachingSource
 from producers.sources.context import InfrahubConnector, SourceContext
 from producers.sources.rest import LoggedSource
+
+_ID_BATCH_SIZE = 500
 
 
 async def make_plan(
@@ -138,15 +143,37 @@ async def _build_context(
     run: Run, config: SyncConfiguration, mapping: CompiledMapping, destination: DestinationSide
 ) -> Context:
     providers = Providers(source=config.source.name, destination=config.destination.name)
+    context = await run.reporter.run_in_thread(run.build_context, mapping, destination, providers)
     return replace(
-        await run.reporter.run_in_thread(run.build_context, mapping, destination, providers),
+        context,
         is_sync=True,
         flags=config.flags,
         track_renames=config.is_tracking_renames,
         ignore_unclaimed=config.ignore_unclaimed,
         on_drift=config.on_drift,
+        default_only=await _find_default_only_nodes(context, run.request.default_reader),
         read_cascades=_bind_cascade_reader(run, mapping.schema),
     )
+
+
+async def _find_default_only_nodes(context: Context, default_reader: InfrahubReader | None) -> frozenset[str]:
+    """Return the inherited nodes that a branch lacks, without those that the default branch has lost as well."""
+    if default_reader is None:
+        return frozenset()
+    claims = context.claims
+    missing: dict[str, list[str]] = defaultdict(list)
+    for node_id in claims.own.difference(context.destination.nodes):
+        state = claims.get(node_id)
+        if node_id in claims.inherited and state is not None and state.kind in context.mapping.kinds:
+            missing[state.kind].append(node_id)
+
+    found: set[str] = set()
+    for kind, node_ids in missing.items():
+        if (await default_reader.schema()).node(kind) is None:
+            continue
+        for batch in iter_batches(sorted(node_ids), _ID_BATCH_SIZE):
+            found.update(node.id for node in await default_reader.find(kind, FieldSelection(), {"id": batch}))
+    return frozenset(found)
 
 
 def _bind_cascade_reader(run: Run, schema: DestinationSchema) -> ReadCascades:

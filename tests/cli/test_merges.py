@@ -79,12 +79,36 @@ def test_branch_does_not_release_what_was_created_after_its_fork(cli: CommandLin
     sync(cli, "main", make_tags("a"))
     store.create_branch("early")
     sync(cli, "main", make_tags("ab"))
-    assert "This branch lacks 1 object" in cli.expect(0, *PLAN, "--branch", "early")
     sync(cli, "early", make_tags("a", "new"), "--prune")
     store.merge_branch("early")
 
     [blame] = query(cli, "blame", "b")
     assert (blame["claimed_by"], read_tags(store)) == (["tags"], {"a": "new", "b": "old"})
+
+
+def test_rows_whose_objects_are_newer_than_a_branch_wait_for_a_rebase(cli: CommandLine, store: SandboxStore) -> None:
+    store.create_branch("early")
+    sync(cli, "main", make_tags("ab"))
+
+    sync(cli, "early", make_tags("axc"))  # The row of b is renamed.
+    review = cli.expect(0, *PLAN, "--branch", "early")
+    assert "exists on the default branch, but not on this branch" in review
+    assert read_tags(store, "early") == {"c": "old"}
+
+    store.rebase_branch("early")
+    sync(cli, "early", make_tags("axc"))
+    store.merge_branch("early")
+    assert read_tags(store) == dict.fromkeys("axc", "old")
+
+
+def test_branch_creates_an_object_that_the_default_branch_has_lost_too(cli: CommandLine, store: SandboxStore) -> None:
+    sync(cli, "main", make_tags("a"))
+    store.delete(find_id(store, "a"))
+    store.create_branch("later")
+
+    sync(cli, "later", make_tags("a"))
+
+    assert read_tags(store, "later") == {"a": "old"}
 
 
 def test_merged_run_is_reverted_on_the_default_branch_apart_from_drift(cli: CommandLine, store: SandboxStore) -> None:
