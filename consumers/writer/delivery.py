@@ -190,7 +190,16 @@ class DeliverySteps:
 
         await self._session.keeper.renew_if_needed()
         self._require_own(await branches.find(self._branch))
-        await branches.propose(self._branch, name, description)
+        try:
+            await branches.propose(self._branch, name, description)
+        except DestinationUnavailableError:
+            raise
+        except ApplyLedgerError as error:
+            raise ApplyLedgerError(
+                error.message,
+                next_action=f"the writes are on branch '{self._branch}'; correct the cause in Infrahub, such as a "
+                f"missing permission, then open the proposal with `apply-ledger resume {commit.run_id} --reason TEXT`",
+            ) from error
 
     def _require_own(self, branch: Branch | None) -> None:
         if branch is None:

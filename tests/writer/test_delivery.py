@@ -187,6 +187,9 @@ async def test_refused_proposed_change_can_be_resumed(lab: DeliveryLab) -> None:
     lab.fail(mutation="CoreProposedChangeCreate", answer=FaultAnswer.PERMISSION_DENIED)
     refused = await lab.propose(hosts(a="1"))
     assert refused.ending == "plan.refused"
+    advice = refused.findings[0].next_action
+    assert f"the writes are on branch '{get_branch_name(refused.run_id)}'" in advice
+    assert f"apply-ledger resume {refused.run_id}" in advice
     assert (await lab.pipeline.resume(refused.run_id)).ending == "run.proposed"
 
 
