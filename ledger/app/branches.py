@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
 
 import structlog
 
@@ -14,9 +16,12 @@ from ledger.app.context import Context
 from ledger.app.destinations import build_infrahub_settings
 from ledger.app.lookup import parse_url_option
 from ledger.app.settings import DestinationSettings
+from ledger.core.binding import DEFAULT_BRANCH
 from ledger.core.cancellation import wait_unless_stopped
 from ledger.core.errors import ApplyLedgerError, UnavailableError
+from ledger.core.text import with_close_match
 from ledger.infrahub.branches import BranchClient
+from ledger.infrahub.errors import DestinationReadError, DestinationUnavailableError, UnknownBranchError
 from ledger.infrahub.gateway import open_gateway
 from ledger.infrahub.settings import InfrahubSettings
 
@@ -27,6 +32,28 @@ _WATCH_SECONDS = 10.0
 
 _WATCH_TIMEOUT_SECONDS = 300.0
 _QUERY_TIMEOUT_SECONDS = 20.0
+
+
+@asynccontextmanager
+async def explaining_unknown_branch(infrahub: InfrahubSettings) -> AsyncIterator[None]:
+    """Raise ``UnknownBranchError`` instead of a failed read in the block, if the server lacks the branch."""
+    try:
+        yield
+    except DestinationReadError as error:
+        if isinstance(error, DestinationUnavailableError) or infrahub.branch == DEFAULT_BRANCH:
+            raise
+        names = None
+        with suppress(DestinationReadError):  # The default branch may have another name.
+            async with open_gateway(infrahub.model_copy(update={"branch": DEFAULT_BRANCH})) as gateway:
+                branches = BranchClient(gateway)
+                if await branches.find(infrahub.branch) is None:
+                    names = [branch.name for branch in await branches.list_branches()]
+        if names is None:
+            raise
+        raise UnknownBranchError(
+            f"Branch {with_close_match(infrahub.branch, names)} does not exist at {infrahub.binding.url}.",
+            next_action="correct the name, or create the branch in Infrahub",
+        ) from None
 
 
 async def notice_endings(

@@ -11,7 +11,7 @@ from functools import partial
 from pathlib import Path
 
 from consumers.writer.branches import require_writable
-from ledger.app.branches import notice_endings
+from ledger.app.branches import explaining_unknown_branch, notice_endings
 from ledger.app.context import Context
 from ledger.app.destinations import (
     get_schema_cache,
@@ -84,7 +84,8 @@ async def plan_source(
     binding = source.destination.binding
     infrahub = source.build_infrahub_settings(context.settings)
     async with open_reader(infrahub, schema_cache=get_schema_cache(), watch=watch) as reader:
-        branch = await reader.read_branch()
+        async with explaining_unknown_branch(infrahub):
+            branch = await reader.read_branch()
         require_writable(branch)
         if source.destination.require_approval != "never":
             # A writer with this mistake would leave the run queued, and a scheduled sync would not report it.

@@ -21,6 +21,7 @@ from pydantic import AwareDatetime, BaseModel, SecretStr, TypeAdapter
 
 from consumers.writer.branches import find_endings
 from consumers.writer.proposal_endings import find_proposal_endings
+from ledger.app.branches import explaining_unknown_branch
 from ledger.app.context import Context
 from ledger.app.destinations import get_schema_cache, open_infrahub_connector
 from ledger.app.inputs import ResolvedSource
@@ -122,7 +123,10 @@ class Shortcut:
             return None
         settings = self.source.build_infrahub_settings(self.context.settings)
         with suppress(LedgerUnavailableError):  # Planning reports this.
-            async with open_reader(settings, schema_cache=get_schema_cache()) as reader:
+            async with (
+                explaining_unknown_branch(settings),
+                open_reader(settings, schema_cache=get_schema_cache()) as reader,
+            ):
                 return await self._compare(reader, source_revision)
         return None
 

@@ -39,6 +39,7 @@ from ledger.approvals import fingerprint_plan
 from ledger.core.errors import ApplyLedgerError, UsageError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
+from ledger.infrahub.errors import UnknownBranchError
 from ledger.infrahub.revisions import Watch
 from ledger.plan import SavedPlan
 from ledger.plan.read import load_plan_artifact
@@ -391,7 +392,9 @@ class Pass:
         except (UsageError, SyncBusyError, StoreError):
             raise  # These say nothing about the health of the sync.
         except ApplyLedgerError as error:
-            if ledger_exists(self.context.settings) and not self.options.only:
+            is_scheduled = self.may_commit is not None
+            is_typing_error = isinstance(error, UnknownBranchError) and not is_scheduled
+            if ledger_exists(self.context.settings) and not self.options.only and not is_typing_error:
                 await record_failure(self.context, get_sync_target(self.source), describe_error(error))
             raise
 

@@ -66,6 +66,10 @@ class DestinationReadError(ApplyLedgerError):
     """The schema or objects of the destination could not be read."""
 
 
+class UnknownBranchError(DestinationReadError):
+    """The destination has no branch of the given name."""
+
+
 class DestinationUnavailableError(DestinationReadError, UnavailableError):
     """The destination is unreachable, failing or overloaded. A run waits and tries again."""
 

@@ -194,3 +194,15 @@ def test_plan_that_waits_on_a_branch_ends_with_it(cli: CommandLine, store: Sandb
 
     assert [cli.read(0, "runs", "show", run_id)["state"] for run_id in run_ids] == ["rejected", "waiting"]
     cli.expect(0, "verify", "--url", cli.sandbox.url)
+
+
+@pytest.mark.parametrize("command", [SYNC, PLAN, ("sync", "--yes", "--document", "document.json", "--name", "tags")])
+def test_mistyped_branch_is_named_and_leaves_no_status(
+    cli: CommandLine, store: SandboxStore, command: tuple[str, ...]
+) -> None:
+    store.create_branch("week1")
+    sync(cli, "main", make_tags("a"))
+    (cli.folder / "document.json").write_text("{}")
+
+    assert "Branch weke1 (did you mean week1?) does not exist" in cli.expect(1, *command, "--branch", "weke1")
+    assert "weke1" not in cli.expect(0, "syncs")
