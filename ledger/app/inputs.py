@@ -119,10 +119,12 @@ def check_source(context: Context, source: ResolvedSource, options: PlanOptions)
 
     Raises:
         ConfigurationError: The source's plug-in is not installed.
-        UsageError: An option does not apply to a document.
+        UsageError: An option is empty, or does not apply to a document.
     """
     from producers.sources import require_source  # The sources are slow to import.
 
+    if not all(term.strip() for term in options.only):
+        raise UsageError("--only is empty.", next_action="name a kind or an object, or omit --only")
     if not isinstance(source.content, LoadedConfiguration):
         _check_document_options(options)
         return

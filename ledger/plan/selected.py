@@ -21,7 +21,7 @@ class SelectedObject(BaseModel):
         label: The object's kind and name, with its place in the source. For an ``unknown`` one, the term.
         node_id: The node that the object is matched to, if any.
         outcome: ``filtered`` if a filter excludes its row, ``no_row`` if it is only at the destination and stays there,
-            and ``unknown`` if it is in neither side.
+            and ``unknown`` if it is in neither side, or is a kind that the source does not map.
         reason: The explanation, as a clause.
     """
 

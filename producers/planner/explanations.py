@@ -34,6 +34,17 @@ def explain_selection(
         results += [_explain_object(term, item, verdicts) for item in objects]
         if not objects:
             results.append(_explain_unknown(context, computed.matches, term))
+    return results + _explain_unmapped_kinds(context, computed)
+
+
+def _explain_unmapped_kinds(context: Context, computed: ComputedPlan) -> list[SelectedObject]:
+    mapped = {entry.kind for entry in context.mapping.entries}
+    mapped.update(line.kind for line in computed.coverage)  # A document needs no entry for what it deletes.
+    results = []
+    for term in context.options.only:
+        if term in context.schema.kinds and mapped.isdisjoint(context.schema.concrete_kinds(term)):
+            reason = "the source does not map this kind"
+            results.append(SelectedObject(term=term, label=term, outcome="unknown", reason=reason))
     return results
 
 

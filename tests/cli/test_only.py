@@ -79,3 +79,10 @@ def test_request_whose_changes_need_each_other_stays_whole(cli: CommandLine) -> 
     (top,) = cli.sync("--only", "top", code=7)["plan"]["selected"]
     assert (top["outcome"], request in top["reason"]) == ("held", True)
     assert cli.sync(code=7)["held_run"]["run_id"] == request
+
+
+def test_selection_of_nothing_is_reported(cli: CommandLine) -> None:
+    cli.source(*make_tags("a"))
+    assert "the source does not map this kind" in cli.expect(0, *SYNC, "--only", "DcimDevice")
+    assert cli.plan("--only", "BuiltinTag")["selected"] == []
+    assert "--only is empty" in cli.expect(64, *SYNC, "--only", "")
