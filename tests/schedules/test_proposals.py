@@ -354,7 +354,7 @@ async def test_schedule_reports_its_proposal_once(site: Installation, monkeypatc
         [sent] = webhook.drain()
     assert status.proposal is not None
     assert (status.state, sent["title"]) == ("proposed", "Proposal opened: hourly")
-    assert status.proposal.url in sent["message"]
+    assert str(status.proposal.url) in sent["message"]
     assert len(await list_syncs(site.app)) == 1
 
     merge(site)
