@@ -22,7 +22,7 @@ from ledger.core.errors import RefusalError, Remedy, UnavailableError
 from ledger.events.catalog import WRITER_ACTOR, BranchClosed, BranchOpened, PlanDecided, new_event
 from ledger.infrahub.branches import Branch, BranchClient, Merge
 from ledger.infrahub.destination import OpenDestination
-from ledger.infrahub.objects import FieldSelection
+from ledger.infrahub.objects import FieldSelection, ObservedObject
 from ledger.plan.canonical import same_bytes
 from ledger.proposals import BRANCH_PREFIX
 from ledger.store.branches import BranchLife
@@ -268,7 +268,7 @@ async def _find_merged_proposal(branches: BranchClient, life: BranchLife) -> Mer
 
 
 async def _has_reached_default_branch(session: WriterSession, life: BranchLife) -> bool:
-    """Return whether the default branch has a node or a value that only this life wrote."""
+    """Return whether the default branch has a node, a value or a link that only this life wrote."""
     await session.ledger.update_projections(life.binding_id)
     values_by_field: dict[tuple[str, str | None], dict[str, Any]] = defaultdict(dict)
     for write in await session.ledger.list_sole_writes(life, _MAX_SOLE_WRITES):
@@ -293,8 +293,22 @@ async def _has_any_value(
         return False
     if field is None:
         return bool(await reader.find(kind_name, FieldSelection(), {"id": list(values)}))
+    relationship = kind.relationships.get(field)
+    if relationship is not None:
+        if relationship.is_branch_agnostic:
+            return False
+        selection = FieldSelection(one=[field]) if relationship.cardinality == "one" else FieldSelection(many=[field])
+        nodes = await reader.find(kind_name, selection, {"id": list(values)})
+        return any(_has_peers(node, field, values[node.id]) for node in nodes)
     attribute = kind.attributes.get(field)
     if attribute is None or attribute.is_branch_agnostic or attribute.is_secret:
         return False
     nodes = await reader.find(kind_name, FieldSelection(attributes=[field]), {"id": list(values)})
     return any(same_bytes(node.attributes[field], values[node.id]) for node in nodes)
+
+
+def _has_peers(node: ObservedObject, field: str, peer_ids: Any) -> bool:
+    if not isinstance(peer_ids, list):  # The branch wrote an attribute of that name, under another schema.
+        return False
+    peers = node.many[field] if field in node.many else [node.one[field]]
+    return {peer.id for peer in peers if peer is not None} == set(peer_ids)

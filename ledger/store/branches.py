@@ -35,7 +35,10 @@ class BranchLife:
 
 @dataclass(frozen=True, slots=True)
 class SoleWrite:
-    """A value that only one branch wrote or, without a ``field``, a node that it created."""
+    """A value that only one branch wrote or, without a ``field``, a node that it created.
+
+    The value of a relationship is the list of its peers' node ids.
+    """
 
     node_id: str
     kind: str

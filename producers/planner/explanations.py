@@ -49,11 +49,12 @@ def _explain_unmapped_kinds(context: Context, computed: ComputedPlan) -> list[Se
 
 
 def _explain_object(term: str, item: NamedObject, verdicts: Mapping[str, _Verdict]) -> SelectedObject:
+    planned = [verdicts[key] for key in item.keys if key in verdicts]
     verdict: _Verdict
     if item.excluded is not None:
         verdict = "filtered", f"its row is excluded by {item.excluded.describe_filter()}"
-    elif key := next((key for key in item.keys if key in verdicts), None):
-        verdict = verdicts[key]
+    elif planned:
+        verdict = planned[0]
     elif item.record is not None:
         verdict = "unchanged", "its row asks for no change"
     else:

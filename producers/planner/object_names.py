@@ -112,7 +112,8 @@ def _get_last_part(name: str) -> str:
 def _match_in_part(name: str, objects: Sequence[NamedObject]) -> list[NamedObject]:
     """Return the objects whose names end with ``name``. Failing that, those with an unknown parent that may have it."""
     ending = _SEPARATOR + name
-    if certain := [item for item in objects if (_SEPARATOR + item.name).endswith(ending)]:
+    certain = [item for item in objects if (_SEPARATOR + item.name).endswith(ending)]
+    if certain:
         return certain
     incomplete = [item for item in objects if item.name.startswith(UNKNOWN_PART + _SEPARATOR)]
     return [item for item in incomplete if ending.endswith(item.name.removeprefix(UNKNOWN_PART))]

@@ -2,19 +2,35 @@
 
 from __future__ import annotations
 
+import json
 import subprocess
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.branching import Team, check_three_weeks_of_branches
-from tests.support.harness.cli import PROGRAM, SHORT_LEASE_VARIABLES, reviewed
+from tests.support.harness.cli import PROGRAM, SHORT_LEASE_VARIABLES, CommandLine, reviewed
 from tests.support.servers.sandbox import RunningSandbox
 
 pytestmark = pytest.mark.slow
 
 ROWS = {1: ("ash", "old"), 2: ("birch", "old")}
+GROUPS = """
+name: groups
+source: {name: jsonl, settings: {directory: .}}
+destination: {name: infrahub}
+schema_mapping:
+  - {name: BuiltinTag, mapping: tags, identifiers: [name], fields: [{name: name, mapping: name}]}
+  - name: OrganizationTenantGroup
+    mapping: groups
+    identifiers: [name]
+    fields:
+      - {name: name, mapping: name}
+      - {name: parent_group, mapping: parent, reference: OrganizationTenantGroup}
+      - {name: tags, mapping: tags, reference: BuiltinTag}
+"""
 
 
 def list_findings(run: Any) -> str:
@@ -42,6 +58,33 @@ def test_data_tells_whether_a_branch_that_is_gone_was_merged(
 
     assert team.plan("main", rows)["claims_count"] == (0 if is_merged else 1)
     assert [(body["merged"], body["merged_at"]) for body in team.list_closings()] == [(is_merged, None)]
+
+
+@pytest.mark.parametrize("is_merged", [True, False])
+@pytest.mark.parametrize("change", [{"parent": "b"}, {"parent": None}, {"tags": ["a", "b"]}], ids=str)
+def test_link_tells_whether_a_branch_that_is_gone_was_merged(
+    tmp_path: Path, cli_database: Path, sandbox: RunningSandbox, change: dict[str, Any], is_merged: bool
+) -> None:
+    cli = CommandLine(tmp_path, sandbox, "main", cli_database)
+    (tmp_path / "config.yml").write_text(GROUPS)
+
+    def sync(branch: str, links: dict[str, Any]) -> None:
+        groups = [{"name": "a"}, {"name": "b"}, {"name": "c", "parent": "a", "tags": ["a"], **links}]
+        for endpoint, rows in (("tags", groups[:2]), ("groups", groups)):
+            (tmp_path / f"{endpoint}.jsonl").write_text("\n".join(json.dumps({"id": r["name"], **r}) for r in rows))
+        cli.sync("--branch", branch)
+
+    sync("main", {})
+    sandbox.store.create_branch("work")
+    sync("work", change)
+    if is_merged:
+        sandbox.store.merge_branch("work")
+    sandbox.store.delete_branch("work")
+    sandbox.store.events.clear()
+
+    cli.plan()
+    events = cli.read(0, "replay", "--url", sandbox.url, "--branch", "main")
+    assert [event["body"]["merged"] for event in events if event["kind"] == "branch.closed"] == [is_merged]
 
 
 def test_merge_has_its_time_and_account_before_infrahub_publishes_the_event(
