@@ -52,6 +52,7 @@ nav:
       - how-to/ownership.md
       - how-to/revert.md
       - how-to/schedules.md
+      - how-to/only.md
       - how-to/approvals.md
       - how-to/proposed-changes.md
       - how-to/notifications.md
