@@ -267,15 +267,7 @@ class ApplyLoop:
         return ending
 
     async def _end_on_request(self, stop: StopRequested) -> Ending:
-        """End the run as stopped or, with an operation in doubt, as interrupted."""
-        ending: Ending
-        if self._history.in_doubt:
-            (operation_id,) = self._history.in_doubt  # A run never gets past an operation that is in doubt.
-            ending = "run.interrupted"
-            self._log.add_ending("run.interrupted", operation_id)
-        else:
-            ending = "run.stopped"
-            self._log.add_stop(stop.actor, stop.reason)
+        ending = self._log.add_stop(stop.actor, stop.reason)
         await self._log.finish([self._inbox_id] if stop.inbox_id is None else [self._inbox_id, stop.inbox_id])
         return ending
 

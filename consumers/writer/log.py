@@ -110,9 +110,14 @@ class RunLog:
         )
         self.add_event(kind, body)
 
-    def add_stop(self, actor: str, reason: str) -> None:
-        """Queue ``run.stopped``."""
+    def add_stop(self, actor: str, reason: str) -> Literal["run.stopped", "run.interrupted"]:
+        """Queue ``run.stopped`` or, with an operation in doubt, ``run.interrupted`` (G3). Return the kind."""
+        if self.history.in_doubt:
+            (operation_id,) = self.history.in_doubt  # A run never gets past an operation that is in doubt.
+            self.add_ending("run.interrupted", operation_id)
+            return "run.interrupted"
         self.add_event("run.stopped", RunStopped(actor=actor, reason=reason, last_ordinal=self.history.last_ordinal))
+        return "run.stopped"
 
     async def flush(self) -> None:
         """Append the queued events, if there are any."""

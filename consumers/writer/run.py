@@ -369,12 +369,12 @@ class _Run:
     async def _stop_during_admission(self, stop: StopRequested) -> RunOutcome:
         if not self._history.run.running:  # Otherwise the last writer has left the run open.
             return await self.refuse(_describe_stop(self._command.run_id, stop))
-        self._log.add_stop(stop.actor, stop.reason)
+        ending = self._log.add_stop(stop.actor, stop.reason)
         inbox_ids = [self._command.inbox_id]
         if stop.inbox_id is not None:
             inbox_ids.append(stop.inbox_id)
         await self._log.finish(inbox_ids)
-        return RunOutcome(self._command.run_id, "run.stopped")
+        return RunOutcome(self._command.run_id, ending)
 
     async def _end_at_gate(self, kind: CommandEnding, body: ApprovalRequested | PlanSuperseded) -> RunOutcome:
         """Close the command without starting the run, so that it blocks nobody."""

@@ -260,6 +260,22 @@ async def test_run_that_was_left_open_is_stopped_and_not_refused(harness: Harnes
     assert await harness.open_commands() == []
 
 
+@pytest.mark.rules("G3")
+async def test_stop_during_admission_keeps_an_operation_in_doubt(harness: Harness) -> None:
+    def die() -> None:
+        raise LeaseLostError("Simulated death.", next_action="wait")
+
+    (operation_id,) = await harness.plan(tag("a"))
+    await harness.die_after_writing(operation_id)
+    harness.at_failpoint[Failpoint.AFTER_RUN_STARTED] = die
+    with pytest.raises(LeaseLostError):
+        await harness.drain()
+    await harness.stop()
+    fail_opening(harness, *[DestinationUnavailableError("Down.", next_action="wait")] * 2)
+
+    assert (await harness.drain()).exit_code is ExitCode.STOPPED_MAYBE_WRITTEN
+
+
 @pytest.mark.rules("P141", "G10", "G12")
 async def test_internal_error_refuses_the_run_and_propagates(harness: Harness) -> None:
     await harness.plan(tag("a"))
