@@ -109,7 +109,7 @@ class Session:
         try:
             async with asyncio.timeout(_CLOSE_TIMEOUT):
                 await self._pool.close()
-        except TimeoutError:
+        except OSError:  # A timeout, or a server that has gone away.
             self._pool.terminate()
 
     async def run(self, func: Callable[[Any], Awaitable[T]], *, action: str) -> T:
