@@ -8,7 +8,7 @@ import os
 import subprocess
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AsyncExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -25,6 +25,7 @@ from examples.demo.environment import (
     run_cli,
     start_installation,
 )
+from ledger.kafka.client import close_consumer
 from scripts.servers.kafka_broker import KafkaCluster, broker_jars
 
 Document = dict[str, Any]
@@ -125,7 +126,9 @@ async def verify(brokers: str) -> None:
     print_step("5. Verify the ledger, and compare it with the event topic")
     missing = {report["head_hash"]: report for report in run_json("verify")}
     consumer = AIOKafkaConsumer("ledger-events", bootstrap_servers=brokers, auto_offset_reset="earliest")
-    async with asyncio.timeout(TIMEOUT_SECONDS), consumer:
+    async with AsyncExitStack() as stack, asyncio.timeout(TIMEOUT_SECONDS):
+        stack.push_async_callback(close_consumer, consumer)  # The consumer's own stop() can hang.
+        await consumer.start()
         while missing:
             message = await consumer.getone()
             report = missing.pop(dict(message.headers)["ledger_hash"].decode(), None)
