@@ -8,7 +8,7 @@ import os
 import subprocess
 import time
 from collections.abc import Callable, Iterator
-from contextlib import AsyncExitStack, contextmanager
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -25,7 +25,6 @@ from examples.demo.environment import (
     run_cli,
     start_installation,
 )
-from ledger.kafka.client import close_consumer
 from scripts.servers.kafka_broker import KafkaCluster, broker_jars
 
 Document = dict[str, Any]
@@ -124,11 +123,10 @@ def check_takeover(sandbox: Sandbox, planned: Document) -> None:
 async def verify(brokers: str) -> None:
     """Verify the ledger, and read the event topic until it has the last event of each branch."""
     print_step("5. Verify the ledger, and compare it with the event topic")
-    missing = {report["head_hash"]: report for report in run_json("verify")}
+    # The ledger also knows the default branch, whose log is empty here.
+    missing = {report["head_hash"]: report for report in run_json("verify") if report["branch"] in BRANCHES}
     consumer = AIOKafkaConsumer("ledger-events", bootstrap_servers=brokers, auto_offset_reset="earliest")
-    async with AsyncExitStack() as stack, asyncio.timeout(TIMEOUT_SECONDS):
-        stack.push_async_callback(close_consumer, consumer)  # The consumer's own stop() can hang.
-        await consumer.start()
+    async with asyncio.timeout(TIMEOUT_SECONDS), consumer:
         while missing:
             message = await consumer.getone()
             report = missing.pop(dict(message.headers)["ledger_hash"].decode(), None)

@@ -108,7 +108,7 @@ async def open_consumer(
             await consumer.start()
         yield consumer
     finally:
-        await close_consumer(consumer)
+        await _close_consumer(consumer)
 
 
 @asynccontextmanager
@@ -202,9 +202,8 @@ def _find_tasks_of(owner: object) -> list[asyncio.Task[Any]]:
     return tasks
 
 
-async def close_consumer(consumer: AIOKafkaConsumer) -> None:
-    """Stop a consumer within a few seconds, whatever its brokers do."""
-    # stop() can hang or raise a CancelledError of its own. A separate task contains both.
+async def _close_consumer(consumer: AIOKafkaConsumer) -> None:
+    # Without a broker, stop() can hang or raise a CancelledError of its own. A separate task contains both.
     stopping = asyncio.create_task(consumer.stop())
     await asyncio.wait([stopping], timeout=_CLOSE_TIMEOUT)
     stopping.cancel()

@@ -15,7 +15,7 @@ from consumers.relay import Relay
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import UnavailableError
 from ledger.events.commit import PlanCommit
-from ledger.kafka.client import close_consumer, open_admin, open_producer
+from ledger.kafka.client import open_admin, open_producer
 from ledger.kafka.messages import Message, encode_commit
 from ledger.kafka.settings import KafkaSettings
 from tests.support.ledgers.store import make_commit
@@ -97,11 +97,8 @@ class Topic:
             bootstrap_servers=self.settings.brokers, group_id=self.settings.group, enable_auto_commit=False
         )
         consumer.assign([self.partition])
-        try:
-            await consumer.start()
+        async with consumer:
             yield consumer
-        finally:
-            await close_consumer(consumer)
 
 
 @asynccontextmanager
