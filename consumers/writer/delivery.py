@@ -177,7 +177,7 @@ class DeliverySteps:
         return min(changes, key=lambda change: change.has_ended, default=None)  # An open one, if there is any.
 
     async def _propose(self, branches: BranchClient) -> None:
-        from ledger.review.markdown import render_markdown  # Most writers never need to import the terminal's code.
+        from ledger.review.render import render_markdown  # Most writers never need to import the terminal's code.
 
         commit, binding_id = self._commit, self._session.binding_id
         plan = await asyncio.to_thread(verify_stored_plan, await self._ledger.read_plan(binding_id, commit.run_id))

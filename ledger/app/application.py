@@ -6,7 +6,7 @@ from ledger.app import audit, decisions, drift, history, planning, plans, runs, 
 from ledger.app.context import Context, Reporter
 from ledger.app.destinations import Target
 from ledger.app.inputs import ConfigSource, DocumentSource
-from ledger.app.revert import plan_revert
+from ledger.app.planning import plan_revert
 from ledger.app.runs import WaitOptions
 from ledger.app.settings import Settings, load_settings
 from ledger.app.sync import Prompts, run_sync

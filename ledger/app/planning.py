@@ -1,41 +1,51 @@
-"""Creating plans. Planning reads the ledger, the source and the destination, and writes only a run directory."""
+"""Creating plans: from a source, or to revert a run. Planning writes only a run directory.
+
+The planner has no access to the ledger, so this module reads what it needs from there.
+"""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
+from datetime import datetime
 from functools import partial
 from pathlib import Path
 
 from consumers.writer.branches import require_writable
+from consumers.writer.history import RunHistory, read_history
 from ledger.app.branches import explaining_unknown_branch, notice_endings
 from ledger.app.context import Context
 from ledger.app.destinations import (
+    Target,
     get_schema_cache,
     list_credentials,
     open_infrahub_connector,
+    predict_policy,
     read_destination,
+    resolve_run_destination,
     select_destination,
 )
 from ledger.app.inputs import ResolvedSource, Source, check_source, report_warnings, resolve_source
-from ledger.app.lookup import get_run_name, require_kind
-from ledger.app.lost_runs import find_lost_run
+from ledger.app.lookup import find_plan_origin, get_run_name, parse_run_id, require_kind
 from ledger.app.ownership import read_ownership, warn_about_misspelt_source
 from ledger.app.passes import get_sync_target
 from ledger.app.plans import Plan
-from ledger.app.policy import predict_policy
-from ledger.approvals import validate_approval_kinds
+from ledger.app.submit import select_run_binding
+from ledger.approvals import list_approval_reasons, validate_approval_kinds
 from ledger.core.binding import DestinationBinding
-from ledger.core.errors import ApplyLedgerError, ConfigurationError
+from ledger.core.errors import ApplyLedgerError, ConfigurationError, UnavailableError, UsageError
 from ledger.events.commit import Delivery
 from ledger.infrahub.branches import Branch
 from ledger.infrahub.errors import IncompleteExtractionError
-from ledger.infrahub.reader import open_reader
+from ledger.infrahub.mutations import derive_client_id
+from ledger.infrahub.reader import InfrahubReader, open_reader
 from ledger.infrahub.revisions import Watch
-from ledger.plan.files import write_durably
-from ledger.plan.manifest import SourceRevision
+from ledger.plan.files import MANIFEST_FILE, write_durably
+from ledger.plan.manifest import PlanManifest, SourceRevision, decode_manifest, parse_manifest
+from ledger.plan.read import load_plan_artifact
+from ledger.proposals import get_branch_name
 from ledger.retries import RetryPolicy
 from ledger.store.errors import LedgerUnavailableError
 from ledger.store.ledger import Ledger
@@ -46,9 +56,12 @@ from producers.documents.reader import is_stream, read_files
 from producers.documents.snapshot import Snapshot, take_snapshot
 from producers.planner.document import make_document_plan
 from producers.planner.request import LedgerState, PlanOptions, PlanRequest
-from producers.planner.run import PlannedRun, reduce_gc_frequency
+from producers.planner.run import PlannedRun, open_run, reduce_gc_frequency
 from producers.planner.sync import make_plan
-from producers.run_directory import STDIN_COPY, read_run_record, write_run_record
+from producers.revert.changes import StoredRun
+from producers.revert.ownership import OwnershipHistory
+from producers.revert.planning import make_revert_plan
+from producers.run_directory import RUN_FILE, STDIN_COPY, read_run_record, write_run_record
 
 
 async def create_plan(context: Context, source: Source, options: PlanOptions = PlanOptions()) -> Plan:
@@ -295,3 +308,179 @@ async def _find_concurrent_run(context: Context, binding: DestinationBinding, po
     if row.in_flight is not None and row.has_live_lease:
         return row.in_flight.run_id
     return await ledger.find_last_writing_run(row.id, position)
+
+
+# Lost runs: the cache shows them as applied, but the ledger lacks them because it was lost or restored from a backup.
+# The ledger then has the wrong owners and row ids, so the next pass of each source is held.
+
+
+async def find_lost_run(ledger: Ledger, cache_dir: Path, binding: DestinationBinding, source: str) -> str | None:
+    """Return the name of a run that was applied to a destination and that the ledger lacks, or None.
+
+    A lost run no longer counts once the ledger has applied a newer plan of that run's source, or of ``source``.
+    """
+    run_dirs = await asyncio.to_thread(lambda: [path.parent for path in cache_dir.glob(f"*/*/{RUN_FILE}")])
+    committed = await ledger.find_final_runs([path.name for path in run_dirs])
+    unknown = [path for path in run_dirs if path.name not in committed]
+    newest_by_source = await asyncio.to_thread(_read_newest_applied, unknown, binding)
+    for lost_source, lost in newest_by_source.items():
+        is_overtaken = [await _has_newer_plan(ledger, binding, name, lost) for name in (source, lost_source)]
+        if not any(is_overtaken):
+            return f"{lost_source}/{lost.run_id}"
+    return None
+
+
+def _read_newest_applied(run_dirs: Iterable[Path], binding: DestinationBinding) -> dict[str, PlanManifest]:
+    """Return the manifest of each source's newest run that was applied to a destination."""
+    manifests = []
+    for run_dir in run_dirs:
+        with suppress(ApplyLedgerError, OSError):  # The directory is damaged, or another process is removing it.
+            if read_run_record(run_dir).status == "applied":
+                manifests.append(parse_manifest(decode_manifest((run_dir / MANIFEST_FILE).read_bytes())))
+    newest = {}
+    for manifest in sorted(manifests, key=_get_creation_time):
+        # infrahub-sync uses the same folder. Its plans name no source, and it applies them without a ledger.
+        if manifest.source is not None and manifest.destination_binding == binding:
+            newest[manifest.source] = manifest
+    return newest
+
+
+async def _has_newer_plan(ledger: Ledger, binding: DestinationBinding, source: str, lost: PlanManifest) -> bool:
+    row = await ledger.get_binding(binding)
+    baseline = await ledger.get_baseline_manifest(row.id, source) if row else None
+    return baseline is not None and _get_creation_time(baseline) > _get_creation_time(lost)
+
+
+def _get_creation_time(manifest: PlanManifest) -> datetime:
+    return datetime.fromisoformat(manifest.created_at)
+
+
+# Reverts
+
+
+async def plan_revert(context: Context, run: str, target: Target = Target()) -> Plan:
+    """Save the plan that undoes a run. Whatever has changed since is left out as a conflict.
+
+    A run on a branch that has been merged is undone on the default branch.
+
+    Raises:
+        NotFoundError, UsageError: The run was never committed, never started, or left nothing to undo.
+        UnavailableError: The run is queued or in progress.
+    """
+    ledger = await context.get_existing_ledger()
+    run_id = parse_run_id(run)
+    committed = await select_run_binding(context, run_id, target)
+    await notice_endings(context, resolve_run_destination(context, committed.binding, run, target))
+    log, row = await _find_bindings(ledger, committed, run_id)
+    destination = resolve_run_destination(context, row.binding, run, target)
+    configuration = _find_configuration(context, run, target)
+    async with read_destination(context.settings, destination) as reader:
+        with context.reporter.progress("objects") as report:
+            request = PlanRequest(
+                reader, context.settings.cache_dir, progress=lambda step: report(step.phase, step.done, step.total)
+            )
+            planned = await save_revert_plan(ledger, row.id, run_id, request, log=log, configuration=configuration)
+        for warning in planned.warnings:
+            context.reporter.warning(warning)
+        for sync in await ledger.list_syncs():
+            if sync.schedule and (sync.source, sync.binding_id) == (planned.manifest.source, row.id):
+                context.reporter.info(
+                    f"Applying this plan pauses the sync '{sync.name}', which would undo it otherwise."
+                )
+        plan = describe_plan(planned)
+        await _report_policy(context, plan, reader)
+        if log.branch == get_branch_name(run_id):
+            context.reporter.info(f"Run {run_id} was a Proposed Change. Use `apply --propose` to revert it with one.")
+        return plan
+
+
+async def _find_bindings(ledger: Ledger, committed: BindingRow, run_id: str) -> tuple[BindingRow, BindingRow]:
+    """Return the binding whose log has the writes of a run, and the one on which they are now in effect."""
+    proposed = await ledger.get_binding(DestinationBinding(url=committed.url, branch=get_branch_name(run_id)))
+    log = proposed or committed
+    end = await ledger.find_branch_end(log.id, run_id)
+    if end is None and log.id != committed.id:
+        raise UsageError(
+            f"Run {run_id} has not been merged, so it has changed nothing on {committed.branch}.",
+            next_action="close its Proposed Change in Infrahub, or correct the source",
+        )
+    if end is None:
+        return log, log
+    if not end.merged:
+        raise UsageError(
+            f"Run {run_id} left nothing to revert, because its branch '{log.branch}' was deleted without a merge.",
+            next_action="list the other runs with `apply-ledger runs`",
+        )
+    [base] = [row for row in await ledger.list_bindings() if row.id == end.base_binding_id]
+    return log, base
+
+
+async def _report_policy(context: Context, plan: Plan, reader: InfrahubReader) -> None:
+    """Say why the writer will refuse a revert or make it wait. The planner never holds a part of a revert."""
+    policy = await predict_policy(context, reader.binding)
+    warn_about_max_deletes(context, plan, policy.max_deletes)
+    source = plan.run_dir.parent.name
+    required = policy.get_approval_policy(source)
+    artifact = await asyncio.to_thread(load_plan_artifact, plan.run_dir)
+    if reasons := list_approval_reasons(artifact, await reader.schema(), required):
+        context.reporter.info(f"This plan will wait for approval, because {' and '.join(reasons)}.")
+
+
+async def save_revert_plan(
+    ledger: Ledger,
+    binding_id: int,
+    run_id: str,
+    request: PlanRequest,
+    *,
+    log: BindingRow | None = None,
+    configuration: str | None = None,
+) -> PlannedRun:
+    """Save the inverse plan of a run. This sets the options and the ledger state of ``request`` itself.
+
+    ``log`` is the branch that has the run, if that was merged into ``binding_id``.
+    """
+    log_id = log.id if log else binding_id
+    artifact = await ledger.get_artifact(log_id, run_id)
+    # Take the revision first, so that resuming the run makes this plan stale.
+    revision = await ledger.get_source_revision(binding_id, artifact.source) if artifact else None
+    history = await _read_ended_run(ledger, log_id, run_id)
+    if artifact is None or not history.started:
+        raise UsageError(
+            f"Run {run_id} never started, so there is nothing to revert.",
+            next_action="list the runs with `apply-ledger runs`",
+        )
+    binding = log.binding if log else request.reader.binding
+    stored = StoredRun(
+        ledger,
+        binding_id,
+        parse_manifest(decode_manifest(artifact.manifest)),
+        outcomes={**dict.fromkeys(history.in_doubt), **history.node_ids},
+        derive_id=lambda operation_id: derive_client_id(binding, run_id=run_id, operation_id=operation_id),
+    )
+    await ledger.wait_for_ownership(log_id)
+    around_run = await ledger.read_run_ownership(log_id, run_id, list(history.node_ids.values()))
+    ownership = await OwnershipHistory.load(ledger, binding_id, artifact.source, around_run)
+    state = LedgerState(position=ownership.now.position, revision=revision)
+    request = replace(request, options=PlanOptions(continue_on_error=True), ledger=state)
+    with open_run(artifact.source, request) as run:
+        run.details["configuration"] = configuration
+        if history.in_doubt:
+            run.warnings.append("One outcome of the run is unknown. If that write arrives late, revert the run again.")
+        return await make_revert_plan(run, stored, ownership)
+
+
+async def _read_ended_run(ledger: Ledger, binding_id: int, run_id: str) -> RunHistory:
+    history = await read_history(run_id, ledger.iter_events(binding_id, run_id=run_id))
+    commands = await ledger.list_open_commands(binding_id)
+    if history.run.running or any(command.run_id == run_id and command.kind != "stop" for command in commands):
+        raise UnavailableError(
+            f"Run {run_id} is queued or in progress.",
+            next_action=f"wait for it, or stop it with `apply-ledger stop {run_id}`",
+        )
+    return history
+
+
+def _find_configuration(context: Context, run: str, target: Target) -> str | None:
+    """Return the file of the reverted run's sync. The new plan records it, because it may declare the destination."""
+    path = target.config_file or find_plan_origin(context.settings.cache_dir, run).config_file
+    return str(Path.cwd() / path) if path is not None and path.exists() else None

@@ -26,7 +26,7 @@ from ledger.plan.manifest import PlanManifest, decode_manifest, parse_manifest
 from ledger.plan.model import PlannedOperation
 from ledger.plan.read import raise_for_findings
 from ledger.projections.run import Run
-from ledger.review.groups import ChangeGroup
+from ledger.review.changes import ChangeGroup
 from ledger.review.listing import CATEGORIES, Category, Change, ChangeList
 from ledger.store.ledger import Ledger
 from ledger.store.runs import OperationFilter

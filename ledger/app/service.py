@@ -15,9 +15,8 @@ from consumers.writer.worker import Worker
 from ledger.app.apply import create_writer
 from ledger.app.branches import watch_branches
 from ledger.app.context import Context
-from ledger.app.monitoring import Monitor
+from ledger.app.monitoring import Component, Monitor, Run, run_components
 from ledger.app.notifications import Notifier
-from ledger.app.supervisor import Component, Run, run_components
 from ledger.audit.keys import KeyFolder
 from ledger.core.errors import ConfigurationError, UnavailableError
 from ledger.core.http_server import get_listener_url, open_listener, serve_until

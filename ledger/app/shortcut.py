@@ -23,11 +23,10 @@ from consumers.writer.branches import find_endings
 from consumers.writer.proposal_endings import find_proposal_endings
 from ledger.app.branches import explaining_unknown_branch
 from ledger.app.context import Context
-from ledger.app.destinations import get_schema_cache, open_infrahub_connector
+from ledger.app.destinations import get_schema_cache, has_unrecorded_policy, open_infrahub_connector
 from ledger.app.inputs import ResolvedSource
 from ledger.app.passes import get_sync_target
 from ledger.app.plans import Plan
-from ledger.app.policy import has_unrecorded_policy
 from ledger.core.errors import ApplyLedgerError
 from ledger.events.commit import Policy
 from ledger.infrahub.branches import Branch

@@ -18,7 +18,7 @@ from pydantic import BaseModel, ConfigDict
 from consumers.writer.history import read_history
 from ledger.app.context import Context, ledger_exists
 from ledger.app.decisions import approve_plan
-from ledger.app.destinations import Target
+from ledger.app.destinations import Target, has_unrecorded_policy
 from ledger.app.inputs import ResolvedSource, Source, check_source, report_warnings, resolve_source
 from ledger.app.passes import (
     describe_error,
@@ -31,7 +31,6 @@ from ledger.app.passes import (
     remove_old_runs,
 )
 from ledger.app.plans import Plan, Review, review_plan
-from ledger.app.policy import has_unrecorded_policy
 from ledger.app.runs import WaitOptions, get_run, wait_for_run
 from ledger.app.shortcut import Shortcut
 from ledger.app.submit import commit_plan, resume_run, validate_reason

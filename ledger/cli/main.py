@@ -61,9 +61,9 @@ SECTIONS = {
     "Audit": (
         ("history", "history", "Show every recorded change to an object."),
         ("blame", "history", "Show which run last set each field of an object."),
-        ("conflicts", "history", "List the fields on which sources disagree."),
-        ("drift", "history", "List the values that were changed outside the ledger."),
-        ("replay", "replay", "Read the event log, or the state at a position."),
+        ("conflicts", "ownership", "List the fields on which sources disagree."),
+        ("drift", "ownership", "List the values that were changed outside the ledger."),
+        ("replay", "history", "Read the event log, or the state at a position."),
         ("verify", "audit", "Check that the ledger has not been altered."),
         ("checkpoint", "audit", "Sign the state of the ledger, and manage the keys."),
         ("export", "audit", "Export the ledger for offline verification."),
@@ -71,16 +71,16 @@ SECTIONS = {
     "Run the service": (
         ("work", "service", "Run scheduled syncs and apply committed plans."),
         ("syncs", "schedules", "Show the state of each sync, or trigger or pause one."),
-        ("serve", "serve", "Serve the dashboard and the HTTP API."),
+        ("serve", "service", "Serve the dashboard and the HTTP API."),
         ("up", "service", "Run the database, a worker and the dashboard."),
         ("down", "service", "Stop the embedded database."),
     ),
     "Set up and maintain": (
-        ("init", "init", "Write the configuration of a sync from its source and Infrahub."),
-        ("doctor", "doctor", "Check the destinations, the ledger and Kafka."),
+        ("init", "setup", "Write the configuration of a sync from its source and Infrahub."),
+        ("doctor", "setup", "Check the destinations, the ledger and Kafka."),
         ("migrate", "service", "Update the database schema."),
         ("rebuild", "audit", "Rebuild the projections from the event log."),
-        ("token", "serve", "Create, list and revoke API tokens."),
+        ("token", "service", "Create, list and revoke API tokens."),
         ("kafka", "service", "Create and check the Kafka topics."),
     ),
 }

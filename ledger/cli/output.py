@@ -1,23 +1,38 @@
-"""Terminal output. Data goes to stdout in the requested format; messages go to stderr."""
+"""Terminal output. Data goes to stdout in the requested format. Messages and progress go to stderr."""
 
 from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Iterable, Mapping, Sequence
+import time
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from enum import StrEnum
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from rich.cells import cell_len
 from rich.console import Console
+from rich.progress import (
+    BarColumn,
+    MofNCompleteColumn,
+    Progress,
+    ProgressColumn,
+    Task,
+    TaskID,
+    TextColumn,
+    TimeRemainingColumn,
+)
 from rich.table import Table
 from rich.text import Text
 
 from ledger.core.errors import ApplyLedgerError, ErrorGroup, Finding, format_sentence
 from ledger.core.ndjson import format_record, format_stream_header
-from ledger.core.text import escape_json, escape_text
+from ledger.core.text import escape_json, escape_text, format_rate
 from ledger.plan.problems import Problem
-from ledger.review.problems import format_problem
+from ledger.review.summary import format_problem
+
+if TYPE_CHECKING:
+    from ledger.app.context import ProgressCallback
 
 PIPE_WIDTH = 250
 NO_WRAP_COLUMNS = frozenset({"run", "run_id", "operation_id", "kind", "position", "state"})
@@ -27,6 +42,9 @@ _MIN_FOLDED_WIDTH = 24
 
 stderr = Console(stderr=True, highlight=False, markup=False, soft_wrap=True)
 """The console for messages. It does not wrap lines, so that commands and checksums can be copied."""
+
+LINE_INTERVAL = 10.0
+"""Seconds between two progress lines when stderr is not a terminal."""
 
 
 class OutputFormat(StrEnum):
@@ -260,3 +278,70 @@ def print_next(command: str) -> None:
 def print_line(text: str, style: str = "") -> None:
     """Print one line of a result to stdout, escaped and unwrapped."""
     get_stdout_console().print(Text(escape_text(text), style=style), soft_wrap=True)
+
+
+# Progress: a bar on a terminal, and a line every ten seconds elsewhere
+
+
+class TerminalReporter:
+    """The reporter of the command line."""
+
+    def info(self, message: str) -> None:
+        """Print a notice."""
+        stderr.print(message)
+
+    def warning(self, message: str) -> None:
+        """Print a warning."""
+        print_warning(message)
+
+    @contextmanager
+    def progress(self, unit: str) -> Iterator[ProgressCallback]:
+        """Show progress while the block runs. ``unit`` names what is counted."""
+        if not stderr.is_terminal:
+            yield _ProgressLines(unit).report
+            return
+        columns = (TextColumn("{task.description}"), BarColumn(24), MofNCompleteColumn(), _RateColumn())
+        with Progress(*columns, TimeRemainingColumn(), console=stderr, transient=True) as bars:
+            yield _ProgressBars(bars).report
+
+
+class _RateColumn(ProgressColumn):
+    def render(self, task: Task) -> Text:
+        return Text(f"{format_rate(task.speed or 0)}/s", style="dim")
+
+
+class _ProgressBars:
+    def __init__(self, bars: Progress) -> None:
+        self._bars = bars
+        self._tasks: dict[str, TaskID] = {}
+
+    def report(self, phase: str, done: int, total: int | None) -> None:
+        if phase not in self._tasks:
+            self._tasks[phase] = self._bars.add_task(phase, total=total, completed=done)
+        self._bars.update(self._tasks[phase], completed=done, total=total)
+
+
+class _ProgressLines:
+    def __init__(self, unit: str) -> None:
+        self._unit = unit
+        self._starts: dict[str, tuple[float, int]] = {}
+        self._printed_at = time.monotonic()
+
+    def report(self, phase: str, done: int, total: int | None) -> None:
+        now = time.monotonic()
+        started_at, done_at_start = self._starts.setdefault(phase, (now, done))
+        if now - self._printed_at < LINE_INTERVAL:
+            return
+        self._printed_at = now
+        count = f"{done:,}" if total is None else f"{done:,} of {total:,}"
+        rate = _format_estimate(done - done_at_start, None if total is None else total - done, now - started_at)
+        stderr.print(f"{phase}: {count} {self._unit}{rate}", style="dim")
+
+
+def _format_estimate(done: int, remaining: int | None, seconds: float) -> str:
+    """Format the rate and the remaining time. The first second is too short for an estimate."""
+    if seconds < 1.0 or not done:
+        return ""
+    rate = done / seconds
+    time_left = "" if remaining is None else f", about {max(remaining, 0) / rate:,.0f} s to go"
+    return f", {format_rate(rate)}/s{time_left}"

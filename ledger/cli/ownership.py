@@ -1,4 +1,4 @@
-"""The commands about ownership."""
+"""The commands about who owns which value: ``ownership``, ``conflicts`` and ``drift``."""
 
 from __future__ import annotations
 
@@ -8,14 +8,28 @@ from typing import Annotated
 
 import typer
 
-from ledger.app.drift import ConflictView, DriftView
+from ledger.app.destinations import Target
+from ledger.app.drift import ConflictView, DriftView, check_drift, find_conflicts
 from ledger.app.ownership import Transfer, transfer_ownership
-from ledger.cli import options
 from ledger.cli.invocation import call_app
-from ledger.cli.options import ask, require_terminal
+from ledger.cli.options import (
+    ActorOption,
+    BranchOption,
+    MovedConfigOption,
+    OutputOption,
+    ReasonOption,
+    UrlOption,
+    YesOption,
+    ask,
+    require_terminal,
+)
 from ledger.cli.output import OutputFormat, print_line, stderr, write_result, write_rows
 from ledger.core.exit_codes import ExitCode
 from ledger.plan.describe import format_object, format_value
+
+_CONFLICT_COLUMNS = ("object", "field", "owner", "owner_value", "source", "value", "status")
+_DRIFT_COLUMNS = ("object", "status", "field", "written", "current", "source", "run_id")
+_FOLDED = ("object", "owner_value", "value", "written", "current")
 
 ownership = typer.Typer(help="Release or transfer everything that a source claims.", no_args_is_help=True)
 
@@ -23,18 +37,20 @@ ownership = typer.Typer(help="Release or transfer everything that a source claim
 def register(app: typer.Typer) -> None:
     """Add the commands of this module."""
     app.add_typer(ownership, name="ownership")
+    app.command("conflicts")(conflicts)
+    app.command("drift")(drift)
 
 
 @ownership.command("release", short_help="Release the claims of a retired source.")
 def release(
     context: typer.Context,
     source: Annotated[str, typer.Argument(metavar="SOURCE", help="The name of the retired sync.")],
-    yes: options.YesOption = False,
-    reason: options.ReasonOption = "",
-    actor: options.ActorOption = None,
-    url: options.UrlOption = None,
-    branch: options.BranchOption = None,
-    output: options.OutputOption = OutputFormat.TABLE,
+    yes: YesOption = False,
+    reason: ReasonOption = "",
+    actor: ActorOption = None,
+    url: UrlOption = None,
+    branch: BranchOption = None,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> int:
     """Release the claims of a retired source, so that others can write its fields. Infrahub is not changed."""
     confirm = _build_prompt(yes=yes)
@@ -51,12 +67,12 @@ def transfer(
     context: typer.Context,
     old: Annotated[str, typer.Argument(metavar="OLD", help="The name of the sync that has the claims.")],
     new: Annotated[str, typer.Argument(metavar="NEW", help="The name of the sync that takes them over.")],
-    yes: options.YesOption = False,
-    reason: options.ReasonOption = "",
-    actor: options.ActorOption = None,
-    url: options.UrlOption = None,
-    branch: options.BranchOption = None,
-    output: options.OutputOption = OutputFormat.TABLE,
+    yes: YesOption = False,
+    reason: ReasonOption = "",
+    actor: ActorOption = None,
+    url: UrlOption = None,
+    branch: BranchOption = None,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> int:
     """Give the claims of a renamed or replaced source to another one. Infrahub is not changed."""
     confirm = _build_prompt(yes=yes)
@@ -91,9 +107,37 @@ def _print_result(result: Transfer, output: OutputFormat) -> int:
     return ExitCode.DONE
 
 
-_CONFLICT_COLUMNS = ("object", "field", "owner", "owner_value", "source", "value", "status")
-_DRIFT_COLUMNS = ("object", "status", "field", "written", "current", "source", "run_id")
-_FOLDED = ("object", "owner_value", "value", "written", "current")
+def conflicts(
+    context: typer.Context,
+    resolved: Annotated[bool, typer.Option("--all", help="Include the conflicts that precedence decides.")] = False,
+    url: UrlOption = None,
+    branch: BranchOption = None,
+    output: OutputOption = OutputFormat.TABLE,
+) -> int:
+    """List the fields on which a source disagrees with the owner, as of the last applied runs.
+
+    The destination is not contacted.
+    """
+    found = call_app(context, lambda app: find_conflicts(app, url=url, branch=branch, resolved=resolved))
+    write_conflicts(found, output)
+    return ExitCode.DONE
+
+
+def drift(
+    context: typer.Context,
+    kind: Annotated[str | None, typer.Option("--kind", help="Read only the objects of this kind.")] = None,
+    url: UrlOption = None,
+    branch: BranchOption = None,
+    config_file: MovedConfigOption = None,
+    output: OutputOption = OutputFormat.TABLE,
+) -> int:
+    """Read the destination and list what differs from the values that the ledger last wrote.
+
+    The list includes deleted objects, and fields that are not converging because every run writes them again.
+    """
+    found = call_app(context, lambda app: check_drift(app, Target(url, branch, config_file), kind=kind))
+    write_drift(found, output)
+    return ExitCode.DONE
 
 
 def write_conflicts(conflicts: Sequence[ConflictView], output: OutputFormat) -> None:

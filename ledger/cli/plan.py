@@ -39,8 +39,7 @@ from ledger.cli.runs import format_apply_command, suggest_decision
 from ledger.core.errors import UsageError
 from ledger.core.exit_codes import ExitCode
 from ledger.review.document import build_review_document
-from ledger.review.markdown import render_markdown
-from ledger.review.render import render_review
+from ledger.review.render import render_markdown, render_review
 from producers.config.loader import find_configuration
 from producers.planner.request import PlanOptions
 
@@ -215,7 +214,7 @@ def revert(
     output: OutputOption = OutputFormat.TABLE,
 ) -> int:
     """Save the plan that undoes a run, except for what has changed since. The destination is only read."""
-    from ledger.app.revert import plan_revert
+    from ledger.app.planning import plan_revert
 
     saved = _save_plan(context, lambda app: plan_revert(app, run, target), output)
     return ExitCode.CHANGES_PRESENT if detailed_exitcode and saved.has_changes else ExitCode.DONE

@@ -41,7 +41,7 @@ from ledger.events.commit import Delivery, Policy
 from ledger.projections.run import Run
 from ledger.proposals import Backlog
 from ledger.review.printer import Printer
-from ledger.review.selected import print_selected
+from ledger.review.summary import print_selected
 
 if TYPE_CHECKING:
     from ledger.app.sync import SyncResult

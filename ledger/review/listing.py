@@ -19,14 +19,15 @@ from ledger.plan.saved import Resource, list_resources
 from ledger.review.changes import (
     NOT_RECORDED,
     SAME_NAME_NOTE,
+    ChangeGroup,
     describe_conflict,
     describe_protection,
     format_change,
     get_field_changes,
     get_other_sent_fields,
+    group_changes,
     split_numbers,
 )
-from ledger.review.groups import ChangeGroup, group_changes
 
 Category = Literal["delete", "conflict", "protected", "update", "create", "skip", "kept"]
 CATEGORIES: tuple[Category, ...] = get_args(Category)

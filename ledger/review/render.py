@@ -1,18 +1,22 @@
-"""The terminal form of a review.
+"""The two text forms of a review, which arrange the same sections: for a terminal, and as GitHub-flavoured Markdown.
 
-Each action has a sign as well as a colour. Text from the plan is always escaped and never treated as markup.
+Each action has a sign as well as a colour. Text from the plan is always escaped and never treated as markup. In
+Markdown, it appears only in code blocks, where it cannot format, link to or mention anything.
 """
 
 from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from contextlib import contextmanager
+from io import StringIO
 
 from rich.console import Console
 from rich.text import Text
 
 from ledger.plan.saved import SavedPlan
 from ledger.review.context import NO_LEDGER, PlanOrigin, ReviewContext
-from ledger.review.holds import print_holds
 from ledger.review.printer import Printer
-from ledger.review.problems import print_problems
 from ledger.review.resources import (
     print_blocked_deletes,
     print_branch_agnostic,
@@ -20,16 +24,18 @@ from ledger.review.resources import (
     print_changes,
     print_conflicts,
     print_executed_deletes,
+    print_holds,
     print_protected,
     print_recorded_deletes,
     print_undone_edits,
 )
-from ledger.review.selected import print_selected
 from ledger.review.summary import (
     print_filtered_rows,
     print_header,
     print_notes,
+    print_problems,
     print_released,
+    print_selected,
     print_shared,
     print_stale,
     print_table,
@@ -88,3 +94,88 @@ def render_review(
     print_selected(printer, origin.selected if origin else ())
     print_notes(printer, saved, resources, kind)
     printer.finish(Text(saved.summary.line, style="bold"))
+
+
+# Markdown
+
+
+MAX_BYTES = 60_000
+"""GitHub accepts 65,536 characters. The rest is for the caller's own text."""
+_RESERVED_BYTES = 5_000
+"""The room that a long section leaves for each later one."""
+_MAX_RESOURCES = 5_000
+"""More cannot fit, so they are not rendered."""
+_SIGN = re.compile(r"(?m)^( {1,8})([-+!]) ")
+"""A sign after its indent. Lines of a text value are indented further, and may start with a dash of their own."""
+_TRUNCATED = "\n**This list is incomplete.** Run `apply-ledger show RUN --detail` to see all of it.\n"
+
+
+def render_markdown(
+    saved: SavedPlan,
+    *,
+    detail: bool = False,
+    kind: str | None = None,
+    ledger: ReviewContext = NO_LEDGER,
+    origin: PlanOrigin | None = None,
+) -> str:
+    """Return a review of at most :data:`MAX_BYTES` in UTF-8. ``detail`` adds the values of deleted objects."""
+    resources = saved.resources(kind, unchanged=kind is not None)
+    sections: dict[str, str] = {}
+    with _capture(sections, "Warnings") as printer:
+        print_verification_failures(printer, saved)
+        print_stale(printer, ledger.stale)
+        print_warnings(printer, origin)
+        print_branch_agnostic(printer, resources, detail=detail)
+        print_protected(printer, resources)
+        print_undone_edits(printer, resources, detail=detail)
+    with _capture(sections, "Problems") as printer:
+        print_problems(printer, origin.problems if origin else ())
+    with _capture(sections, "Approval") as printer:
+        print_holds(printer, saved, resources, ledger, detail=detail)
+    with _capture(sections, "Summary") as printer:
+        print_table(printer, saved, kind)
+        print_change_groups(printer, resources)
+        print_header(printer, saved, origin)
+        print_filtered_rows(printer, origin, resources, kind)
+        print_shared(printer, resources)
+        print_selected(printer, origin.selected if origin else ())
+        print_notes(printer, saved, resources, kind)
+    with _capture(sections, "Deletes") as printer:
+        print_executed_deletes(printer, resources, detail=detail)
+        print_blocked_deletes(printer, resources, detail=True)
+        print_recorded_deletes(printer, saved, resources, detail=detail)
+        print_released(printer, saved, kind)
+    with _capture(sections, "Conflicts") as printer:
+        print_conflicts(printer, resources, detail=detail)
+    for title, action in {"Updates": "update", "Creates": "create", "Skipped": "skip"}.items():
+        with _capture(sections, title) as printer:
+            listed = [item for item in resources if item.action == action and not item.blocker]
+            print_changes(printer, listed[:_MAX_RESOURCES], detail=True)
+    text = f"## {saved.summary.line}\n"
+    for index, (title, body) in enumerate(sections.items(), start=1):
+        reserved = _RESERVED_BYTES * (len(sections) - index)
+        text += _format_section(title, body, max_bytes=MAX_BYTES - len(text.encode()) - reserved)
+    return text
+
+
+@contextmanager
+def _capture(sections: dict[str, str], title: str) -> Iterator[Printer]:
+    """Yield a printer, and store its text under ``title`` unless it is empty."""
+    file = StringIO()
+    printer = Printer(Console(file=file, width=200, color_system=None, force_terminal=False))
+    yield printer
+    printer.flush()
+    if text := file.getvalue().rstrip():
+        sections[title] = _SIGN.sub(r"\2\1 ", text)  # Only a sign in the first column is coloured.
+
+
+def _format_section(title: str, body: str, max_bytes: int) -> str:
+    # The fence must be longer than any run of backticks in the body, or the body could close it.
+    fence = max(["``", *re.findall("`+", body)]) + "`"
+    head, tail = f"\n### {title}\n\n{fence}diff\n", f"\n{fence}\n"
+    room = max_bytes - len(head + tail + _TRUNCATED)
+    data = body.encode()
+    if len(data) <= room:
+        return head + body + tail
+    whole_lines, _, _ = data[:room].rpartition(b"\n")
+    return head + whole_lines.decode() + tail + _TRUNCATED

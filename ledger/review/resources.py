@@ -1,4 +1,4 @@
-"""The lists of a terminal review: changes, deletes, conflicts and protected values.
+"""The lists of a terminal review: changes, deletes, conflicts, protected values and held changes.
 
 With ``detail``, a list is complete and shows fields. Without it, a list ends after :data:`SUMMARY_LIMIT` entries.
 """
@@ -6,12 +6,13 @@ With ``detail``, a list is complete and shows fields. Without it, a list ends af
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import groupby
 from typing import Any
 
 from rich.text import Text
 
+from ledger.approvals import Approval
 from ledger.core.text import escape_text, shorten_text
 from ledger.plan.coverage import COVERAGE_ACTIONS, ConflictStatus
 from ledger.plan.describe import (
@@ -23,6 +24,7 @@ from ledger.plan.describe import (
     format_object,
     format_value,
 )
+from ledger.plan.holds import Hold
 from ledger.plan.model import NODE_ID, RemovedObject
 from ledger.plan.records import get_removed_fields
 from ledger.plan.saved import Resource, SavedPlan
@@ -34,9 +36,10 @@ from ledger.review.changes import (
     get_other_sent_fields,
     get_previous_key,
     get_steps,
+    group_changes,
     split_numbers,
 )
-from ledger.review.groups import group_changes
+from ledger.review.context import ReviewContext
 from ledger.review.printer import Printer
 from ledger.review.summary import SIGNS, STYLES
 
@@ -56,6 +59,8 @@ _CONFLICT_HEADINGS: Mapping[ConflictStatus, tuple[str, str]] = {
     "prevails": ("Conflicts taken over by precedence ({:,})", "bold"),
     "overruled": ("Conflicts overruled by precedence ({:,}): left out of the plan", "bold"),
 }
+
+_MAX_HOLD_TEXT_LENGTH = 1000
 
 
 def print_change_groups(printer: Printer, resources: Sequence[Resource]) -> None:
@@ -328,3 +333,69 @@ def _print_bullets(printer: Printer, lines: Sequence[str], *, limit: int, hint: 
         printer.add_line(Text(f"* {line}"), 2)
     if len(lines) > limit:
         printer.add_line(Text(f"* … {len(lines) - limit:,} more; {hint}"), 2)
+
+
+def print_holds(
+    printer: Printer, saved: SavedPlan, resources: Sequence[Resource], ledger: ReviewContext, *, detail: bool
+) -> None:
+    """Print the held changes by cause, and the state of the plan's request. A safe plan has neither."""
+    approval = ledger.approval
+    holds = approval.request.holds if approval else saved.manifest.holds
+    if not holds:
+        return
+    printer.add_line(Text(_describe_wait(holds, approval), style="bold yellow"))
+    if ledger.outdated:
+        printer.add_line(Text(f"!! {ledger.outdated}", style="yellow"), 2)
+    for line in _describe_request(approval) if approval else ():
+        printer.add_line(Text(shorten_text(line, _MAX_HOLD_TEXT_LENGTH)), 2)
+    for heading, changes in _group_by_cause(holds, resources):
+        printer.add_line(Text(shorten_text(heading, _MAX_HOLD_TEXT_LENGTH), style="bold"), 2)
+        visible = changes if detail else changes[:SUMMARY_LIMIT]
+        for change in visible:
+            name = format_object(change.kind, change.identity)
+            text = Text(f"{SIGNS[change.action]} {name}", style=STYLES[change.action])
+            if change.target in ledger.rejected:
+                text.append("  rejected", style="bold")
+            printer.add_line(text, 4)
+        if len(changes) > len(visible):
+            printer.add_line(Text(f"… {len(changes) - len(visible):,} more; --detail lists all"), 4)
+    printer.add_blank()
+
+
+def _describe_wait(holds: Sequence[Hold], approval: Approval | None) -> str:
+    needs_approver = any(hold.cause == "approval_rule" for hold in holds)
+    who = "an approver" if needs_approver else "a decision by anyone who may commit"
+    if approval is None:
+        return f"This plan is held. Once committed, it waits for {who}."
+    return f"This plan waits for {who}." if approval.state == "waiting" else f"This plan waited for {who}."
+
+
+def _describe_request(approval: Approval) -> Iterator[str]:
+    if approval.request.narrows:
+        yield f"It has the remaining changes of run {escape_name(approval.request.narrows)}."
+    for warning in approval.request.warnings:
+        yield f"Note that {warning}."
+    if decision := approval.decision:
+        verdict = "Rejected" if approval.rejection else "Approved"
+        yield f"{verdict}{' in part' if decision.targets else ''} by {decision.actor}: {decision.reason}"
+    if approval.lifted:
+        yield f"The rejection was lifted by {approval.lifted.actor}: {approval.lifted.reason}"
+    if approval.state == "withdrawn":
+        yield "The rejection has ended, because the source no longer asks for these changes."
+    if approval.superseded_by:
+        yield f"Superseded by run {escape_name(approval.superseded_by)}."
+    if approval.remainder:
+        yield f"The other changes moved to run {escape_name(approval.remainder)}."
+
+
+def _group_by_cause(holds: Sequence[Hold], resources: Sequence[Resource]) -> Iterator[tuple[str, list[Resource]]]:
+    """Yield a heading and the changes for each cause, and then for the changes that only need those."""
+    changes = [resource for resource in resources if resource.target is not None]
+    changes.sort(key=lambda change: split_numbers(format_object(change.kind, change.identity)))
+    for cause in dict.fromkeys(hold.cause for hold in holds):
+        reasons = " and ".join(hold.reason for hold in holds if hold.cause == cause)
+        held = [change for change in changes if change.hold == cause]
+        yield f"Held ({cause.replace('_', ' ')}), because {reasons}{':' if held else '.'}", held
+    dependants = [change for change in changes if change.hold is None]
+    if 0 < len(dependants) < len(changes):  # If no change names a cause, the plan waits as a whole.
+        yield "Held only because they need one of these changes:", dependants

@@ -1,4 +1,4 @@
-"""The summary sections of a terminal review: header, problems, warnings, counts and notes."""
+"""The summary sections of a terminal review: header, warnings, counts, notes, problems and named objects."""
 
 from __future__ import annotations
 
@@ -8,13 +8,15 @@ from collections.abc import Mapping, Sequence
 from rich.table import Table
 from rich.text import Text
 
-from ledger.core.errors import Finding
+from ledger.core.errors import Finding, format_sentence
 from ledger.core.text import format_count, sanitize_message, shorten_text
 from ledger.plan.coverage import COVERAGE_ACTIONS, CoverageAction
 from ledger.plan.describe import escape_name
 from ledger.plan.manifest import APPLICABLE_FORMATS, Lineage
 from ledger.plan.model import collect_removed
+from ledger.plan.problems import Problem
 from ledger.plan.saved import PlanSummary, Resource, SavedPlan, format_counts
+from ledger.plan.selected import SelectedObject
 from ledger.review.context import PlanOrigin
 from ledger.review.printer import Printer
 
@@ -261,3 +263,37 @@ def _describe_filter(saved: SavedPlan, resources: Sequence[Resource], kind: str)
         return f"No resource of kind {escape_name(kind)} in this plan. Available kinds: {kinds}."
     totals = format_counts(Counter(resource.action for resource in resources))
     return f"Showing only {escape_name(kind)} ({totals}). Totals for the whole plan:"
+
+
+def format_problem(problem: Problem) -> list[Text]:
+    """Return the message, then the objects that are affected, then the advice. Callers indent all but the first."""
+    lines = [Text(problem.message, style="bold")]
+    if problem.extent:
+        lines.append(Text(problem.extent))
+    lines.append(Text(format_sentence(problem.next_action)))
+    return lines
+
+
+def print_problems(printer: Printer, problems: Sequence[Problem]) -> None:
+    """Print the problems as a section of a review, if there are any."""
+    if not problems:
+        return
+    printer.add_line(Text(f"Problems ({len(problems):,}): not applied until something changes", style="bold yellow"))
+    for problem in problems:
+        message, *details = format_problem(problem)
+        printer.add_line(Text.assemble(("! ", "yellow"), message), 2)
+        for line in details:
+            printer.add_line(line, 4)
+    printer.add_blank()
+
+
+def print_selected(printer: Printer, objects: Sequence[SelectedObject]) -> None:
+    """Print the outcome of each named object, with the reason."""
+    if not objects:
+        return
+    printer.add_line(Text("Named objects", style="bold"))
+    for item in objects:
+        node = f", node {escape_name(item.node_id)}" if item.node_id else ""
+        printer.add_line(Text(item.label + node), 2)
+        printer.add_line(Text.assemble((item.outcome.replace("_", " "), "bold"), f": {item.reason}"), 4)
+    printer.add_blank()

@@ -14,8 +14,7 @@ from rich.console import Console
 
 from ledger.cli import output
 from ledger.cli import runs as run_display
-from ledger.cli.output import OutputFormat, print_error, write_rows
-from ledger.cli.progress import TerminalReporter
+from ledger.cli.output import OutputFormat, TerminalReporter, print_error, write_rows
 from ledger.cli.runs import MAX_ITEMS, print_run
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, ErrorGroup, Finding, RefusalError
 from ledger.core.logs import configure_logging
@@ -182,7 +181,7 @@ def test_suggested_commands_depend_on_the_state_and_the_remedy(changes: dict[str
 def test_progress_without_a_terminal_is_printed_as_lines(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr("ledger.cli.progress.LINE_INTERVAL", 0)
+    monkeypatch.setattr("ledger.cli.output.LINE_INTERVAL", 0)
     with TerminalReporter().progress("operations") as report:
         report("applying", 1_200, 5_000)
     assert capsys.readouterr().err == "applying: 1,200 of 5,000 operations\n"

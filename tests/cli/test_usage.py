@@ -125,7 +125,7 @@ def test_system_error_is_one_line(offline: CommandLine, monkeypatch: pytest.Monk
     def fail(*_: object) -> None:
         raise OSError(errno.ENOSPC, "No space left on device", "new.yml")
 
-    monkeypatch.setattr("ledger.cli.init.parse_source_settings", fail)
+    monkeypatch.setattr("ledger.cli.setup.parse_source_settings", fail)
     assert offline.expect(1, "init") == "error: No space left on device: new.yml.\n"
 
 

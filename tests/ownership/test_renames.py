@@ -12,7 +12,7 @@ from ledger.events.catalog import OwnershipTransferred, new_event
 from ledger.events.commit import Policy
 from ledger.plan import read_saved_plan
 from ledger.plan.describe import format_name
-from ledger.review.markdown import render_markdown
+from ledger.review.render import render_markdown
 from producers.errors import PlanRefusedError
 from producers.planner import renames
 from producers.planner.run import PlannedRun

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from ledger.app.revert import save_revert_plan
+from ledger.app.planning import save_revert_plan
 from ledger.infrahub.reader import open_reader
 from producers.planner.request import PlanRequest
 from tests.revert.lab import RevertLab

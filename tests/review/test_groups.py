@@ -9,8 +9,8 @@ import pytest
 
 from ledger.plan.coverage import Difference
 from ledger.plan.saved import read_saved_plan
-from ledger.review.groups import group_changes
-from ledger.review.markdown import render_markdown
+from ledger.review.changes import group_changes
+from ledger.review.render import render_markdown
 from tests.support.plans.reviewed import render_text
 from tests.support.plans.validation import coverage_line, operation, save_plan
 

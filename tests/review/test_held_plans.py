@@ -9,7 +9,7 @@ from ledger.plan.holds import Hold
 from ledger.plan.manifest import PlanHeader
 from ledger.plan.write import write_plan_artifact
 from ledger.review.listing import ChangeList
-from ledger.review.markdown import render_markdown
+from ledger.review.render import render_markdown
 from tests.support.plans.committed import CREATED_AT, cover
 from tests.support.plans.operations import create
 

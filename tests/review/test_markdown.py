@@ -8,7 +8,7 @@ from markdown_it import MarkdownIt
 
 from ledger.plan import read_saved_plan
 from ledger.plan.model import RemovedObject
-from ledger.review.markdown import MAX_BYTES, render_markdown
+from ledger.review.render import MAX_BYTES, render_markdown
 from tests.support.plans.committed import save, tag
 from tests.support.plans.operations import executed_delete
 

@@ -7,8 +7,7 @@ import asyncio
 import httpx
 import pytest
 
-from ledger.app.monitoring import Monitor
-from ledger.app.supervisor import Component, run_components
+from ledger.app.monitoring import Component, Monitor, run_components
 from ledger.core.errors import ConfigurationError, UnavailableError
 from ledger.store.ledger import Ledger
 from scripts.servers.kafka_broker import free_ports
@@ -54,7 +53,7 @@ async def test_database_outage_is_a_metric() -> None:
 
 
 async def test_outage_restarts_a_component_and_any_other_error_stops_all(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("ledger.app.supervisor._RESTART_DELAY", 0)
+    monkeypatch.setattr("ledger.app.monitoring._RESTART_DELAY", 0)
     errors = [OUTAGE, OUTAGE, ConfigurationError("The login is wrong.", next_action="correct it")]
     finished: list[bool] = []
 

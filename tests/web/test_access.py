@@ -69,7 +69,7 @@ async def test_each_endpoint_admits_exactly_its_roles(writable: WritableSite) ->
 
 async def test_each_page_admits_exactly_its_roles(writable: WritableSite) -> None:
     endpoints: list[tuple[str, str]] = []
-    for module in ("commands", "home", "objects", "reviews", "runs", "status"):
+    for module in ("commands", "home", "objects", "reviews", "runs"):
         routes = [route for route in getattr(dashboard, module).router.routes if isinstance(route, APIRoute)]
         endpoints += [(min(route.methods or ()), route.path) for route in routes]
     fields = {"decision": "reject", "expected_checksum": "0" * 64}

@@ -14,8 +14,8 @@ from ledger.app.tokens import Role
 from ledger.core.errors import Finding, Remedy
 from ledger.core.text import format_duration
 from ledger.events.catalog import OperationFailed, PlanRefused
-from ledger.web.dashboard.activity import MAX_BARS, Period, load_activity
-from ledger.web.dashboard.templating import format_datetime_input
+from ledger.web.dashboard.home import MAX_BARS, Period, load_activity
+from ledger.web.dashboard.rendering import format_datetime_input
 from tests.support.ledgers.audit_scenario import changed_tag, commit, make_covered_plan
 from tests.support.ledgers.store import connection_to
 from tests.support.servers.postgres import PostgresServer

@@ -20,11 +20,9 @@ from ledger.core.errors import ApplyLedgerError
 from ledger.events.commit import Policy
 from ledger.projections.run import Run
 from ledger.web.auth import CAN_OPERATE, CSRF_CHECK, get_caller
-from ledger.web.dashboard.rendering import render
-from ledger.web.dashboard.templating import build_run_url, href
-from ledger.web.parameters import BindingId, RunId
+from ledger.web.dashboard.rendering import build_run_url, href, render
+from ledger.web.parameters import BindingId, CommitRequest, ResumeRequest, RunId, StopRequest, derive_command_id
 from ledger.web.problems import build_problem, build_validation_error, get_http_status
-from ledger.web.requests import CommitRequest, ResumeRequest, StopRequest, derive_command_id
 from ledger.web.service import Service, WebService
 
 router = APIRouter(dependencies=[CAN_OPERATE])

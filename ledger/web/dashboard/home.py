@@ -1,24 +1,30 @@
-"""The home page, and the controls of its syncs."""
+"""The pages about the whole installation: the home page with its chart and its syncs, and the status page."""
 
 from __future__ import annotations
 
-from datetime import UTC, datetime
-from typing import Annotated, Literal
+from collections import Counter, defaultdict
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from typing import Annotated, Any, Literal
 
 from fastapi import APIRouter, Form, Query, Request
 from starlette.responses import RedirectResponse, Response
 
 from ledger.app.bindings import list_bindings
 from ledger.app.schedules import pause_sync, trigger_sync, unpause_sync
-from ledger.web.auth import CAN_OPERATE, CAN_READ, CSRF_CHECK, CurrentCaller
-from ledger.web.dashboard.activity import Period, load_activity
-from ledger.web.dashboard.rendering import PageQuery, is_refresh, render
-from ledger.web.parameters import SyncName
-from ledger.web.service import Service
+from ledger.audit.verify import VerifyReport
+from ledger.store.ledger import Ledger
+from ledger.web.auth import CAN_AUDIT, CAN_OPERATE, CAN_READ, CSRF_CHECK, CurrentCaller, get_caller
+from ledger.web.dashboard.rendering import PageQuery, href, is_refresh, render
+from ledger.web.parameters import MAX_BIGINT, SyncName
+from ledger.web.service import Service, WebService
 
 router = APIRouter(dependencies=[CAN_READ])
 
 LATEST_RUNS = 10
+LATEST_REFUSED_MESSAGES = 20
+
+Period = Literal["24h", "7d", "30d", "all"]
 
 
 class HomeQuery(PageQuery):
@@ -65,3 +71,131 @@ async def control_sync(
     else:
         await trigger_sync(context, name)
     return RedirectResponse("/", status_code=303)
+
+
+@router.get("/status")
+async def show_status(request: Request, service: Service) -> Response:
+    """Show the state of the installation."""
+    return await _render_status(request, service, reports={})
+
+
+@router.post("/status", dependencies=[CAN_AUDIT, CSRF_CHECK])
+async def verify_binding(
+    request: Request, service: Service, binding_id: Annotated[int, Form(ge=1, le=MAX_BIGINT)]
+) -> Response:
+    """Verify the log of one destination, and show the page with the result."""
+    return await _render_status(request, service, reports={binding_id: await service.verify(binding_id)})
+
+
+async def _render_status(request: Request, service: WebService, reports: dict[int, VerifyReport]) -> Response:
+    ledger = service.ledger
+    closed = await ledger.list_closed_binding_ids()
+    bindings = [binding for binding in await list_bindings(ledger) if binding.open_commands or binding.id not in closed]
+    refused_messages = None
+    if get_caller(request).can_read_events:
+        refused_messages = await ledger.list_refused_messages(before=None, limit=LATEST_REFUSED_MESSAGES)
+    return render(
+        request,
+        "status.html",
+        title="Status",
+        current="/status",
+        bindings=bindings,
+        commands={binding.id: await ledger.list_open_commands(binding.id) for binding in bindings},
+        workers=await ledger.list_live_workers(),
+        refused_messages=refused_messages,
+        reports=reports,
+    )
+
+
+# The chart
+
+
+MIN_BARS = 12
+MAX_BARS = 48
+
+_LENGTHS: dict[Period, timedelta] = {"24h": timedelta(days=1), "7d": timedelta(days=7), "30d": timedelta(days=30)}
+_BUCKETS = (
+    *(timedelta(seconds=seconds) for seconds in (10, 30)),
+    *(timedelta(minutes=minutes) for minutes in (1, 5, 15)),
+    *(timedelta(hours=hours) for hours in (1, 6)),
+    *(timedelta(days=days) for days in (1, 7, 28)),
+)
+_MONDAY = datetime(2001, 1, 1, tzinfo=UTC)
+"""Buckets are counted from here, so that days start at midnight and weeks on a Monday."""
+
+Counts = Counter[str]
+"""The number of operations that are ``applied``, ``failed``, ``rejected`` and otherwise ``unknown``."""
+
+
+@dataclass(frozen=True, slots=True)
+class Bar:
+    """The operations from ``start`` until ``end``, by source."""
+
+    start: datetime
+    end: datetime
+    sources: dict[str, Counts]
+
+    @property
+    def url(self) -> str:
+        """The page that lists the runs of these operations."""
+        return href("/runs", active_since=self.start, active_until=self.end)
+
+
+@dataclass(frozen=True, slots=True)
+class Activity:
+    """The consecutive bars of a period, each of which is ``bucket`` long."""
+
+    period: Period
+    bucket: timedelta
+    bars: list[Bar]
+
+    def sum_by_source(self) -> dict[str, Counts]:
+        """Return the totals of the period, ordered by the name of the source."""
+        totals: dict[str, Counts] = defaultdict(Counter)
+        for bar in self.bars:
+            for source, counts in bar.sources.items():
+                totals[source].update(counts)
+        return dict(sorted(totals.items()))
+
+    def to_chart(self) -> dict[str, Any]:
+        """Return the JSON document that ``static/chart.js`` draws."""
+        label_format = _get_label_format(self.bucket)
+        bars = [{"label": f"{bar.start:{label_format}}", "url": bar.url, "sources": bar.sources} for bar in self.bars]
+        return {"sources": list(self.sum_by_source()), "bars": bars}
+
+
+async def load_activity(ledger: Ledger, period: Period | None, now: datetime) -> Activity | None:
+    """Count the operations of a period, which by default is chosen to suit the data. Return None if there are none."""
+    span = await ledger.get_activity_span()
+    if span is None:
+        return None
+    first, last = span
+    period = period or _choose_period(first, last, now)
+    if period != "all":
+        first, last = now - _LENGTHS[period], now
+
+    bucket = next((size for size in _BUCKETS if last - first <= size * MAX_BARS), _BUCKETS[-1])
+    first = min(first, last - bucket * (MIN_BARS - 1))
+    start = first - (first - _MONDAY) % bucket  # Round down to the start of a bucket.
+    starts = [start + bucket * index for index in range((last - start) // bucket + 1)]
+    bars = {time: Bar(time, time + bucket, {}) for time in starts}
+    for row in await ledger.count_operations(start, bucket, until=starts[-1] + bucket):
+        counts = Counter(applied=row.applied, failed=row.failed, rejected=row.rejected, unknown=row.unknown)
+        bars[row.start].sources[row.source] = counts
+    return Activity(period, bucket, list(bars.values()))
+
+
+def _choose_period(first: datetime, last: datetime, now: datetime) -> Period:
+    """Choose the last week, unless the ledger is younger than that or has been idle since."""
+    week_ago = now - _LENGTHS["7d"]
+    return "7d" if first < week_ago <= last else "all"
+
+
+def _get_label_format(bucket: timedelta) -> str:
+    if bucket < timedelta(minutes=1):
+        return "%H:%M:%S"
+    if bucket < timedelta(hours=1):
+        return "%H:%M"
+    if bucket < timedelta(days=1):
+        return "%d %b %H:%M"
+    return "%d %b %Y"

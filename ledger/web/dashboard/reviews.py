@@ -9,7 +9,7 @@ from fastapi import APIRouter, Form, Query, Request
 from pydantic import BaseModel, SecretStr
 from starlette.responses import RedirectResponse, Response
 
-from ledger.app import revert
+from ledger.app import planning as revert
 from ledger.app.decisions import approve_plan, reject_plan
 from ledger.app.destinations import Target
 from ledger.app.reviews import ReviewFilter
@@ -19,8 +19,7 @@ from ledger.core.errors import ApplyLedgerError, UsageError
 from ledger.projections.run import Run
 from ledger.web.auth import CAN_DECIDE, CAN_OPERATE, CAN_READ, CSRF_CHECK, get_caller
 from ledger.web.dashboard.commands import CommitForm, render_form
-from ledger.web.dashboard.rendering import PageQuery, render
-from ledger.web.dashboard.templating import build_run_url
+from ledger.web.dashboard.rendering import PageQuery, build_run_url, render
 from ledger.web.parameters import BindingId, RunId, SyncName
 from ledger.web.service import Service, WebService
 

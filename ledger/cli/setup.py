@@ -1,28 +1,46 @@
-"""The ``init`` command."""
+"""The commands that set up an installation: ``init`` and ``doctor``."""
 
 from __future__ import annotations
 
 import asyncio
 import shlex
+from collections import Counter
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Literal
+from typing import Annotated, Literal
 
 import typer
+from rich.text import Text
 
-from ledger.cli.invocation import get_settings
-from ledger.cli.output import get_stdout_console, print_line, print_next, print_problem, print_warning, stderr
-from ledger.cli.plan import parse_source_settings
+from ledger.app.context import Context
+from ledger.app.doctor import CheckResult, check_installation
+from ledger.app.inputs import Source, get_scheduled_source
+from ledger.app.scaffold import InitOptions, InitResult, write_scaffold
+from ledger.cli.invocation import call_app, get_settings
+from ledger.cli.options import OutputOption, with_option_groups
+from ledger.cli.output import (
+    OutputFormat,
+    get_stdout_console,
+    print_line,
+    print_next,
+    print_problem,
+    print_warning,
+    stderr,
+    write_rows,
+)
+from ledger.cli.plan import SourceOptions, SourceSelection, parse_source_settings
 from ledger.core.binding import DEFAULT_BRANCH
+from ledger.core.exit_codes import ExitCode
+from ledger.core.text import format_count
+from producers.scaffold.report import Report
 
-if TYPE_CHECKING:
-    from ledger.app.scaffold import InitResult
-    from producers.scaffold.report import Report
+_LABELS = {"ok": ("ok    ", "green"), "warning": ("warn  ", "yellow"), "failed": ("FAIL  ", "bold red")}
 
 
 def register(app: typer.Typer) -> None:
-    """Add the command of this module."""
+    """Add the commands of this module."""
     app.command("init")(init)
+    app.command("doctor")(doctor)
 
 
 def init(
@@ -48,8 +66,6 @@ def init(
     Read-only tokens are enough: set NETBOX_URL and NETBOX_TOKEN (or NAUTOBOT_URL and NAUTOBOT_TOKEN), INFRAHUB_ADDRESS
     and INFRAHUB_API_TOKEN. An existing file is never overwritten.
     """
-    from ledger.app.scaffold import InitOptions, write_scaffold  # The planner is slow to import.
-
     options = InitOptions(
         source=source,
         settings=parse_source_settings(source_setting or []),
@@ -101,3 +117,48 @@ def _print_next_steps(result: InitResult, config_file: Path) -> None:
         print_next(shlex.join(["infrahubctl", "schema", "load", str(result.extension_file), *branch]))
     flags = ["--continue-on-error"] if result.scaffold.report.has_invalid_rows else []
     print_next(shlex.join(["apply-ledger", "sync", "--config-file", str(config_file), *branch, *flags]))
+
+
+@with_option_groups
+def doctor(context: typer.Context, selection: SourceOptions, output: OutputOption = OutputFormat.TABLE) -> int:
+    """Check the destinations, syncs, receivers, ledger and Kafka. Nothing is written, and no secret is shown.
+
+    With --name or --config-file, check only that sync and the ledger, and read both ends to report the objects and
+    columns that the mapping leaves out. The exit code is 1 if a check fails.
+    """
+    source = _select_source(context, selection)
+    results: list[CheckResult] = []
+
+    async def check(app: Context) -> None:
+        async for result in check_installation(app, source):
+            if output is OutputFormat.TABLE:
+                _print_result(result, is_first=not results or results[-1].subject != result.subject)
+            results.append(result)
+
+    call_app(context, check)
+    counts = Counter(result.status for result in results)
+    if output is OutputFormat.TABLE:
+        print_line(
+            f"{counts['ok']} ok, {format_count(counts['warning'], 'warning')}, {counts['failed']} failed", "bold"
+        )
+    else:
+        write_rows([result.model_dump() for result in results], form=output, stream="doctor", columns=())
+    return ExitCode.ERROR if counts["failed"] else ExitCode.DONE
+
+
+def _select_source(context: typer.Context, selection: SourceSelection) -> Source | None:
+    """Return the one sync to check, if any. ``--name`` alone can also name a ``[[sync]]`` of the settings."""
+    if selection == SourceSelection():
+        return None
+    for entry in get_settings(context).sync:
+        if selection == SourceSelection(name=entry.name):
+            return get_scheduled_source(entry)
+    return selection.to_source()
+
+
+def _print_result(result: CheckResult, *, is_first: bool) -> None:
+    if is_first:
+        print_line(result.subject, "bold")
+    get_stdout_console().print(Text.assemble("  ", _LABELS[result.status], result.message), soft_wrap=True)
+    if result.next_action:
+        print_line(f"        {result.next_action}")

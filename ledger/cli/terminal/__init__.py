@@ -1,1 +1,0 @@
-"""Shared options and terminal output."""

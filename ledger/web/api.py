@@ -1,0 +1,655 @@
+"""The JSON API. Every route under ``/api/v1`` needs a token, and names the permission that it requires.
+
+The docstrings of routes and models are published in the OpenAPI document.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Awaitable, Sequence
+from datetime import UTC, datetime
+from typing import Annotated, Any, TypeVar
+
+from fastapi import APIRouter, Depends, Header, Query, Request, Response
+from pydantic import BaseModel, Field
+
+from ledger.app import bindings, decisions, schedules, submit
+from ledger.app.bindings import BindingView
+from ledger.app.destinations import Target
+from ledger.app.drift import ConflictView, DriftView, WriteView, list_conflicts, list_not_converging
+from ledger.app.reviews import PlanReview, ReviewFilter
+from ledger.app.schedules import SyncStatus
+from ledger.app.submit import Receipt
+from ledger.app.tokens import Permission
+from ledger.approvals import Approval
+from ledger.audit import history, lookup
+from ledger.audit.history import Blame, History
+from ledger.audit.verify import VerifyReport
+from ledger.core.errors import ApplyLedgerError, NotFoundError, UsageError
+from ledger.core.models import Position, Sha256, View
+from ledger.events.catalog import StoredEvent
+from ledger.events.commit import format_utc
+from ledger.plan.canonical import parse_json
+from ledger.projections.run import OutcomeName, Run, RunState, RunSummary
+from ledger.store.history import END_OF_LOG, Node
+from ledger.store.inbox import RunCommand
+from ledger.store.intake import RefusedMessage
+from ledger.store.runs import Operation, OperationFilter, RunFilter
+from ledger.store.workers import LiveWorker
+from ledger.web.auth import CAN_AUDIT, CAN_DECIDE, CAN_OPERATE, CAN_READ, CAN_TRIGGER, CurrentCaller, authenticate_api
+from ledger.web.pagination import (
+    Page,
+    UtcDatetime,
+    build_page,
+    decode_cursor,
+    encode_cursor,
+    paginate_operations,
+    paginate_runs,
+)
+from ledger.web.parameters import (
+    MAX_BIGINT,
+    MAX_IDENTITY_LENGTH,
+    ApiQuery,
+    BindingFilter,
+    BindingId,
+    CommitRequest,
+    DecisionRequest,
+    EventPosition,
+    KindName,
+    ObjectKey,
+    Ordinal,
+    Pagination,
+    PauseRequest,
+    RejectionRequest,
+    ResumeRequest,
+    RunId,
+    SourceName,
+    StopRequest,
+    SyncName,
+    derive_command_id,
+    reject_repeated_keys,
+)
+from ledger.web.problems import MEDIA_TYPE, ProblemDetails
+from ledger.web.service import Service, WebService, get_service
+
+# Bindings, runs, operations, plans, the inbox and syncs
+
+
+_runs = APIRouter(tags=["runs"], dependencies=[CAN_READ])
+
+
+class BindingRunsQuery(Pagination):
+    """Filters for the runs of one binding."""
+
+    source: SourceName | None = None
+    state: RunState | None = None
+    since: UtcDatetime | None = Field(default=None, description="Only runs committed at or after this time.")
+    until: UtcDatetime | None = Field(default=None, description="Only runs committed before this time.")
+    text: str | None = Field(
+        default=None, max_length=200, pattern=r"^[^\x00]*$", description="A part of the ID, a person or the reason."
+    )
+
+    def to_filter(self, binding_id: int | None) -> RunFilter:
+        """Return the filter for the runs of one binding, or of all."""
+        states = (self.state,) if self.state else None
+        return RunFilter(binding_id, self.source, states, self.since, self.until, self.text)
+
+
+class RunsQuery(BindingRunsQuery):
+    """Filters for the runs of all bindings."""
+
+    binding: BindingFilter = None
+
+
+class OperationsQuery(Pagination):
+    """Filters for the operations of a run."""
+
+    outcome: OutcomeName | None = None
+    kind: KindName | None = None
+
+
+@_runs.get("/bindings")
+async def list_bindings(service: Service) -> list[BindingView]:
+    """Return every destination in the ledger, oldest first."""
+    return await bindings.list_bindings(service.ledger)
+
+
+@_runs.get("/bindings/{binding_id}")
+async def get_binding(service: Service, binding_id: BindingId) -> BindingView:
+    """Return a destination with its writer, log position and open commands."""
+    return await bindings.describe_binding(service.ledger, await service.get_binding_row(binding_id))
+
+
+@_runs.get("/runs")
+async def list_runs(service: Service, query: Annotated[RunsQuery, Query()]) -> Page[Run]:
+    """Return runs by the time of their commit, newest first. The ledger defines no order between destinations."""
+    return await paginate_runs(service.ledger, query.to_filter(query.binding), query.cursor, query.limit)
+
+
+@_runs.get("/bindings/{binding_id}/runs")
+async def list_binding_runs(
+    service: Service, binding_id: BindingId, query: Annotated[BindingRunsQuery, Query()]
+) -> Page[Run]:
+    """Return the runs of one destination in reverse commit order."""
+    await service.get_binding_row(binding_id)  # An unknown binding is a 404, not an empty list.
+    return await paginate_runs(service.ledger, query.to_filter(binding_id), query.cursor, query.limit)
+
+
+@_runs.get("/bindings/{binding_id}/runs/{run_id}")
+async def get_run(service: Service, caller: CurrentCaller, binding_id: BindingId, run_id: RunId) -> Run:
+    """Return the same document as `apply-ledger runs show --output json`."""
+    return await service.get_run(binding_id, run_id, messages=caller.can_read_events, with_operation_ids=True)
+
+
+@_runs.get("/bindings/{binding_id}/runs/{run_id}/summary")
+async def get_run_summary(service: Service, binding_id: BindingId, run_id: RunId) -> RunSummary:
+    """Return the IDs of all applied and skipped operations, and the operation that failed."""
+    run = await service.get_run(binding_id, run_id, with_operation_ids=True)
+    return RunSummary.model_validate(run)
+
+
+@_runs.get("/bindings/{binding_id}/runs/{run_id}/operations")
+async def list_operations(
+    service: Service, binding_id: BindingId, run_id: RunId, query: Annotated[OperationsQuery, Query()]
+) -> Page[Operation]:
+    """Return operations in plan order. The list is empty until a writer has verified the plan."""
+    filters = OperationFilter(query.outcome, query.kind)
+    run = await service.get_run(binding_id, run_id)
+    return await paginate_operations(service.ledger, run, filters, query.cursor, query.limit)
+
+
+@_runs.get("/bindings/{binding_id}/runs/{run_id}/operations/{ordinal}")
+async def get_operation(service: Service, binding_id: BindingId, run_id: RunId, ordinal: Ordinal) -> Operation:
+    """Return an operation with its payload, previous values and attempts."""
+    return await service.get_operation(await service.get_run(binding_id, run_id), ordinal)
+
+
+@_runs.get("/bindings/{binding_id}/runs/{run_id}/review")
+async def review_committed_plan(
+    service: Service, binding_id: BindingId, run_id: RunId, query: Annotated[ReviewFilter, Query()]
+) -> PlanReview:
+    """Return the changes in the ledger's copy of a plan. There are none until a writer has verified it."""
+    run = await service.get_run(binding_id, run_id)
+    return await service.reviews.get_stored(run, query)
+
+
+@_runs.get("/plans/{source}/{run_id}")
+async def review_saved_plan(
+    service: Service, source: SyncName, run_id: RunId, query: Annotated[ReviewFilter, Query()]
+) -> PlanReview:
+    """Return the changes of a plan in the server's `cache_dir`, and the checksum with which to commit it."""
+    return await service.reviews.get_saved(source, run_id, query)
+
+
+@_runs.get("/bindings/{binding_id}/inbox")
+async def list_commands(
+    service: Service, binding_id: BindingId, query: Annotated[Pagination, Query()]
+) -> Page[RunCommand]:
+    """Return the open and closed commands of a destination, newest first."""
+    await service.get_binding_row(binding_id)  # An unknown binding is a 404, not an empty list.
+    scope = ["commands", binding_id]
+    before = decode_cursor(query.cursor, scope, (int,))[0] if query.cursor else None
+    commands = await service.ledger.list_commands(binding_id, before=before, limit=query.limit + 1)
+    return build_page(commands, query.limit, scope, lambda command: (command.inbox_id,))
+
+
+@_runs.get("/workers")
+async def list_workers(service: Service) -> list[LiveWorker]:
+    """Return the workers that have sent a heartbeat recently."""
+    return await service.ledger.list_live_workers()
+
+
+@_runs.get("/syncs")
+async def list_syncs(service: Service, caller: CurrentCaller) -> Sequence[SyncStatus]:
+    """Return the state of every source, whether it is scheduled or not."""
+    statuses = await service.list_syncs()
+    if caller.can_read_events:
+        return statuses
+    return [status.redact() for status in statuses]
+
+
+# Object search, history, blame, conflicts and drift
+
+
+_objects = APIRouter(tags=["objects"])
+
+T = TypeVar("T")
+
+MAX_ITEMS = 1000
+
+
+class ObjectQuery(ApiQuery):
+    """The terms of an object search. Give either ``name`` or ``identity``."""
+
+    name: str | None = Field(
+        default=None,
+        max_length=MAX_IDENTITY_LENGTH,
+        description="Any part of a present or former name, in any case, or a node ID.",
+        examples=["fra-edge"],
+    )
+    identity: str | None = Field(
+        default=None,
+        max_length=MAX_IDENTITY_LENGTH,
+        description='The identity as a JSON object. A reference has the form {"identity": …, "peer_kind": …}.',
+        examples=['{"name":"red"}'],
+    )
+    kind: KindName | None = None
+    binding: BindingFilter = None
+    limit: int = Field(default=50, ge=1, le=MAX_ITEMS)
+
+
+class HistoryQuery(ApiQuery):
+    """One page of an object's history."""
+
+    before: int | None = Field(default=None, ge=0, le=END_OF_LOG, description="Only the entries before this position.")
+    limit: int = Field(default=50, ge=1, le=MAX_ITEMS)
+
+
+class BlameQuery(ApiQuery):
+    """The time of a blame."""
+
+    at: int | None = Field(default=None, ge=0, le=END_OF_LOG, description="A position. The default is the present.")
+
+
+class ConflictQuery(Pagination):
+    """Filters for the list of conflicts."""
+
+    resolved: bool = Field(default=False, description="Include the conflicts that precedence decides.")
+
+
+class DriftQuery(ApiQuery):
+    """Filters for the comparison with the destination."""
+
+    kind: KindName | None = None
+
+
+@_objects.get("/objects", dependencies=[CAN_READ])
+async def find_objects(service: Service, query: Annotated[ObjectQuery, Query()]) -> list[Node]:
+    """Return the objects that have or had a name or an identity, best match first."""
+    if (query.name is None) == (query.identity is None):
+        raise UsageError("A search needs either a name or an identity.", next_action="pass one, such as name=sw1")
+    ledger = service.ledger
+    # This comes before either search, so that an unknown binding gives 404 in both.
+    rows = await ledger.list_bindings() if query.binding is None else [await service.get_binding_row(query.binding)]
+    if query.name is not None:
+        matches = await lookup.search_nodes(
+            ledger, query.name, kind=query.kind, binding_id=query.binding, limit=query.limit
+        )
+        return [match.node for match in matches]
+
+    selector = lookup.select_identity(query.kind, _parse_identity(str(query.identity)))
+    try:
+        nodes = await lookup.find_nodes(ledger, [row.id for row in rows], selector)
+    except lookup.AmbiguousNameError as error:
+        nodes = list(error.candidates)
+    except NotFoundError:
+        nodes = []
+    return nodes[: query.limit]
+
+
+@_objects.get("/bindings/{binding_id}/objects/{object_key}/history", dependencies=[CAN_AUDIT])
+async def get_history(
+    service: Service, binding_id: BindingId, object_key: ObjectKey, query: Annotated[HistoryQuery, Query()]
+) -> History:
+    """Return the attempts to write the object, newest first. The destination is not contacted."""
+    node = await lookup.get_node(service.ledger, binding_id, object_key)
+    return await history.get_history(service.ledger, node, before=query.before, limit=query.limit)
+
+
+@_objects.get("/bindings/{binding_id}/objects/{object_key}/blame", dependencies=[CAN_AUDIT])
+async def get_blame(
+    service: Service, binding_id: BindingId, object_key: ObjectKey, query: Annotated[BlameQuery, Query()]
+) -> Blame:
+    """Return each field with its value, its owner, its last change and any later unconfirmed writes."""
+    node = await lookup.get_node(service.ledger, binding_id, object_key)
+    return await history.get_blame(service.ledger, node, at=query.at)
+
+
+@_objects.get("/bindings/{binding_id}/conflicts", dependencies=[CAN_READ])
+async def get_conflicts(
+    service: Service, binding_id: BindingId, query: Annotated[ConflictQuery, Query()]
+) -> Page[ConflictView]:
+    """Return the fields on which a source disagrees with the owner. The destination is not contacted."""
+    row = await service.get_binding_row(binding_id)
+    conflicts = await list_conflicts(service.ledger, row, resolved=query.resolved)
+    return _paginate(conflicts, query, scope=["conflicts", binding_id, query.resolved])
+
+
+@_objects.get("/bindings/{binding_id}/not-converging", dependencies=[CAN_READ])
+async def get_not_converging(
+    service: Service, binding_id: BindingId, query: Annotated[Pagination, Query()]
+) -> Page[WriteView]:
+    """Return the fields to which the last three or more runs of a source wrote the same value."""
+    row = await service.get_binding_row(binding_id)
+    writes = await list_not_converging(service.ledger, row)
+    return _paginate(writes, query, scope=["not-converging", binding_id])
+
+
+@_objects.get("/bindings/{binding_id}/drift", dependencies=[CAN_AUDIT])
+async def get_drift(service: Service, binding_id: BindingId, query: Annotated[DriftQuery, Query()]) -> list[DriftView]:
+    """Compare every written object with the destination, which the server's settings must declare."""
+    row = await service.get_binding_row(binding_id)
+    return await service.drift.check(service.ledger, row, query.kind)
+
+
+def _parse_identity(text: str) -> dict[str, Any]:
+    reject_repeated_keys(text)
+    try:
+        identity = parse_json(text.encode())
+    except ValueError:
+        identity = None
+    if not isinstance(identity, dict) or not identity:
+        raise UsageError(
+            "The identity must be a valid JSON object with at least one field.",
+            next_action='pass an identity such as {"name":"red"}, as shown in the operations of a run',
+        )
+    return identity
+
+
+def _paginate(items: Sequence[T], query: Pagination, scope: Sequence[Any]) -> Page[T]:
+    start = 0
+    if query.cursor is not None:
+        (start,) = decode_cursor(query.cursor, scope, (int,))
+    end = start + query.limit
+    next_cursor = encode_cursor(scope, (end,)) if end < len(items) else None
+    return Page(items=list(items[start:end]), next=next_cursor)
+
+
+# Events, refused messages and verification. Events contain the destination's error messages, so they need an auditor.
+
+
+_audit = APIRouter(tags=["audit"], dependencies=[CAN_AUDIT])
+
+
+class EventView(View):
+    """A stored event. `body` is reproduced byte for byte."""
+
+    position: Position
+    event_id: str
+    kind: str
+    schema_version: int
+    run_id: str | None
+    operation_id: str | None
+    ordinal: int | None
+    attempt: int | None
+    writer_epoch: int | None
+    recorded_at: str = Field(examples=["2026-11-29T19:00:00.123456+00:00"])
+    prev_hash: Sha256
+    hash: Sha256
+    body: dict[str, Any]
+
+
+class EventsQuery(Pagination):
+    """Filters for the events of a binding."""
+
+    after: int = Field(default=0, ge=0, le=MAX_BIGINT, description="Start after this position.")
+
+
+class RunEventsQuery(EventsQuery):
+    """Filters for the events of a run."""
+
+    operation: str | None = Field(default=None, pattern=r"^op_[0-9a-f]{16}$", description="Only its outcomes.")
+
+
+@_audit.get("/bindings/{binding_id}/events", response_model=Page[EventView])
+async def list_events(service: Service, binding_id: BindingId, query: Annotated[EventsQuery, Query()]) -> Response:
+    """Return events in position order. To follow the log, poll with the last position received as `after`."""
+    await service.get_binding_row(binding_id)  # An unknown binding gives 404 instead of an empty page.
+    return await _respond_with_events(service, binding_id, query)
+
+
+@_audit.get("/bindings/{binding_id}/runs/{run_id}/events", response_model=Page[EventView])
+async def list_run_events(
+    service: Service, binding_id: BindingId, run_id: RunId, query: Annotated[RunEventsQuery, Query()]
+) -> Response:
+    """Return the events of a run, or of one of its operations, in position order."""
+    await service.get_run(binding_id, run_id)  # An unknown run gives 404 instead of an empty page.
+    return await _respond_with_events(service, binding_id, query, run_id, query.operation)
+
+
+@_audit.get("/bindings/{binding_id}/events/{position}", response_model=EventView)
+async def get_event(service: Service, binding_id: BindingId, position: EventPosition) -> Response:
+    """Return one event as stored."""
+    event = await service.get_event(binding_id, position)
+    return Response(_serialize_event(event), media_type="application/json")
+
+
+@_audit.get("/bindings/{binding_id}/events/{position}/body", response_model=dict[str, Any])
+async def get_event_body(service: Service, binding_id: BindingId, position: EventPosition) -> Response:
+    """Return the exact bytes of the body, which the event's hash covers."""
+    event = await service.get_event(binding_id, position)
+    return Response(event.body, media_type="application/json")
+
+
+@_audit.get("/refused-messages")
+async def list_refused_messages(service: Service, query: Annotated[Pagination, Query()]) -> Page[RefusedMessage]:
+    """Return the location, digest and reason of each refused Kafka message, newest first."""
+    scope = ["refused-messages"]
+    before = decode_cursor(query.cursor, scope, (datetime, str, int, int)) if query.cursor else None
+    messages = await service.ledger.list_refused_messages(before=before, limit=query.limit + 1)
+    return build_page(
+        messages, query.limit, scope, lambda item: (item.recorded_at, item.topic, item.partition, item.offset)
+    )
+
+
+@_audit.post("/bindings/{binding_id}/verify")
+async def verify_binding(service: Service, binding_id: BindingId) -> VerifyReport:
+    """Return the report of `apply-ledger verify`. The status is 200 even if the report has problems."""
+    return await service.verify(binding_id)
+
+
+async def _respond_with_events(
+    service: WebService,
+    binding_id: int,
+    query: EventsQuery,
+    run_id: str | None = None,
+    operation_id: str | None = None,
+) -> Response:
+    scope = ["events", binding_id, run_id, operation_id]
+    after = query.after
+    if query.cursor:
+        after = max(after, decode_cursor(query.cursor, scope, (int,))[0])
+    events = await service.ledger.list_events(
+        binding_id, after=after, until=None, limit=query.limit + 1, run_id=run_id, operation_id=operation_id
+    )
+    page = build_page(events, query.limit, scope, lambda event: (event.position,))
+    items = ",".join(_serialize_event(event) for event in page.items)
+    return Response('{"items":[' + items + '],"next":' + json.dumps(page.next) + "}", media_type="application/json")
+
+
+def _serialize_event(event: StoredEvent) -> str:
+    """Return an event as JSON in the shape of ``EventView``.
+
+    The body is inserted verbatim, because parsing and serializing it could change the format of numbers.
+    """
+    head = {
+        "position": event.position,
+        "event_id": str(event.event_id),
+        "kind": event.kind,
+        "schema_version": event.schema_version,
+        "run_id": event.run_id,
+        "operation_id": event.operation_id,
+        "ordinal": event.ordinal,
+        "attempt": event.attempt,
+        "writer_epoch": event.writer_epoch,
+        "recorded_at": format_utc(event.recorded_at.astimezone(UTC)),
+        "prev_hash": event.prev_hash.hex(),
+        "hash": event.hash.hex(),
+    }
+    text = json.dumps(head, ensure_ascii=False, separators=(",", ":"))
+    return text.removesuffix("}") + ',"body":' + event.body.decode() + "}"
+
+
+# Commands. All of them are safe to retry.
+
+
+_commands = APIRouter(tags=["commands"])
+
+IdempotencyKey = Annotated[
+    str | None,
+    Header(
+        pattern=r"^[\x21-\x7e]{1,255}$",
+        description="Repeating a request with the same key has no effect. Reusing the key otherwise returns 409.",
+    ),
+]
+Traceparent = Annotated[str, Header(description="A W3C trace context to store with the run.")]
+
+_RUN = "/bindings/{binding_id}/runs/{run_id}"
+_TRACEPARENT = re.compile(r"00-(?!0{32})[0-9a-f]{32}-(?!0{16})[0-9a-f]{16}-[0-9a-f]{2}", re.ASCII)
+
+
+@_commands.post("/commits", status_code=202, dependencies=[CAN_OPERATE])
+async def commit_plan(
+    service: Service, caller: CurrentCaller, body: CommitRequest, response: Response, traceparent: Traceparent = ""
+) -> Receipt:
+    """Queue a reviewed plan, like `apply-ledger commit`. Committing the same run again has no effect."""
+    # The W3C specification requires that an invalid trace context is ignored.
+    context = service.act_as(caller, traceparent if _TRACEPARENT.fullmatch(traceparent) else None)
+    receipt = await body.submit(context)
+    if receipt.binding_id is not None:
+        response.headers["Location"] = f"/api/v1/bindings/{receipt.binding_id}/runs/{receipt.run_id}"
+    return receipt
+
+
+@_commands.post(f"{_RUN}/resume", status_code=202, dependencies=[CAN_OPERATE])
+async def resume_run(
+    service: Service,
+    caller: CurrentCaller,
+    binding_id: BindingId,
+    run_id: RunId,
+    body: ResumeRequest,
+    idempotency_key: IdempotencyKey = None,
+) -> Receipt:
+    """Continue from the first operation that has not succeeded, like `apply-ledger resume --no-wait`."""
+    command_id = derive_command_id(caller.token_id, idempotency_key)
+    return await submit.resume_run(
+        service.act_as(caller), run_id, **dict(body), target=Target(binding_id=binding_id), command_id=command_id
+    )
+
+
+@_commands.post(f"{_RUN}/stop", status_code=202, dependencies=[CAN_OPERATE])
+async def stop_run(
+    service: Service,
+    caller: CurrentCaller,
+    binding_id: BindingId,
+    run_id: RunId,
+    body: StopRequest,
+    idempotency_key: IdempotencyKey = None,
+) -> Receipt:
+    """Stop after the operation in flight, like `apply-ledger stop`. Completed writes are not undone."""
+    command_id = derive_command_id(caller.token_id, idempotency_key)
+    return await submit.stop_run(
+        service.act_as(caller), run_id, **dict(body), target=Target(binding_id=binding_id), command_id=command_id
+    )
+
+
+@_commands.post(f"{_RUN}/approve", dependencies=[CAN_DECIDE])
+async def approve_plan(
+    service: Service, caller: CurrentCaller, binding_id: BindingId, run_id: RunId, body: DecisionRequest
+) -> Approval:
+    """Queue a waiting plan, or lift a rejection. Under an approval rule, only another person's approver token can."""
+    return await decisions.approve_plan(
+        service.act_as(caller), run_id, **dict(body), token=caller.secret, target=Target(binding_id=binding_id)
+    )
+
+
+@_commands.post(f"{_RUN}/reject", dependencies=[CAN_DECIDE])
+async def reject_plan(
+    service: Service, caller: CurrentCaller, binding_id: BindingId, run_id: RunId, body: RejectionRequest
+) -> Approval:
+    """Reject a waiting plan or some of its changes. The others go on waiting as the run in `remainder`."""
+    return await decisions.reject_plan(
+        service.act_as(caller), run_id, **dict(body), token=caller.secret, target=Target(binding_id=binding_id)
+    )
+
+
+@_commands.post("/syncs/{name}/trigger", status_code=202, dependencies=[CAN_TRIGGER])
+async def trigger_sync(service: Service, caller: CurrentCaller, name: SyncName) -> dict[str, str]:
+    """Ask a worker for a pass. A body, such as that of a webhook, is ignored. A paused sync returns 409."""
+    await schedules.trigger_sync(service.act_as(caller), name, retry=caller.has(Permission.OPERATE))
+    return {"triggered": name}
+
+
+@_commands.post("/syncs/{name}/pause", dependencies=[CAN_OPERATE])
+async def pause_sync(
+    service: Service, caller: CurrentCaller, name: SyncName, body: PauseRequest | None = None
+) -> SyncStatus:
+    """Stop scheduling a sync. A committed run continues."""
+    return await schedules.pause_sync(service.act_as(caller), name, reason=body.reason if body else "")
+
+
+@_commands.post("/syncs/{name}/unpause", dependencies=[CAN_OPERATE])
+async def unpause_sync(service: Service, caller: CurrentCaller, name: SyncName) -> SyncStatus:
+    """Schedule a sync again. If it has missed any passes, one starts now."""
+    return await schedules.unpause_sync(service.act_as(caller), name)
+
+
+# Probes. They are public, so they give no details of an error.
+
+
+_health = APIRouter(tags=["status"])
+
+
+class Readiness(BaseModel):
+    """The result of the readiness check."""
+
+    ok: bool
+    checks: dict[str, str] = Field(examples=[{"database": "ok", "projections": "ok"}])
+
+
+@_health.get("/healthz")
+async def check_liveness() -> dict[str, bool]:
+    """Report that the process is running, without checking its dependencies."""
+    return {"ok": True}
+
+
+@_health.get("/readyz", responses={503: {"model": Readiness}})
+async def check_readiness(request: Request, response: Response) -> Readiness:
+    """Check the database and the projections."""
+    service = get_service(request)
+    checks = {
+        "database": await _check(service.ledger.get_projection_lags()),
+        "projections": await _check(service.projector.catch_up()),
+    }
+    is_ready = all(result == "ok" for result in checks.values())
+    if not is_ready:
+        response.status_code = 503
+    return Readiness(ok=is_ready, checks=checks)
+
+
+async def _check(call: Awaitable[object]) -> str:
+    try:
+        await call
+    except ApplyLedgerError as exc:
+        return exc.code
+    return "ok"
+
+
+# The router. Routes must be defined before it includes them.
+
+
+_PROBLEM_CONTENT = {MEDIA_TYPE: {"schema": {"$ref": "#/components/schemas/ProblemDetails"}}}
+
+_v1 = APIRouter(
+    prefix="/api/v1",
+    dependencies=[Depends(authenticate_api)],
+    responses={"default": {"model": ProblemDetails, "description": "An error", "content": _PROBLEM_CONTENT}},
+)
+
+
+@_v1.get("/openapi.json", dependencies=[CAN_READ], tags=["status"])
+async def get_openapi_document(request: Request) -> dict[str, Any]:
+    """Describe every endpoint with its parameters and responses."""
+    document: dict[str, Any] = request.app.openapi()
+    return document
+
+
+_v1.include_router(_runs)
+_v1.include_router(_objects)
+_v1.include_router(_audit)
+_v1.include_router(_commands)
+
+router = APIRouter()
+router.include_router(_v1)
+router.include_router(_health)
