@@ -189,7 +189,7 @@ MUTANTS = (
     ),
     Mutant(
         "init does not rename what Infrahub already has",
-        "producers/scaffold/twins.py",
+        "producers/scaffold/entries.py",
         "entry.table.qualifies_all and existing.keys().isdisjoint(names)",
         "entry.table.qualifies_all",
         "tests/scaffold/test_mapping.py::test_qualifying_never_creates_an_object_again",
@@ -455,7 +455,7 @@ MUTANTS = (
     ),
     Mutant(
         "A derived object does not follow the id of a row",
-        "producers/planner/merge.py",
+        "producers/planner/references.py",
         "    _drop_borrowed_row_ids(list(groups.values()))",
         "    pass",
         "tests/mapping/test_derived_objects.py::test_derived_object_does_not_follow_the_id_of_a_row",

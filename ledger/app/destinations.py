@@ -30,14 +30,9 @@ from ledger.infrahub.settings import InfrahubSettings
 from ledger.ownership import resolve_precedence
 from ledger.store.errors import LedgerUnavailableError
 from ledger.store.log import UNREGISTERED_ID, BindingRow
-from producers.config.binding import (
-    ADDRESS_VARIABLES,
-    BRANCH_VARIABLE,
-    resolve_binding,
-    resolve_file_token,
-)
 from producers.config.loader import load_configuration
 from producers.config.model import SyncConfiguration
+from producers.config.settings import ADDRESS_VARIABLES, BRANCH_VARIABLE, resolve_binding, resolve_file_token
 from producers.sources.context import InfrahubConnector, InfrahubSourceSettings
 
 

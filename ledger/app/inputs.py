@@ -21,8 +21,8 @@ from ledger.core.binding import DestinationBinding, normalise_url
 from ledger.core.errors import ConfigurationError, UsageError
 from ledger.events.commit import SourceName
 from ledger.infrahub.settings import InfrahubSettings
-from producers.config.binding import resolve_file_token
 from producers.config.loader import LoadedConfiguration, load_configuration
+from producers.config.settings import resolve_file_token
 from producers.planner.request import PlanOptions
 
 _DOCUMENT_OPTIONS = (

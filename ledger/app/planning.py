@@ -52,9 +52,9 @@ from ledger.store.ledger import Ledger
 from ledger.store.log import BindingRow
 from producers.config.loader import LoadedConfiguration
 from producers.documents.parser import parse_document
+from producers.documents.planning import make_document_plan
 from producers.documents.reader import is_stream, read_files
 from producers.documents.snapshot import Snapshot, take_snapshot
-from producers.planner.document import make_document_plan
 from producers.planner.request import LedgerState, PlanOptions, PlanRequest
 from producers.planner.run import PlannedRun, open_run, reduce_gc_frequency
 from producers.planner.sync import make_plan

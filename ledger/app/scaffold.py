@@ -22,10 +22,10 @@ from producers.config.model import SyncConfiguration
 from producers.config.settings import find_secret_settings
 from producers.planner.extract.mapping import CompiledMapping
 from producers.scaffold.catalog import KNOWN_SOURCES, load_catalog
-from producers.scaffold.inventory import Inventory
 from producers.scaffold.pipeline import Scaffold, build_scaffold
 from producers.scaffold.report import Report, build_report, read_objects
 from producers.scaffold.schema import Schema
+from producers.scaffold.tables import Inventory
 from producers.sources import Source, close_source, get_location, open_source
 from producers.sources.context import SourceContext
 

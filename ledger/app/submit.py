@@ -32,7 +32,7 @@ from ledger.store import inbox
 from ledger.store.ledger import Ledger
 from ledger.store.log import BindingRow
 from producers.commit import build_commit, store_run
-from producers.config.binding import BRANCH_VARIABLE
+from producers.config.settings import BRANCH_VARIABLE
 
 _UNSTORABLE = re.compile("[\0\ud800-\udfff]")
 """NUL, and the surrogates that stand for bytes that are not UTF-8. PostgreSQL stores neither."""

@@ -15,7 +15,7 @@ from typing import Any
 from ledger.core.errors import Finding
 from ledger.core.schema import TEMPLATE_FIELD, DestinationSchema, Kind
 from ledger.plan.model import RemovedObject
-from producers.documents.graph import Fields, Graph, encode
+from producers.documents.graph import Fields, Graph, TemplateCopies, encode
 from producers.documents.model import (
     ClientId,
     Entry,
@@ -26,7 +26,6 @@ from producers.documents.model import (
     Reference,
     find_default_key,
 )
-from producers.documents.templates import TemplateCopies
 from producers.errors import InvalidRowError, PlanningError, UnresolvedReferenceError
 from producers.planner.checks import MAX_LISTED_ROWS
 from producers.planner.declared import DeclaredObject

@@ -25,12 +25,12 @@ from ledger.plan.coverage import CoverageLine, FieldConflict
 from ledger.plan.holds import Hold
 from ledger.plan.model import PlannedOperation, group_steps, merge_steps
 from ledger.plan.split import PlanContent
+from producers.planner.dependencies import list_constraints
 from producers.planner.diff import build_operation, list_changed_fields
 from producers.planner.extract.records import ObjectRef
 from producers.planner.model import ComputedPlan, Context, DesiredObject, End, Matches
 from producers.planner.ownership import Resolution
-from producers.planner.skipped_nodes import find_skipped_nodes
-from producers.planner.unique_values import list_constraints
+from producers.planner.skipped import find_skipped_nodes
 
 
 class _WantedChange(NamedTuple):

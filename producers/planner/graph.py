@@ -33,12 +33,11 @@ from ledger.plan.describe import is_reference
 from ledger.plan.model import PlannedOperation
 from ledger.plan.validation.attribute_values import check_value
 from producers.planner.deletes import DeletePlan
-from producers.planner.dependencies import Dependencies, Dependency
+from producers.planner.dependencies import Dependencies, Dependency, UniqueValue, UniqueValues
 from producers.planner.diff import RecordedDelete, build_operation
 from producers.planner.extract.records import ObjectRef
 from producers.planner.model import Context, Draft, Matches, Need
 from producers.planner.tiers import Edge, Graph, Tiers, assign_tiers, follow_positions
-from producers.planner.unique_values import UniqueValue, UniqueValues
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,24 +1,41 @@
 """Guards hold the changes that are valid, but look like an accident at the source (ADR 0036).
 
-A guard compares the plan with what the ledger knows about this destination, and keeps no state of its own. One that
-has nothing to hold says nothing. The matcher has two more guards, for renames and for keys that look alike.
+A guard compares the plan with what the ledger knows about this destination, and keeps no state of its own.
+
+* :func:`find_holds` judges a finished plan, above all its deletes.
+* :func:`hold_similar_keys` judges new keys while rows are matched. So does the guard in ``renames``.
+* After a change of the address, the token, a filter or a key, a row can be missing merely because it is hidden. Every
+  plan of a sync therefore records *fingerprints* of those settings, to be compared with those of the last applied plan.
 """
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+import hashlib
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Sized
+from typing import Any
 
 from diffsync.enum import DiffSyncFlags
 
+from ledger.core.text import remove_invisible
+from ledger.plan.canonical import canonical_json_text, config_version
 from ledger.plan.holds import Hold
 from ledger.plan.model import PlannedOperation
 from ledger.plan.split import PlanContent
-from producers.config.model import SyncConfiguration
+from producers.config.loader import LoadedConfiguration
+from producers.config.model import EntryTable, SyncConfiguration
+from producers.config.settings import find_secret_settings, list_secrets
 from producers.errors import PlanningError
-from producers.planner.extract.records import Node
-from producers.planner.model import Context, Matches
+from producers.planner.extract.mapping import CompiledMapping
+from producers.planner.extract.records import Node, ObjectRef
+from producers.planner.model import Context, Matches, Row
+from producers.planner.problems import Problems
 from producers.planner.request import LedgerState
+from producers.sources.http import PAGING_SETTINGS
+
+_FINGERPRINT_BYTES = 4
+_CONNECTION_SETTINGS = ("timeout", "attempts", "page_size", "verify_ssl", "ca_file", *PAGING_SETTINGS)
+"""The settings that change how rows are fetched, but not which."""
 
 
 def find_holds(context: Context, content: PlanContent) -> list[tuple[str, Hold]]:
@@ -141,3 +158,135 @@ def require_prunable(ledger: LedgerState, config: SyncConfiguration) -> None:
     if config.flags & DiffSyncFlags.SKIP_UNMATCHED_DST:
         message = f"{refusal}: diffsync_flags tells it to ignore objects without a row."
         raise PlanningError(message, next_action="remove that flag, or --prune")
+
+
+# Keys that look alike
+
+
+def hold_similar_keys(context: Context, rows: Iterable[Row], problems: Problems) -> None:
+    """Hold each of the created or renamed ``rows`` whose key looks like another, and the delete of that other node.
+
+    Keys that differ only in invisible characters, such as a space at the end, are nearly always pasting errors.
+    """
+    by_kind: dict[str, list[Row]] = defaultdict(list)
+    for row in rows:
+        if not context.destination.find(row.ref):  # Otherwise the key only passes to another object.
+            by_kind[row.kind].append(row)
+    for kind, new_rows in by_kind.items():
+        _hold_in_kind(context, kind, new_rows, problems)
+
+
+def _hold_in_kind(context: Context, kind: str, rows: Sequence[Row], problems: Problems) -> None:
+    existing = [node.ref for node in context.destination.get_nodes(kind) if node.ref is not None]
+    spellings: dict[str, list[ObjectRef]] = defaultdict(list)  # By the text of the key as it looks.
+    for ref in (*existing, *(row.ref for row in rows)):
+        spellings[_get_visible_text(ref)].append(ref)
+
+    reason = f"a new key of {kind} differs from another one only in invisible characters"
+    hold = Hold(cause="similar_key", reason=reason)
+    for row in rows:
+        visible = _get_visible_text(row.ref)
+        others = [ref for ref in spellings[visible] if ref != row.ref]
+        nodes = [node for ref in others for node in context.destination.find(ref)]
+        # Of two new keys that look alike, the one without invisible characters is taken to be right.
+        has_invisible = visible != row.ref.text
+        if nodes or (others and has_invisible):
+            problems.hold(row.record, hold)
+        for node in nodes:
+            problems.hold_delete(node.id, hold)
+
+
+def _get_visible_text(ref: ObjectRef) -> str:
+    """Return the text of an identity without invisible characters in its attributes. Peers have their own check."""
+    visible = {name: remove_invisible(part) if isinstance(part, str) else part for name, part in ref.identity.items()}
+    return ref.text if visible == ref.identity else canonical_json_text(visible)
+
+
+# Fingerprints of the settings
+
+
+def compute_fingerprints(
+    loaded: LoadedConfiguration, settings: Mapping[str, Any], mapping: CompiledMapping
+) -> dict[str, str]:
+    """Return the fingerprints, each under the name by which messages refer to it.
+
+    Changing a name, or how a fingerprint is computed, counts as a change of every sync.
+
+    Args:
+        loaded: The sync's configuration.
+        settings: The source's settings, including those that come from the environment.
+        mapping: The compiled mapping, which knows the identifiers that the file leaves to the schema.
+    """
+    config = loaded.config
+    address = _select_address_settings(settings)
+    if "directory" in address:
+        # Exports often arrive in dated folders, which each run names with --source-setting or a variable. They are
+        # still the same source, so only an edit of the file is a new address.
+        written = loaded.document["source"].get("settings") or {}
+        address["directory"] = str(written.get("directory"))
+    kinds = sorted(f"{entry.name} {entry.mapping}" for entry in config.schema_mapping)
+    keys = sorted(_describe_key(entry, mapping) for entry in config.schema_mapping)
+    return {
+        "address": _hash_value([config.source.name, address]),
+        "filters": _hash_value(_list_filters(config, settings)),
+        "key mapping": _hash_value(keys),
+        "mapped kinds": _hash_value(kinds),
+        "token": _hash_token(settings, salt=config.name),
+        "user": _hash_value(str(settings.get("username") or "")),
+    }
+
+
+def compute_issuer(location: str) -> str:
+    """Return the fingerprint of the URL or directory that was actually read, which is recorded with row ids."""
+    return _hash_value(location)
+
+
+def _select_address_settings(settings: Mapping[str, Any]) -> dict[str, str]:
+    """Return the settings that say where the rows are. A plug-in's unknown setting counts, to be safe."""
+    ignored = {*_CONNECTION_SETTINGS, *find_secret_settings(settings), "username", "params"}
+    return {name: str(value) for name, value in settings.items() if _is_set(value) and name not in ignored}
+
+
+def _is_set(value: Any) -> bool:
+    """Return whether a setting is neither null nor empty. False and 0 are values, and can hide rows."""
+    if isinstance(value, Sized):
+        return len(value) > 0
+    return value is not None
+
+
+def _list_filters(config: SyncConfiguration, settings: Mapping[str, Any]) -> list[str]:
+    """Return the query parameters of the source and the filters of the mapping, as sorted text."""
+    params = dict(settings.get("params") or {})
+    filters = [f"{name}={value}" for name, value in params.items()]
+    for entry in config.schema_mapping:
+        filters += [f"{entry.name} {entry.mapping} {condition}" for condition in entry.filters]
+    return sorted(filters)
+
+
+def _describe_key(entry: EntryTable, mapping: CompiledMapping) -> list[str]:
+    """Return the identifiers of an entry with the columns and constants behind them, and the transforms of those."""
+    identifiers = mapping.kinds[entry.name].identifiers
+    fields = [field for field in entry.fields if field.name in identifiers]
+    description = [entry.name, *sorted(f"{field.name} {field.mapping} {field.static!r}" for field in fields)]
+    inputs = [field.mapping or "" for field in fields]
+    for transform in reversed(entry.transforms):  # A transform can use the result of an earlier one.
+        may_feed_key = any(transform.field in text for text in inputs)  # A search in the text, which is not parsed.
+        if may_feed_key:
+            inputs.append(transform.expression)
+            description.append(f"{transform.field} {transform.expression}")
+    return description
+
+
+def _hash_value(value: Any) -> str:
+    hex_digest = config_version({"value": value})
+    return hex_digest[: 2 * _FINGERPRINT_BYTES]
+
+
+def _hash_token(settings: Mapping[str, Any], *, salt: str) -> str:
+    """Return a fingerprint of the tokens. A new token may see other rows, whereas a new password sees the same.
+
+    Plans are stored and shown, so the hash is salted, slow to compute and too short to identify a token (G12).
+    """
+    tokens = sorted(list_secrets({name: value for name, value in settings.items() if name != "password"}))
+    key = hashlib.scrypt(repr(tokens).encode(), salt=salt.encode(), n=2**12, r=8, p=1, dklen=_FINGERPRINT_BYTES)
+    return key.hex()

@@ -24,12 +24,12 @@ from ledger.plan.canonical import canonical_json_text
 from ledger.plan.validation.keying import get_candidate_keys
 from producers.errors import PlanningError
 from producers.planner.extract.records import Node, SourceRecord
+from producers.planner.guards import hold_similar_keys
 from producers.planner.model import Context, Matches, Row, encode_node_field, encode_peer_ids
 from producers.planner.problems import Problems
 from producers.planner.references import SourceRows
 from producers.planner.renames import Rename, find_rebound_rows, hold_doubtful_renames
-from producers.planner.similar_keys import hold_similar_keys
-from producers.planner.skipped_nodes import find_reserved_nodes
+from producers.planner.skipped import find_reserved_nodes
 
 _Fields = tuple[str, ...]
 _NodesByValues = dict[tuple[str, ...], list[Node]]

@@ -14,18 +14,15 @@ from dataclasses import dataclass
 from ledger.plan.model import PlannedOperation
 from producers.errors import InvalidRowError
 from producers.planner.checks import check_collisions, warn_about_lookalikes
-from producers.planner.deletes import DeletePlan
+from producers.planner.deletes import DeletePlan, Prune, plan_prune, prepare_prune
 from producers.planner.dependencies import Dependencies, find_dependencies
 from producers.planner.diff import Diff, RecordedDelete
 from producers.planner.extract.records import ObjectRef
 from producers.planner.graph import Ordering, order_operations
 from producers.planner.model import Context, Draft, Matches, Need, Row
 from producers.planner.needs import list_referrer_needs
-from producers.planner.optional_links import explain_unreachable, is_unreachable
-from producers.planner.problems import Problems
-from producers.planner.prune import Prune, plan_prune, prepare_prune
-from producers.planner.root_causes import get_blocked_delete_cause
-from producers.planner.skipped_nodes import find_skipped_nodes
+from producers.planner.problems import Problems, get_blocked_delete_cause
+from producers.planner.skipped import explain_unreachable, find_skipped_nodes, is_unreachable
 
 _RowField = tuple[Row, str]
 """A row and the name of one of its fields."""

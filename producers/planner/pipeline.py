@@ -14,14 +14,13 @@ from producers.planner.diff import Diff, compute_diff
 from producers.planner.drift import block_default_only_rows, keep_edits, report_undone_edits
 from producers.planner.extract.records import SourceRecord
 from producers.planner.match import match_rows
-from producers.planner.merge import merge_identical_rows
 from producers.planner.model import ComputedPlan, Context, Matches
 from producers.planner.needs import list_first_delete_needs
-from producers.planner.optional_links import drop_unreachable_peers
 from producers.planner.order import order_changes
 from producers.planner.ownership import Resolution, resolve_ownership
 from producers.planner.problems import Problems
-from producers.planner.references import resolve_references
+from producers.planner.references import merge_identical_rows, resolve_references
+from producers.planner.skipped import drop_unreachable_peers
 from producers.planner.templates import check_templated_creates, check_unlisted_copies
 
 

@@ -19,8 +19,8 @@ from ledger.plan.model import PlannedOperation, is_placeholder
 from ledger.plan.split import PlanContent, find_dependants
 from ledger.retries import Attempts, FailedWrite, UnstableWrite, build_repeat_key
 from producers.errors import NotConvergingError
+from producers.planner.problems import Occurrence
 from producers.planner.request import PlanRequest
-from producers.planner.root_causes import Occurrence
 
 _Item = TypeVar("_Item", PlannedOperation, CoverageLine)
 

@@ -29,17 +29,15 @@ from producers.cache import CachePolicy, FullReadRequiredError, ReadMode
 from producers.config.model import FULL_RESYNC_EVERY
 from producers.planner.claim_index import ClaimIndex
 from producers.planner.decisions import group_by_run
-from producers.planner.explanations import explain_selection
 from producers.planner.extract.cache import CachingReader
 from producers.planner.extract.destination import DestinationSide
 from producers.planner.extract.mapping import CompiledMapping, compute_schema_hash
 from producers.planner.lineage import mark_branch_agnostic, mark_protected
 from producers.planner.model import ComputedPlan, Context
 from producers.planner.needs import record_needs
-from producers.planner.progress import ProgressReporter
-from producers.planner.request import PlanRequest
-from producers.planner.root_causes import list_problems, require_no_conflicts
-from producers.planner.selection import Selection
+from producers.planner.problems import list_problems, require_no_conflicts
+from producers.planner.request import PlanRequest, ProgressReporter
+from producers.planner.selection import Selection, explain_selection
 from producers.planner.templates import order_after_templates
 from producers.planner.triage import PlanPart, triage_changes
 from producers.run_directory import (

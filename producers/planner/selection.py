@@ -1,23 +1,39 @@
 """``--only``: the part of a full plan that concerns some kinds and named objects.
 
-The pipeline plans every object and the guards judge all of it. Only then is the plan narrowed to the selected changes
-and those that they need. ``object_names`` finds the named objects, and ``explanations`` reports on them.
+The pipeline plans every object and the guards judge all of it. Only then does a :class:`Selection` narrow the plan to
+the selected changes and those that they need. Each value of ``--only`` is a *term*: a kind, or the name of an object.
+:func:`find_named_objects` finds the objects of a term, and :func:`explain_selection` reports on them.
 """
 
 from __future__ import annotations
 
-from collections.abc import Set
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence, Set
 from dataclasses import replace
+from typing import TYPE_CHECKING, NamedTuple
 
 from ledger.approvals import HeldChange
+from ledger.core.errors import UsageError
+from ledger.core.text import escape_text, shorten_text, with_close_match
+from ledger.plan.canonical import canonical_operation_id
 from ledger.plan.claims import ClaimChange
 from ledger.plan.coverage import CoverageLine
-from ledger.plan.describe import format_object
+from ledger.plan.describe import format_name, format_object, list_spellings, quote_object
+from ledger.plan.holds import Hold
 from ledger.plan.model import collect_removed
+from ledger.plan.selected import SelectedObject, SelectedOutcome
 from ledger.plan.split import PlanContent, find_dependants, find_needed, skip_changes
+from producers.planner.coverage import SOURCE_ID, get_source_id
 from producers.planner.decisions import Earlier
+from producers.planner.extract.records import UNKNOWN_PART, ExcludedRow, SourceRecord
 from producers.planner.model import ComputedPlan, Context, Matches
-from producers.planner.object_names import find_named_objects, get_line_key
+
+if TYPE_CHECKING:  # That module imports this one.
+    from producers.planner.triage import PlanPart
+
+_SEPARATOR = " / "
+
+_Verdict = tuple[SelectedOutcome, str]
 
 
 class Selection:
@@ -155,3 +171,221 @@ class Selection:
     def has_change(self, change: HeldChange) -> bool:
         """Return whether the object of an earlier change is selected."""
         return self._has(change.operation.kind, change.target)
+
+
+# Finding the objects that a user names
+
+
+class NamedObject(NamedTuple):
+    """An object under one of its names. A node that is being renamed has two.
+
+    Attributes:
+        name: As ``format_name`` gives it. ``UNKNOWN_PART`` stands for a parent whose name cannot be told.
+        keys: The results of :func:`get_line_key` for the lines that it can have. The first is its target.
+        record: Its row, unless it has none or that is ``excluded``.
+    """
+
+    kind: str
+    name: str
+    keys: tuple[str, ...] = ()
+    node_id: str | None = None
+    record: SourceRecord | None = None
+    excluded: ExcludedRow | None = None
+
+
+def get_line_key(line: CoverageLine) -> str:
+    """Return the node id of a line's object, or else the id of its create, or else its place in the source."""
+    if line.destination_id is not None:
+        return line.destination_id
+    if SOURCE_ID in line.identity:
+        return f"{line.entry_index}:{line.identity[SOURCE_ID]}"
+    return line.operation_id or canonical_operation_id("create", line.kind, line.identity)
+
+
+def find_named_objects(context: Context, matches: Matches, terms: Sequence[str]) -> dict[str, list[NamedObject]]:
+    """Return the objects that each term names, such as ``sw1 / eth0``, ``DcimDevice sw1`` or a node id.
+
+    Objects of the same kind and name are found together, such as a new one and the one that it replaces.
+
+    Raises:
+        UsageError: A term fits several unrelated objects.
+    """
+    if not terms:
+        return {}
+    whole: dict[str, list[NamedObject]] = defaultdict(list)
+    by_last_part: dict[str, list[NamedObject]] = defaultdict(list)
+    for item in iter_objects(context, matches):
+        for spelling in {*list_spellings(item.kind, item.name), *item.keys[:1]}:
+            whole[spelling].append(item)
+        by_last_part[_get_last_part(item.name)].append(item)
+
+    found = {}
+    for term in terms:
+        kind, _, name = term.partition(" ")
+        if kind in context.schema.kinds:
+            kinds = context.schema.concrete_kinds(kind)
+            similar = [item for item in by_last_part[_get_last_part(name)] if item.kind in kinds]
+        else:
+            name, similar = term, by_last_part[_get_last_part(term)]
+        found[term] = _choose_objects(term, whole.get(term) or _match_in_part(name, similar))
+    return found
+
+
+def iter_objects(context: Context, matches: Matches) -> Iterator[NamedObject]:
+    """Yield every object of both sides under each of its names."""
+    for row in matches.rows:
+        node = matches.get_node(row)
+        name = format_name(row.ref.identity)
+        if node is not None:
+            yield NamedObject(row.kind, name, (node.id,), node.id, row.record)
+        else:
+            create_id = canonical_operation_id("create", row.kind, row.ref.identity)
+            yield NamedObject(row.kind, name, (create_id, _get_record_key(row.record)), record=row.record)
+    for record in matches.unidentified:
+        identifiers = context.mapping.kinds[record.kind].identifiers
+        values = {name: record.values[name] for name in identifiers if name in record.values}
+        name = UNKNOWN_PART + _SEPARATOR + format_name(values)
+        yield NamedObject(record.kind, name, (_get_record_key(record),), record=record)
+    for node in context.destination.nodes.values():
+        own_row = matches.get_row(node.id)
+        if own_row is None or own_row.ref != node.ref:
+            name = format_name(node.identity or {"id": node.id})
+            yield NamedObject(node.kind, name, (node.id,), node.id, own_row.record if own_row else None)
+    records = [*matches.unidentified, *(row.record for row in matches.rows)]
+    selected = {(record.kind, record.entry.endpoint, record.row_number) for record in records}
+    for excluded in context.excluded_rows.values():
+        entry = excluded.entry
+        if (entry.kind, entry.endpoint, excluded.row_number) not in selected:  # By another entry of the kind.
+            yield NamedObject(entry.kind, excluded.name, excluded=excluded)
+
+
+def _get_record_key(record: SourceRecord) -> str:
+    return f"{record.entry.index}:{get_source_id(record)}"
+
+
+def _get_last_part(name: str) -> str:
+    return name.rpartition(_SEPARATOR)[2]
+
+
+def _match_in_part(name: str, objects: Sequence[NamedObject]) -> list[NamedObject]:
+    """Return the objects whose names end with ``name``. Failing that, those with an unknown parent that may have it."""
+    ending = _SEPARATOR + name
+    certain = [item for item in objects if (_SEPARATOR + item.name).endswith(ending)]
+    if certain:
+        return certain
+    incomplete = [item for item in objects if item.name.startswith(UNKNOWN_PART + _SEPARATOR)]
+    return [item for item in incomplete if ending.endswith(item.name.removeprefix(UNKNOWN_PART))]
+
+
+def _choose_objects(term: str, objects: Sequence[NamedObject]) -> list[NamedObject]:
+    """Return each object once, or raise ``UsageError`` if they have different kinds or names."""
+    mapped = {item.keys[0]: item for item in objects if item.keys}
+    choices = sorted({f"{item.kind} {item.name}" for item in mapped.values()})
+    if len(choices) > 1:
+        raise UsageError(
+            f"--only '{escape_text(term)}' fits {len(choices):,} objects.",
+            next_action=f"use one of these instead: {shorten_text(', '.join(map(repr, choices)), 500)}",
+        )
+    if any(item.record for item in mapped.values()):  # The entry of another kind may have excluded the same row.
+        return list(mapped.values())
+    excluded = {(item.kind, item.name, item.excluded.filter): item for item in objects if item.excluded}
+    return [*excluded.values(), *mapped.values()]
+
+
+# Explaining what the pass does about each named object
+
+
+def explain_selection(
+    context: Context, computed: ComputedPlan, selection: Selection, parts: Sequence[PlanPart]
+) -> list[SelectedObject]:
+    """Return the result for each named object, given the full plan and the ``parts`` that are saved."""
+    verdicts = _judge_cascades(computed, parts)
+    left_waiting = selection.find_left_waiting()
+    for part in parts:
+        for line in part.content.coverage:
+            key = get_line_key(line)
+            is_left_waiting = key in left_waiting and line.action == "skip"
+            verdicts[key] = ("held", line.reason or "") if is_left_waiting else _judge_line(line, part.holds)
+
+    results = []
+    for term, objects in selection.named.items():
+        results += [_explain_object(term, item, verdicts) for item in objects]
+        if not objects:
+            results.append(_explain_unknown(context, computed.matches, term))
+    return results + _explain_unmapped_kinds(context, computed)
+
+
+def _explain_unmapped_kinds(context: Context, computed: ComputedPlan) -> list[SelectedObject]:
+    mapped = {entry.kind for entry in context.mapping.entries}
+    mapped.update(line.kind for line in computed.coverage)  # A document needs no entry for what it deletes.
+    results = []
+    for term in context.options.only:
+        if term in context.schema.kinds and mapped.isdisjoint(context.schema.concrete_kinds(term)):
+            reason = "the source does not map this kind"
+            results.append(SelectedObject(term=term, label=term, outcome="unknown", reason=reason))
+    return results
+
+
+def _explain_object(term: str, item: NamedObject, verdicts: Mapping[str, _Verdict]) -> SelectedObject:
+    planned = [verdicts[key] for key in item.keys if key in verdicts]
+    verdict: _Verdict
+    if item.excluded is not None:
+        verdict = "filtered", f"its row is excluded by {item.excluded.describe_filter()}"
+    elif planned:
+        verdict = planned[0]
+    elif item.record is not None:
+        verdict = "unchanged", "its row asks for no change"
+    else:
+        verdict = "no_row", "the source has no row for it, and it stays"
+    label = quote_object(item.kind, item.name)
+    if item.record is not None:
+        label += f" ({item.record.location})"
+    return SelectedObject(term=term, label=label, node_id=item.node_id, outcome=verdict[0], reason=verdict[1])
+
+
+def _explain_unknown(context: Context, matches: Matches, term: str) -> SelectedObject:
+    has_kind = term.partition(" ")[0] in context.schema.kinds
+    known = {f"{item.kind} {item.name}" if has_kind else item.name for item in iter_objects(context, matches)}
+    suggestion = with_close_match(term, known.union(context.schema.kinds))
+    reason = f"neither the source nor the destination has a mapped object or a kind named {suggestion}"
+    return SelectedObject(term=term, label=term, outcome="unknown", reason=reason)
+
+
+def _judge_cascades(computed: ComputedPlan, parts: Sequence[PlanPart]) -> dict[str, _Verdict]:
+    """Return the verdict on each object that would be deleted along with another, and so has no line, by node id."""
+    outcomes: dict[str, SelectedOutcome] = {}
+    for part in parts:
+        outcomes.update(dict.fromkeys(part.content.targets, "held" if part.holds else "delete"))
+    verdicts: dict[str, _Verdict] = {}
+    for operation in computed.operations:
+        for member in (operation.cascade or ())[1:]:
+            reason = f"it is deleted only along with {format_object(operation.kind, operation.identity)}"
+            verdicts[member.id] = outcomes.get(operation.target, "skipped"), reason
+    return verdicts
+
+
+def _judge_line(line: CoverageLine, holds: Sequence[Hold]) -> _Verdict:
+    """Return the verdict on a line of a plan that has these ``holds``."""
+    if line.action == "none":
+        return "unchanged", line.reason or "its row and its node agree"
+    if line.action == "skip":
+        if line.problem or line.blocker:
+            return "problem", line.reason or ""
+        has_conflict = any(conflict.is_lost for conflict in line.conflicts)
+        return ("conflict" if has_conflict else "skipped"), line.reason or ""
+    if line.action == "remove" and line.differences:  # Only a recorded delete lists the observed values.
+        return "no_row", "the source has no row for it, so its delete is recorded but not executed"
+
+    outcome, description = _describe_change(line)
+    if holds:
+        reasons = " and ".join(hold.reason for hold in holds if hold.cause == line.hold)
+        return "held", f"its {outcome} waits, because {reasons or 'it needs another held change'}"
+    return outcome, f"{description}; {line.reason}" if line.reason else description
+
+
+def _describe_change(line: CoverageLine) -> _Verdict:
+    if line.action == "create":
+        return "create", "no node matches its row"
+    if line.action == "update":
+        return "update", f"its row differs in {', '.join(sorted(line.differences))}"
+    return "delete", "the source no longer has it"

@@ -28,13 +28,12 @@ from producers.planner.extract.destination import DestinationSide
 from producers.planner.extract.loading import load_sides
 from producers.planner.extract.mapping import CompiledMapping, compile_mapping
 from producers.planner.extract.snapshots import SnapshotSet
-from producers.planner.fingerprints import compute_fingerprints, compute_issuer
-from producers.planner.guards import require_prunable
+from producers.planner.guards import compute_fingerprints, compute_issuer, require_prunable
 from producers.planner.lineage import resolve_lineage
 from producers.planner.model import Context, ReadCascades
 from producers.planner.pipeline import compute_plan
+from producers.planner.problems import require_valid_rows
 from producers.planner.request import PlanRequest
-from producers.planner.root_causes import require_valid_rows
 from producers.planner.run import PlannedRun, Run, open_run
 from producers.planner.selection import Selection
 from producers.sources import Source, close_source, get_location, open_configured_source

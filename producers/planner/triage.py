@@ -22,10 +22,10 @@ from producers.errors import PlanningError
 from producers.planner.decisions import Earlier, EarlierDecisions
 from producers.planner.guards import find_holds, select_fingerprints
 from producers.planner.model import ComputedPlan, Context, Matches
+from producers.planner.problems import Occurrence, group_occurrences
 from producers.planner.proposals import ProposalQueue
 from producers.planner.request import LedgerState, PlanRequest
 from producers.planner.retries import find_retries, postpone_retries
-from producers.planner.root_causes import Occurrence, group_occurrences
 from producers.planner.selection import Selection
 
 _Holds = Sequence[tuple[str, Hold]]

@@ -27,10 +27,10 @@ from producers.planner.extract.snapshots import SnapshotSet
 from producers.planner.extract.source import load_source
 from producers.planner.model import ComputedPlan, Context
 from producers.planner.pipeline import compute_plan
+from producers.planner.problems import list_problems
 from producers.planner.request import PlanOptions
-from producers.planner.root_causes import list_problems
 from producers.scaffold.draft import Row, has_data
-from producers.scaffold.inventory import Inventory
+from producers.scaffold.tables import Inventory
 from producers.sources.context import SourceContext
 
 

@@ -18,8 +18,8 @@ from ledger.infrahub.reader import InfrahubReader, open_reader
 from ledger.plan import read_saved_plan
 from producers.documents.model import DocumentRefusedError
 from producers.documents.parser import OPERATION_KEYS, parse_document
+from producers.documents.planning import make_document_plan
 from producers.documents.reader import DocumentFile
-from producers.planner.document import make_document_plan
 from tests.support.harness.pipeline import Pipeline
 from tests.support.plans.document_syntax import SCHEMA, SCHEMA_DOCUMENT, operation
 from tests.support.plans.planning import build_request

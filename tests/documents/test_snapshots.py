@@ -13,9 +13,9 @@ from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.infrahub.reader import open_reader
 from producers.documents.parser import parse_document
+from producers.documents.planning import make_document_plan
 from producers.documents.reader import DocumentFile
 from producers.documents.snapshot import Snapshot, take_snapshot
-from producers.planner.document import make_document_plan
 from producers.planner.request import LedgerState, PlanOptions, PlanRequest
 from producers.planner.run import PlannedRun
 from scripts.paths import ROOT

@@ -8,9 +8,8 @@ import pytest
 
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError, UsageError
-from producers.config.binding import resolve_binding, resolve_file_token
 from producers.config.model import SyncConfiguration
-from producers.config.settings import protect_settings
+from producers.config.settings import protect_settings, resolve_binding, resolve_file_token
 
 
 def _make_config(**settings: Any) -> SyncConfiguration:

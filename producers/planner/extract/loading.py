@@ -14,8 +14,7 @@ from producers.planner.extract.destination import DestinationSide, load_destinat
 from producers.planner.extract.mapping import CompiledMapping
 from producers.planner.extract.snapshots import SnapshotSet
 from producers.planner.extract.source import SourceSide, load_source
-from producers.planner.progress import ProgressReporter
-from producers.planner.request import Explainer
+from producers.planner.request import Explainer, ProgressReporter
 from producers.sources import Source
 
 

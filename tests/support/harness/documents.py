@@ -12,8 +12,8 @@ from ledger.events.commit import Policy
 from ledger.infrahub.reader import open_reader
 from producers.documents.model import DocumentRefusedError
 from producers.documents.parser import parse_document
+from producers.documents.planning import make_document_plan
 from producers.documents.reader import DocumentFile
-from producers.planner.document import make_document_plan
 from producers.planner.run import PlannedRun
 from tests.support.harness.lab import BY_NAME, NAME, Lab, is_settled
 from tests.support.plans.planning import build_request
