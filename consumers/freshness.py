@@ -23,15 +23,23 @@ from ledger.core.errors import Finding, RefusalError, Remedy
 from ledger.core.schema import PROFILES_FIELD, TEMPLATE_FIELD, DestinationSchema, Kind
 from ledger.events.catalog import Freshness
 from ledger.events.commit import FreshnessMode
-from ledger.events.refusals import StalePlanError
 from ledger.infrahub.cascades import DeleteGraph, Link, read_graph
-from ledger.infrahub.nodes import NodeLookup, get_pointers, is_readable, is_unset, iter_batches
-from ledger.infrahub.objects import NodeReader, ObservedObject, PeerPointer
+from ledger.infrahub.nodes import (
+    NodeLookup,
+    NodeReader,
+    ObservedObject,
+    PeerPointer,
+    get_pointers,
+    is_readable,
+    is_unset,
+    iter_batches,
+)
 from ledger.plan.canonical import Identity, canonical_operation_id, same_bytes
 from ledger.plan.describe import SecretFields, format_object, format_value, format_values, is_reference
+from ledger.plan.errors import StalePlanError
+from ledger.plan.keys import get_candidate_keys
 from ledger.plan.model import PlannedOperation, RemovedObject, collect_removed, group_steps, merge_steps
 from ledger.plan.read import PlanArtifact
-from ledger.plan.validation.keying import get_candidate_keys
 
 MAX_AGE = 30.0
 """The number of seconds after which the rest of a batch is checked again."""

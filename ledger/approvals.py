@@ -22,7 +22,9 @@ from ledger.core.errors import ConfigurationError
 from ledger.core.schema import DestinationSchema
 from ledger.core.text import format_count, shorten_text, with_close_match
 from ledger.events.catalog import (
+    ApprovalPolicy,
     ApprovalRequested,
+    ApprovalRules,
     PlanDecided,
     PlanNarrowed,
     PlanRefused,
@@ -32,12 +34,11 @@ from ledger.events.catalog import (
     StoredEvent,
 )
 from ledger.events.commit import Policy
-from ledger.events.policy import ApprovalPolicy, ApprovalRules
-from ledger.events.refusals import ProposalOpenError
 from ledger.plan.canonical import canonical_json_bytes, same_bytes
 from ledger.plan.claims import ClaimChange
-from ledger.plan.coverage import read_observed_values
-from ledger.plan.holds import Hold
+from ledger.plan.coverage import CoverageLine, read_observed_values
+from ledger.plan.errors import ProposalOpenError
+from ledger.plan.manifest import Hold
 from ledger.plan.model import PlannedOperation, collect_removed, group_steps, list_deletes, merge_steps
 from ledger.plan.read import PlanArtifact
 from ledger.plan.split import PlanContent
@@ -173,6 +174,35 @@ def has_changes(plan: PlanArtifact | PlanContent) -> bool:
 def list_forced_fields(plan: PlanArtifact | PlanContent) -> list[str]:
     """Return the fields that a plan takes from their owners, as ``node.field``. Admission refuses unlisted ones."""
     return sorted(f"{change.node}.{name}" for change in plan.claims or () for name in change.forced)
+
+
+# Branch-agnostic writes take effect on every branch at once, so they cannot be proposed and need a decision instead.
+
+AGNOSTIC_HOLD = Hold(
+    cause="branch_agnostic",
+    reason="it writes branch-agnostic data, and so goes to the default branch without a Proposed Change",
+)
+
+
+def find_agnostic_targets(
+    operations: Iterable[PlannedOperation], coverage: Iterable[CoverageLine], schema: DestinationSchema
+) -> set[str]:
+    """Return the targets of the changes that write an object of a branch-agnostic kind, or update such a field."""
+    # An update also sends the object's identity, so its line tells better what it changes.
+    changed = {line.target: line.differences for line in coverage if line.action == "update"}
+    targets = set()
+    for operation in operations:
+        if operation.is_recorded_delete:
+            continue
+        if any(schema.kinds[kind].is_branch_agnostic for kind in operation.affected_kinds):
+            targets.add(operation.target)
+        elif operation.action == "update" and operation.created_by is None:
+            kind = schema.kinds[operation.kind]
+            names = changed.get(operation.target, operation.field_values)
+            fields = (kind.attributes.get(name) or kind.relationships.get(name) for name in names)
+            if any(field is not None and field.is_branch_agnostic for field in fields):
+                targets.add(operation.target)
+    return targets
 
 
 # Fingerprints recognise the same change in different plans. A checksum cannot, because it also covers unchanged rows.

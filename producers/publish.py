@@ -6,7 +6,7 @@ from ledger.events.commit import PlanCommit
 from ledger.kafka.client import call_brokers, open_producer
 from ledger.kafka.messages import encode_commit
 from ledger.kafka.settings import KafkaSettings
-from ledger.store.intake import MessageLocation
+from ledger.store.inbox import MessageLocation
 
 
 async def publish_commit(settings: KafkaSettings, commit: PlanCommit) -> MessageLocation:

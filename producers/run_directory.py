@@ -22,8 +22,7 @@ from ledger.events.commit import LedgerPosition
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.files import generate_run_id, write_durably
 from ledger.plan.manifest import SourceSnapshotRecord
-from ledger.plan.problems import Problem
-from ledger.plan.selected import SelectedObject
+from ledger.plan.report import Problem, SelectedObject
 from producers.errors import RunDirectoryError, SyncBusyError
 
 CACHE_VARIABLE = "INFRAHUB_SYNC_CACHE_DIR"

@@ -287,7 +287,7 @@ MUTANTS = (
     ),
     Mutant(
         "An object without a key is never upserted",
-        "ledger/infrahub/write_surface.py",
+        "ledger/infrahub/destination.py",
         " or is_placeholder(operation.identity)",
         "",
         "tests/documents/test_snapshots.py::test_keyless_object_is_created_once_and_can_be_created_again",
@@ -574,7 +574,7 @@ MUTANTS = (
     ),
     Mutant(
         "G6 an update must return the planned id",
-        "consumers/writer/outcomes.py",
+        "consumers/writer/apply.py",
         "and node_id != operation.destination_id:",
         "and False:",
         "tests/writer/test_apply.py::test_response_without_the_right_node_id_is_not_applied",
@@ -595,21 +595,21 @@ MUTANTS = (
     ),
     Mutant(
         "G6 success requires ok: true",
-        "ledger/infrahub/classification.py",
+        "ledger/infrahub/responses.py",
         'if result.get("ok") is not True:',
         "if False:",
         "tests/infrahub/test_classification.py::test_applied_needs_ok_and_the_recorded_id",
     ),
     Mutant(
         "G5 stale id requires status 404",
-        "ledger/infrahub/classification.py",
+        "ledger/infrahub/responses.py",
         "and error.http_status == 404",
         "",
         "tests/infrahub/test_classification.py::test_stale_id_needs_complete_proof_in_one_error",
     ),
     Mutant(
         "G5 stale id must match the request",
-        "ledger/infrahub/classification.py",
+        "ledger/infrahub/responses.py",
         'and error.data.get("identifier") == expected.node_id',
         "",
         "tests/infrahub/test_classification.py::test_stale_id_needs_complete_proof_in_one_error",
@@ -707,7 +707,7 @@ MUTANTS = (
     ),
     Mutant(
         "G2 lease is checked before sending",
-        "ledger/infrahub/transport.py",
+        "ledger/infrahub/gateway.py",
         "self._guard.before_send(write=may_write)",
         "pass",
         "tests/infrahub/test_transport.py::test_guard_is_checked_before_every_attempt",
@@ -854,7 +854,7 @@ MUTANTS = (
     ),
     Mutant(
         "G9 a run continues from its stored row",
-        "ledger/projections/run_tables.py",
+        "ledger/projections/run_fold.py",
         'runs[row["run_id"]] = decode_run(row["run"])',
         "pass",
         "tests/projections/test_projector.py::test_rows_do_not_depend_on_the_page_size",

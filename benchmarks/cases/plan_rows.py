@@ -24,7 +24,7 @@ from benchmarks.memory import do_nothing, run_in_subprocess
 from benchmarks.model import Case, Figure, RunOptions, Series, Target, compute_ratio, run_interleaved
 from ledger.core.binding import DestinationBinding
 from ledger.core.schema import DestinationSchema
-from ledger.infrahub.objects import FieldSelection, ObservedObject, PeerPointer, Protection
+from ledger.infrahub.nodes import FieldSelection, ObservedObject, PeerPointer, Protection
 from ledger.infrahub.reader import InfrahubReader
 from ledger.ownership import Ownership
 from ledger.plan.manifest import Account

@@ -13,11 +13,18 @@ from dataclasses import dataclass
 
 from consumers.freshness import ObjectCheck, lacks_observed_values
 from consumers.writer.admission import Admission
-from ledger.approvals import HeldChange, fingerprint_operation, fingerprint_plan, iter_changes, list_approval_reasons
+from ledger.approvals import (
+    AGNOSTIC_HOLD,
+    HeldChange,
+    find_agnostic_targets,
+    fingerprint_operation,
+    fingerprint_plan,
+    iter_changes,
+    list_approval_reasons,
+)
 from ledger.core.text import format_count, shorten_text
 from ledger.events.catalog import ApprovalRequested, PlanSuperseded, PolicyChanged
-from ledger.plan.agnostic import AGNOSTIC_HOLD, find_agnostic_targets
-from ledger.plan.holds import Hold
+from ledger.plan.manifest import Hold
 from ledger.plan.read import PlanArtifact
 from ledger.plan.split import PlanContent
 

@@ -22,7 +22,7 @@ from ledger.core.errors import RefusalError, Remedy, UnavailableError
 from ledger.events.catalog import WRITER_ACTOR, BranchClosed, BranchOpened, PlanDecided, new_event
 from ledger.infrahub.branches import Branch, BranchClient, Merge
 from ledger.infrahub.destination import OpenDestination
-from ledger.infrahub.objects import FieldSelection, ObservedObject
+from ledger.infrahub.nodes import FieldSelection, ObservedObject
 from ledger.plan.canonical import same_bytes
 from ledger.proposals import BRANCH_PREFIX
 from ledger.store.branches import BranchLife

@@ -15,10 +15,9 @@ from typing import Any, TypeVar
 import structlog
 from tenacity import AsyncRetrying, retry_if_exception_type, stop_after_attempt, wait_exponential
 
-from consumers.writer.errors import LeaseExpiringError
-from consumers.writer.lease import LeaseKeeper, read_clock
+from consumers.writer.lease import LeaseExpiringError, LeaseKeeper, read_clock
 from ledger.infrahub.errors import DestinationUnavailableError
-from ledger.infrahub.objects import FieldSelection, NodeReader, ObservedObject
+from ledger.infrahub.nodes import FieldSelection, NodeReader, ObservedObject
 from ledger.store.errors import StoreError
 from ledger.store.inbox import RunCommand
 from ledger.store.ledger import Ledger

@@ -15,14 +15,14 @@ from typing import TYPE_CHECKING, TypeVar
 from consumers.writer.admission import Admission
 from consumers.writer.commands import list_run_commands
 from consumers.writer.control import RunControl, ShutdownRequested, Signals
-from consumers.writer.hooks import Failpoint
 from consumers.writer.lease import read_clock
+from consumers.writer.settings import Failpoint
 from ledger.core.errors import ApplyLedgerError, RefusalError, Remedy
 from ledger.events.catalog import WRITER_ACTOR
 from ledger.events.commit import NAMESPACE, Delivery, PlanCommit
-from ledger.events.refusals import ProposalOpenError
 from ledger.infrahub.branches import Branch, BranchClient, ProposedChange
 from ledger.infrahub.errors import DestinationUnavailableError
+from ledger.plan.errors import ProposalOpenError
 from ledger.plan.read import PlanArtifact
 from ledger.plan.saved import verify_stored_plan
 from ledger.projections.run import Run

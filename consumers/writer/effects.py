@@ -14,8 +14,16 @@ from typing import Any, NamedTuple
 
 from consumers.writer.history import RunHistory
 from ledger.core.schema import DestinationSchema
-from ledger.infrahub.nodes import READ_BATCH_SIZE, NodeKey, NodeLookup, get_pointers, iter_batches, list_peers
-from ledger.infrahub.objects import NodeReader, PeerPointer
+from ledger.infrahub.nodes import (
+    READ_BATCH_SIZE,
+    NodeKey,
+    NodeLookup,
+    NodeReader,
+    PeerPointer,
+    get_pointers,
+    iter_batches,
+    list_peers,
+)
 from ledger.plan.canonical import Identity, object_key
 from ledger.plan.describe import is_reference
 from ledger.plan.model import PlannedOperation, RelationshipReference, collect_removed

@@ -17,10 +17,10 @@ from typing import Any, Self, TypeVar
 
 import structlog
 
-from consumers.writer.errors import LeaseExpiringError, LeaseLostError
-from consumers.writer.hooks import Failpoint, WriterHooks
-from consumers.writer.settings import WriterSettings
+from consumers.writer.settings import Failpoint, WriterHooks, WriterSettings
 from ledger.core.cancellation import run_shielded
+from ledger.core.errors import ApplyLedgerError
+from ledger.core.exit_codes import ExitCode
 from ledger.events.catalog import NewEvent
 from ledger.store.errors import FencedError, LedgerUnavailableError, SettlePeriodError, StoreError
 from ledger.store.inbox import CommandState
@@ -34,6 +34,18 @@ _CLOCK: int = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 """On Linux, ``CLOCK_MONOTONIC`` stops while the machine is suspended, but the lease keeps expiring."""
 
 _RENEWAL_RETRY_DELAY = 0.2
+
+
+class LeaseLostError(ApplyLedgerError):
+    """This process lost its lease on the destination and has stopped writing."""
+
+    exit_code = ExitCode.BUSY
+
+
+class LeaseExpiringError(ApplyLedgerError):
+    """A request was not sent, because it could have outlived the lease."""
+
+    exit_code = ExitCode.BUSY
 
 
 def read_clock() -> float:

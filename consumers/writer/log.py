@@ -11,13 +11,14 @@ from dataclasses import dataclass
 from typing import Literal
 
 from consumers.writer.history import RunHistory
-from consumers.writer.hooks import Failpoint
 from consumers.writer.lease import LeaseKeeper, run_to_completion
-from consumers.writer.outcomes import Outcome
+from consumers.writer.settings import Failpoint
 from ledger.events.catalog import (
     MAX_EVENTS_PER_APPEND,
     Body,
     NewEvent,
+    OperationApplied,
+    OperationFailed,
     OperationSkipped,
     OperationUnknown,
     RunEnded,
@@ -27,6 +28,8 @@ from ledger.events.catalog import (
 )
 from ledger.store.inbox import CommandState
 from ledger.store.log import InFlight
+
+Outcome = OperationApplied | OperationFailed | OperationUnknown
 
 _MAX_QUEUED = MAX_EVENTS_PER_APPEND - 2
 """Leaves room for the last outcome and the terminal event in the same append."""

@@ -16,8 +16,7 @@ from ledger.approvals import Approval, collect_targets, fingerprint_plan, has_ch
 from ledger.events.catalog import Body, PlanSuperseded, RejectionWithdrawn, new_event
 from ledger.events.commit import PlanCommit, commit_id, format_utc
 from ledger.plan.files import generate_run_id
-from ledger.plan.holds import Hold
-from ledger.plan.manifest import PlanHeader, PlanManifest
+from ledger.plan.manifest import Hold, PlanHeader, PlanManifest
 from ledger.plan.read import PlanArtifact, RawPlanArtifact, parse_artifact
 from ledger.plan.split import PlanContent, find_dependants, split_plan
 from ledger.plan.write import encode_plan

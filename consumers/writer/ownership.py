@@ -12,17 +12,16 @@ from consumers.writer.effects import LinkChange, NodeField, PlanEffects
 from consumers.writer.history import RunHistory
 from ledger.core.errors import Finding
 from ledger.core.schema import DestinationSchema
-from ledger.events.refusals import OwnershipConflictError
 from ledger.infrahub.destination import OpenDestination
-from ledger.infrahub.nodes import NodeKey, NodeLookup
-from ledger.infrahub.objects import PeerPointer
+from ledger.infrahub.nodes import NodeKey, NodeLookup, PeerPointer
 from ledger.ownership import ObjectOwnership, Ownership
 from ledger.plan.canonical import object_key, same_bytes
 from ledger.plan.claims import ClaimChange
 from ledger.plan.describe import SecretFields, format_field, format_object, is_reference
+from ledger.plan.errors import OwnershipConflictError
 from ledger.plan.model import PlannedOperation
 from ledger.plan.read import PlanArtifact
-from ledger.plan.validation.normal_form import normal_form
+from ledger.plan.values import normal_form
 from ledger.store.ledger import Ledger
 
 _CACHED_OBJECTS = 1_024

@@ -11,8 +11,7 @@ from consumers.writer.lease import LeaseKeeper, run_to_completion
 from consumers.writer.settings import WriterSettings
 from ledger.approvals import validate_approval_kinds
 from ledger.core.schema import DestinationSchema
-from ledger.events.catalog import PolicyChanged, new_event
-from ledger.events.policy import ApprovalRules
+from ledger.events.catalog import ApprovalRules, PolicyChanged, new_event
 from ledger.ownership import resolve_precedence
 from ledger.plan.read import PlanArtifact
 from ledger.store.ledger import Ledger

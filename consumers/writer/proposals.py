@@ -8,15 +8,15 @@ from typing import TYPE_CHECKING
 import structlog
 
 from consumers.writer.branches import record_deletion, record_endings
-from consumers.writer.errors import LeaseLostError
-from consumers.writer.hooks import Failpoint
+from consumers.writer.lease import LeaseLostError
 from consumers.writer.log import RunLog
+from consumers.writer.settings import Failpoint
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.text import format_count
 from ledger.events.catalog import BranchRemoved, ProposalWithdrawn
-from ledger.events.refusals import StalePlanError
 from ledger.infrahub.branches import BranchClient
 from ledger.infrahub.errors import DestinationUnavailableError
+from ledger.plan.errors import StalePlanError
 from ledger.plan.manifest import PlanManifest
 from ledger.proposals import Proposal, describe_branch
 from ledger.store.errors import StoreError

@@ -14,25 +14,30 @@ from typing import Literal, cast
 import structlog
 
 from consumers.freshness import FreshnessMonitor
-from consumers.writer.admission import Admission, AdmittedPlan, read_committed_plan, require_valid_location
+from consumers.writer.admission import (
+    Admission,
+    AdmittedPlan,
+    find_exhausted_resource,
+    read_committed_plan,
+    require_valid_location,
+)
 from consumers.writer.apply import ApplyLoop, Ending, MergeInProgress, RemainderRefused
 from consumers.writer.approval import GateResult, check_approval
 from consumers.writer.branches import prepare_branch
 from consumers.writer.commands import build_command_error, is_executed, load_commit, parse_policy
 from consumers.writer.control import ControlledReader, RunControl, ShutdownRequested, Signals, StopRequested
 from consumers.writer.delivery import DeliverySteps, check_delivery
-from consumers.writer.errors import LeaseExpiringError, LeaseLostError, find_exhausted_resource
 from consumers.writer.history import RunHistory, read_history
-from consumers.writer.hooks import Failpoint
-from consumers.writer.lease import LeaseGuard, LeaseKeeper
+from consumers.writer.lease import LeaseExpiringError, LeaseGuard, LeaseKeeper, LeaseLostError
 from consumers.writer.log import RunLog
 from consumers.writer.narrowing import narrow_rejected, record_withdrawals
 from consumers.writer.policy import record_policy, record_schema
 from consumers.writer.proposals import remove_expired_branches, withdraw_proposal
+from consumers.writer.settings import Failpoint
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding, RefusalError, UnavailableError
 from ledger.core.exit_codes import ExitCode
-from ledger.core.tracing import Attributes, span
+from ledger.core.telemetry import Attributes, span
 from ledger.events.catalog import (
     MAX_BODY_BYTES,
     MAX_DETAIL_BYTES,
@@ -48,10 +53,10 @@ from ledger.events.catalog import (
     Truncation,
 )
 from ledger.events.commit import PlanCommit, Policy
-from ledger.events.refusals import StoppedBeforeStartError, get_refusal_exit_code
 from ledger.infrahub.branches import BranchClient
 from ledger.infrahub.destination import DestinationOpener, OpenDestination
 from ledger.plan.canonical import canonical_json_bytes
+from ledger.plan.errors import StoppedBeforeStartError, get_refusal_exit_code
 from ledger.plan.read import RawPlanArtifact
 from ledger.projections.run import Run
 from ledger.proposals import get_branch_name

@@ -17,10 +17,9 @@ import structlog
 
 from consumers.writer.commands import list_run_commands
 from consumers.writer.control import Signals, wait_for_any
-from consumers.writer.errors import LeaseExpiringError, LeaseLostError
-from consumers.writer.hooks import WriterProgress
-from consumers.writer.lease import read_clock
+from consumers.writer.lease import LeaseExpiringError, LeaseLostError, read_clock
 from consumers.writer.run import POSTPONING_ERRORS, RunOutcome, WriterSession, execute_command
+from consumers.writer.settings import WriterProgress
 from consumers.writer.writer import BindingWriter, publish_policy
 from ledger.core.binding import ANY_BRANCH, DestinationBinding
 from ledger.core.cancellation import wait_unless_stopped
@@ -32,8 +31,8 @@ from ledger.store.errors import (
     LedgerUnavailableError,
     StoreError,
 )
+from ledger.store.inbox import CommandListener
 from ledger.store.ledger import Ledger
-from ledger.store.notifications import CommandListener
 
 _log = structlog.get_logger(__name__)
 

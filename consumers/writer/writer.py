@@ -14,18 +14,16 @@ from pathlib import Path
 import structlog
 
 from consumers.writer.admission import require_valid_location
-from consumers.writer.aliases import require_single_binding
+from consumers.writer.apply import classify_crash
 from consumers.writer.commands import list_run_commands, load_commit, parse_policy
 from consumers.writer.control import Signals
-from consumers.writer.hooks import Failpoint, WriterHooks
 from consumers.writer.lease import LeaseGuard, LeaseKeeper, read_clock
 from consumers.writer.log import AttemptKey, RunLog
-from consumers.writer.outcomes import classify_crash
 from consumers.writer.policy import needs_schema, record_policy
 from consumers.writer.run import RunOutcome, WriterSession, execute_command
-from consumers.writer.settings import WriterSettings
+from consumers.writer.settings import Failpoint, WriterHooks, WriterSettings
 from ledger.core.binding import DestinationBinding
-from ledger.core.errors import RefusalError, UnavailableError
+from ledger.core.errors import ConfigurationError, RefusalError, UnavailableError
 from ledger.core.schema import DestinationSchema
 from ledger.events.commit import PlanCommit
 from ledger.infrahub.destination import DestinationOpener
@@ -147,6 +145,18 @@ class BindingWriter:
                 await _require_files(session, commands[0])
                 await execute_command(session, commands[0], signals)
         return RunOutcome(run_id, "left_open")
+
+
+async def require_single_binding(
+    ledger: Ledger, binding: DestinationBinding, aliases: Sequence[DestinationBinding]
+) -> None:
+    """Raise ``ConfigurationError`` if an alias has its own binding, whose lease would allow a second writer (G2)."""
+    for alias in aliases:
+        if await ledger.get_binding(alias) is not None:
+            raise ConfigurationError(
+                f"{alias} is declared as an alias, but the ledger already records it as a destination.",
+                next_action=f"declare {alias.url} as the url and {binding.url} as its alias",
+            )
 
 
 async def publish_policy(session: WriterSession) -> None:

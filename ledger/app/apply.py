@@ -8,9 +8,8 @@ from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from pathlib import Path
 
-from consumers.writer.errors import LeaseExpiringError, LeaseLostError
-from consumers.writer.hooks import WriterHooks, WriterProgress
-from consumers.writer.settings import WriterSettings
+from consumers.writer.lease import LeaseExpiringError, LeaseLostError
+from consumers.writer.settings import WriterHooks, WriterProgress, WriterSettings
 from consumers.writer.writer import BindingWriter
 from ledger.app.context import Context, ProgressCallback, Reporter
 from ledger.app.destinations import build_infrahub_settings, get_schema_cache

@@ -14,18 +14,20 @@ from ledger.app.branches import try_noticing_endings
 from ledger.app.context import Context, describe_ledger
 from ledger.app.lookup import select_binding, select_bindings
 from ledger.audit.checkpoint import (
+    KeyFolder,
+    PublicKey,
     PublishedCheckpoint,
     find_signers,
+    load_public_key,
     parse_checkpoint_event,
     publish_checkpoint,
     read_checkpoint,
 )
 from ledger.audit.export import ExportManifest, export_binding, verify_export
-from ledger.audit.keys import KeyFolder, PublicKey, load_public_key
 from ledger.audit.verify import VerifyReport, verify_binding
 from ledger.core.errors import ConfigurationError, NotFoundError, TamperingError
 from ledger.events.catalog import Checkpoint
-from ledger.store.connection import Timeouts
+from ledger.store.database import Timeouts
 from ledger.store.ledger import Ledger
 from ledger.store.log import BindingRow
 

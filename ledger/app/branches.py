@@ -10,7 +10,7 @@ import structlog
 
 from consumers.writer.branches import record_endings
 from consumers.writer.control import wait_for_any
-from consumers.writer.hooks import WriterHooks
+from consumers.writer.settings import WriterHooks
 from ledger.app.apply import create_writer
 from ledger.app.context import Context
 from ledger.app.destinations import build_infrahub_settings
@@ -22,8 +22,7 @@ from ledger.core.errors import ApplyLedgerError, UnavailableError
 from ledger.core.text import with_close_match
 from ledger.infrahub.branches import BranchClient
 from ledger.infrahub.errors import DestinationReadError, DestinationUnavailableError, UnknownBranchError
-from ledger.infrahub.gateway import open_gateway
-from ledger.infrahub.settings import InfrahubSettings
+from ledger.infrahub.gateway import InfrahubSettings, open_gateway
 
 _log = structlog.get_logger(__name__)
 

@@ -22,11 +22,10 @@ from ledger.app.lookup import find_plan_origin, parse_url_option
 from ledger.app.settings import DestinationSettings, ImplicitDestination, Settings
 from ledger.core.binding import DEFAULT_BRANCH, DestinationBinding, normalise_url
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
-from ledger.events.catalog import PolicyChanged
-from ledger.events.policy import Precedence
+from ledger.events.catalog import PolicyChanged, Precedence
+from ledger.infrahub.gateway import InfrahubSettings
 from ledger.infrahub.reader import InfrahubReader, open_reader
-from ledger.infrahub.schema import SchemaCache
-from ledger.infrahub.settings import InfrahubSettings
+from ledger.infrahub.server import SchemaCache
 from ledger.ownership import resolve_precedence
 from ledger.store.errors import LedgerUnavailableError
 from ledger.store.log import UNREGISTERED_ID, BindingRow

@@ -22,7 +22,7 @@ from ledger.approvals import validate_approval_kinds
 from ledger.core.errors import ApplyLedgerError, SafeText, format_sentence
 from ledger.core.schema import DestinationSchema
 from ledger.core.text import format_count
-from ledger.infrahub import health
+from ledger.infrahub import server
 from ledger.infrahub.branches import BranchClient
 from ledger.infrahub.errors import DestinationReadError
 from ledger.infrahub.gateway import InfrahubGateway, open_gateway
@@ -118,7 +118,7 @@ async def _check_destination(context: Context, destination: DestinationSettings)
 
 
 async def _check_server(context: Context, gateway: InfrahubGateway, destination: DestinationSettings) -> Results:
-    yield _check_version(await health.read_version(gateway))
+    yield _check_version(await server.read_version(gateway))
     branch = await BranchClient(gateway).read_own()
     if branch.status != "OPEN":
         yield _fail(
@@ -132,7 +132,7 @@ async def _check_server(context: Context, gateway: InfrahubGateway, destination:
     yield _ok(f"Branch {destination.branch!r} is readable and has {format_count(len(schema.kinds), 'kind')}.")
     if branch.is_default and await _is_writer(context):
         with suppress(DestinationReadError):  # The check of a sync's kinds reports a server that does not tell.
-            if not await health.may_edit_default_branch(gateway):
+            if not await server.may_edit_default_branch(gateway):
                 yield _fail(
                     "The account may not change the default branch.",
                     "Give its role the global permission edit_default_branch, or write to another branch.",
@@ -177,7 +177,7 @@ async def _check_sync(context: Context, source: Source, *, in_depth: bool = Fals
 async def _check_permissions(context: Context, gateway: InfrahubGateway, kinds: Sequence[str]) -> CheckResult:
     """Check the account's permissions, because a missing one would only show in the middle of a run."""
     try:
-        denied = await health.read_denied_actions(gateway, kinds, await BranchClient(gateway).read_own())
+        denied = await server.read_denied_actions(gateway, kinds, await BranchClient(gateway).read_own())
     except DestinationReadError as error:
         return _warn(error.message, "Check the account's roles in Infrahub.")
     needed = ("view", "create", "update") if await _is_writer(context) else ("view",)
@@ -276,7 +276,7 @@ async def _is_writer(context: Context) -> bool:
 
 
 async def _check_kafka(context: Context) -> Results:
-    from ledger.kafka.topics import check_topics  # The Kafka client is slow to import.
+    from ledger.kafka.client import check_topics
 
     await check_topics(context.settings.kafka)
     yield _ok("The brokers are reachable, and the topics exist.")

@@ -19,8 +19,15 @@ from ledger.app.settings import DestinationSettings, Settings
 from ledger.core.errors import ConfigurationError, UnavailableError
 from ledger.core.models import Position, View
 from ledger.core.schema import DestinationSchema
-from ledger.infrahub.nodes import NodeLookup, get_pointers, is_readable, iter_batches, list_peers
-from ledger.infrahub.objects import NodeReader, ObservedObject
+from ledger.infrahub.nodes import (
+    NodeLookup,
+    NodeReader,
+    ObservedObject,
+    get_pointers,
+    is_readable,
+    iter_batches,
+    list_peers,
+)
 from ledger.ownership import Conflict, ObjectOwnership
 from ledger.retries import MIN_REPEATS
 from ledger.store.history import FieldWrite, Node

@@ -18,8 +18,8 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ErrorGroup, Finding, RefusalError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
-from ledger.events.refusals import get_refusal_exit_code
 from ledger.infrahub.destination import InfrahubOpener
+from ledger.plan.errors import get_refusal_exit_code
 from ledger.store.log import UNREGISTERED_ID
 
 

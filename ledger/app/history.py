@@ -12,10 +12,18 @@ from typing import Any, NamedTuple
 from ledger.app.branches import try_noticing_endings
 from ledger.app.context import Context
 from ledger.app.lookup import find_run_binding, parse_run_id, select_binding, select_bindings, select_bindings_in_use
-from ledger.audit.bounds import Bound, resolve_lower_bound, resolve_upper_bound
 from ledger.audit.history import Blame, History, get_blame, get_history
 from ledger.audit.lookup import Identity, Selector, find_nodes, parse_selector, require_known_kind
-from ledger.audit.state import ObjectState, StateChange, get_state, list_state_changes, list_states
+from ledger.audit.state import (
+    Bound,
+    ObjectState,
+    StateChange,
+    get_state,
+    list_state_changes,
+    list_states,
+    resolve_lower_bound,
+    resolve_upper_bound,
+)
 from ledger.events.catalog import StoredEvent
 from ledger.store.history import Node
 from ledger.store.ledger import Ledger

@@ -22,7 +22,7 @@ from ledger.core.cancellation import wait_unless_stopped
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
 from ledger.core.text import format_count
 from ledger.events.catalog import StoredEvent
-from ledger.events.refusals import OwnershipConflictError
+from ledger.plan.errors import OwnershipConflictError
 from ledger.projections.claims import OWNERSHIP_KINDS
 from ledger.proposals import BRANCH_PREFIX
 from ledger.store.ledger import Ledger

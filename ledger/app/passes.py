@@ -13,8 +13,8 @@ from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
-from consumers.writer.hooks import WriterHooks
 from consumers.writer.proposals import list_expired_proposals, remove_expired_branches
+from consumers.writer.settings import WriterHooks
 from ledger.app.apply import create_writer
 from ledger.app.context import Context
 from ledger.app.inputs import ResolvedSource

@@ -10,7 +10,7 @@ from typing import Literal
 
 from pydantic import BaseModel, ConfigDict, Field
 
-from consumers.writer.staleness import check_staleness
+from consumers.writer.admission import check_staleness
 from ledger.app.context import Context, Reporter, get_embedded_server, is_occupied, ledger_exists
 from ledger.app.lookup import (
     find_run_binding,
@@ -25,11 +25,9 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, Finding, NotFoundError, SafeText
 from ledger.core.text import format_count, format_duration
 from ledger.plan import SavedPlan, read_saved_plan
-from ledger.plan.holds import Hold
-from ledger.plan.manifest import APPLICABLE_FORMATS, PlanManifest
-from ledger.plan.problems import Problem
+from ledger.plan.manifest import APPLICABLE_FORMATS, Hold, PlanManifest
+from ledger.plan.report import Problem, SelectedObject
 from ledger.plan.saved import verify_stored_plan
-from ledger.plan.selected import SelectedObject
 from ledger.proposals import Backlog
 from ledger.review.context import PlanOrigin, ReviewContext
 from ledger.store.errors import LedgerUnavailableError

@@ -19,9 +19,9 @@ from ledger.app.lookup import find_run_directory
 from ledger.app.planning import read_ledger_state, run_planner
 from ledger.core.errors import ErrorGroup, Finding, UsageError
 from ledger.core.exit_codes import ExitCode
-from ledger.events.refusals import StalePlanError
 from ledger.plan.canonical import object_key, same_bytes
 from ledger.plan.describe import SecretFields, format_object, format_values
+from ledger.plan.errors import StalePlanError
 from ledger.plan.model import PlannedOperation, group_steps, merge_steps
 from ledger.plan.read import PlanArtifact, load_plan_artifact
 from producers.config.loader import load_configuration

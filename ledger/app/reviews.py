@@ -21,8 +21,7 @@ from ledger.core.models import View
 from ledger.plan import read_saved_plan
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.files import MANIFEST_FILE
-from ledger.plan.holds import Hold
-from ledger.plan.manifest import PlanManifest, decode_manifest, parse_manifest
+from ledger.plan.manifest import Hold, PlanManifest, decode_manifest, parse_manifest
 from ledger.plan.model import PlannedOperation
 from ledger.plan.read import raise_for_findings
 from ledger.projections.run import Run

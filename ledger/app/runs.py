@@ -9,7 +9,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from consumers.writer.hooks import WriterHooks
+from consumers.writer.settings import WriterHooks
 from ledger.app.context import Context
 from ledger.app.destinations import Target, resolve_run_destination
 from ledger.app.lookup import find_run_binding, find_run_directory, parse_run_id
@@ -17,7 +17,7 @@ from ledger.app.submit import Receipt, build_receipt, commit_plan, select_run_bi
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, NotFoundError, RefusalError, UnavailableError
 from ledger.events.commit import Policy
 from ledger.projections.run import Run
-from ledger.store.intake import MessageLocation
+from ledger.store.inbox import MessageLocation
 from ledger.store.log import BindingRow
 
 _INTAKE_NOTICE_DELAY = 3.0

@@ -17,7 +17,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError, UsageError
 from ledger.infrahub.gateway import open_gateway
 from ledger.infrahub.reader import InfrahubReader
-from ledger.infrahub.schema import check_schema_file
+from ledger.infrahub.server import check_schema_file
 from producers.config.model import SyncConfiguration
 from producers.config.settings import find_secret_settings
 from producers.planner.extract.mapping import CompiledMapping

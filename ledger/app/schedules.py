@@ -36,8 +36,7 @@ from ledger.app.settings import Settings, SyncSettings
 from ledger.app.submit import validate_reason
 from ledger.core.cancellation import wait_unless_stopped
 from ledger.core.errors import ApplyLedgerError, ConflictError, NotFoundError
-from ledger.core.logs import configure_logging
-from ledger.core.tracing import export_spans
+from ledger.core.telemetry import configure_logging, export_spans
 from ledger.events.commit import Policy
 from ledger.store.syncs import SyncAction, SyncTarget
 from ledger.store.syncs import SyncStatus as SyncStatus

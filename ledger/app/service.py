@@ -7,17 +7,16 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 
-from consumers.checkpoints import CheckpointScheduler
 from consumers.intake import Intake
 from consumers.relay import Relay
-from consumers.writer.hooks import WriterHooks
+from consumers.writer.settings import WriterHooks
 from consumers.writer.worker import Worker
 from ledger.app.apply import create_writer
 from ledger.app.branches import watch_branches
 from ledger.app.context import Context
 from ledger.app.monitoring import Component, Monitor, Run, run_components
 from ledger.app.notifications import Notifier
-from ledger.audit.keys import KeyFolder
+from ledger.audit.checkpoint import CheckpointScheduler, KeyFolder
 from ledger.core.errors import ConfigurationError, UnavailableError
 from ledger.core.http_server import get_listener_url, open_listener, serve_until
 from ledger.store.ledger import Ledger

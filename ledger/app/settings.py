@@ -30,13 +30,12 @@ from pydantic_settings import BaseSettings, PydanticBaseSettingsSource, Settings
 
 from consumers.writer.settings import WriterTimeouts
 from ledger.core.binding import DEFAULT_BRANCH, DestinationBinding, normalise_url
+from ledger.core.credentials import read_secret_file
 from ledger.core.errors import ConfigurationError, format_sentence
-from ledger.core.logs import LogLevel
-from ledger.core.secret_files import read_secret_file
+from ledger.core.telemetry import LogLevel
 from ledger.core.text import with_close_match
-from ledger.events.catalog import DEFAULT_MAX_DELETES
+from ledger.events.catalog import DEFAULT_MAX_DELETES, ApprovalPolicy, ApprovalRules, Precedence
 from ledger.events.commit import Delivery, SourceName
-from ledger.events.policy import ApprovalPolicy, ApprovalRules, Precedence
 from ledger.kafka.settings import KafkaSettings
 from ledger.plan.remote import ObjectStore
 from producers.run_directory import CACHE_VARIABLE, get_cache_root

@@ -16,13 +16,13 @@ from uuid import UUID
 from pydantic import Field
 from pydantic.json_schema import SkipJsonSchema
 
-from consumers.writer.aliases import require_single_binding
+from consumers.writer.writer import require_single_binding
 from ledger.app.context import Context, ledger_exists
 from ledger.app.destinations import Target, get_default_address, resolve_run_destination
 from ledger.app.lookup import find_run_bindings, find_run_directory, parse_run_id, parse_url_option
 from ledger.app.settings import DestinationSettings
 from ledger.app.tokens import TOKEN_PATTERN
-from ledger.core import tracing
+from ledger.core import telemetry
 from ledger.core.binding import DEFAULT_BRANCH, DestinationBinding
 from ledger.core.errors import ConfigurationError, ConflictError, NotFoundError, RefusalError, UsageError
 from ledger.core.models import View
@@ -82,7 +82,7 @@ async def commit_plan(
         ApplyLedgerError: The plan is missing, its destination is not declared, or the commit could not be delivered.
     """
     validate_reason(context, reason)
-    with tracing.span("commit", parent=context.traceparent) as span:
+    with telemetry.span("commit", parent=context.traceparent) as span:
         commit, destination = await asyncio.to_thread(
             prepare_commit,
             context,

@@ -25,8 +25,7 @@ from urllib.parse import quote
 from pydantic import TypeAdapter, ValidationError
 
 from ledger.audit import Progress
-from ledger.audit.checkpoint import parse_checkpoint_event, read_checkpoint, write_checkpoint
-from ledger.audit.keys import PublicKey
+from ledger.audit.checkpoint import PublicKey, parse_checkpoint_event, read_checkpoint, write_checkpoint
 from ledger.audit.records import event_to_dict, parse_commit
 from ledger.audit.verify import (
     LogHead,

@@ -21,8 +21,7 @@ from pydantic import BaseModel, Field, ValidationError, computed_field
 
 from ledger.approvals import APPROVAL_KINDS, Approval, fold_approval, is_same_person, list_approval_reasons
 from ledger.audit import Progress
-from ledger.audit.checkpoint import find_signers
-from ledger.audit.keys import PublicKey
+from ledger.audit.checkpoint import PublicKey, find_signers
 from ledger.audit.records import is_canonical
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import NotFoundError, SafeText, TamperingError
@@ -38,15 +37,14 @@ from ledger.events.catalog import (
     Checkpoint,
     PlanCommitted,
     PolicyChanged,
+    Precedence,
     StoredEvent,
 )
 from ledger.events.chain import ChainVerifier
 from ledger.events.commit import PlanCommit
-from ledger.events.policy import Precedence
 from ledger.plan.claims import ClaimChange
 from ledger.plan.errors import UnserializablePayloadValueError
-from ledger.plan.holds import Hold
-from ledger.plan.manifest import artifact_digest, decode_manifest, parse_manifest
+from ledger.plan.manifest import Hold, artifact_digest, decode_manifest, parse_manifest
 from ledger.plan.model import PlannedOperation
 from ledger.plan.split import PlanContent
 from ledger.plan.verify import check_stored_plan

@@ -11,7 +11,7 @@ from typing import Annotated, Any
 import typer
 
 from ledger.app import audit
-from ledger.audit.keys import KeyFolder, PublicKey
+from ledger.audit.checkpoint import KeyFolder, PublicKey
 from ledger.audit.verify import VerifyReport
 from ledger.cli.invocation import call_app, get_settings
 from ledger.cli.options import MAX_LIMIT, BranchOption, OutputOption, UrlOption, allow_only

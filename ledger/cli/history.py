@@ -15,10 +15,10 @@ import typer
 from ledger.app import history as queries
 from ledger.app.context import Context
 from ledger.app.history import ChangeRecord, EventFilter, StateRecord
-from ledger.audit.bounds import Bound, parse_bound
 from ledger.audit.history import Blame, Change, FieldBlame, History, HistoryEntry
 from ledger.audit.lookup import AmbiguousNameError, parse_selector
 from ledger.audit.records import event_to_dict
+from ledger.audit.state import Bound, parse_bound
 from ledger.cli.invocation import call_app
 from ledger.cli.options import (
     MAX_LIMIT,

@@ -21,8 +21,7 @@ import typer
 from ledger.app.context import Context
 from ledger.app.settings import Settings, load_settings
 from ledger.cli.output import TerminalReporter
-from ledger.core.logs import configure_logging
-from ledger.core.tracing import export_spans
+from ledger.core.telemetry import configure_logging, export_spans
 
 T = TypeVar("T")
 

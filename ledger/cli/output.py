@@ -26,9 +26,8 @@ from rich.table import Table
 from rich.text import Text
 
 from ledger.core.errors import ApplyLedgerError, ErrorGroup, Finding, format_sentence
-from ledger.core.ndjson import format_record, format_stream_header
-from ledger.core.text import escape_json, escape_text, format_rate
-from ledger.plan.problems import Problem
+from ledger.core.text import escape_json, escape_text, format_rate, format_record, format_stream_header
+from ledger.plan.report import Problem
 from ledger.review.summary import format_problem
 
 if TYPE_CHECKING:

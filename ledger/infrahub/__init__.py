@@ -1,5 +1,5 @@
 """The Infrahub client.
 
-A request goes from ``reader`` or ``write_surface`` through ``gateway`` (retries, redaction) to ``transport``
-(connection, lease check). ``classification`` decides what the response proves. infrahub-sdk downloads the schema.
+A request goes from ``reader`` or ``destination`` through ``gateway`` (connection, lease check, retries, redaction).
+``responses`` decides what the response proves. infrahub-sdk sends mutations and downloads the schema.
 """

@@ -11,10 +11,9 @@ from datetime import UTC, datetime
 from typing import Any
 
 from ledger.core.errors import ApplyLedgerError, format_sentence
-from ledger.infrahub.classification import classify
 from ledger.infrahub.errors import DestinationReadError, DestinationUnavailableError
 from ledger.infrahub.gateway import InfrahubGateway
-from ledger.infrahub.responses import Shape
+from ledger.infrahub.responses import Shape, classify
 
 MAX_LISTED_BRANCHES = 1000
 """The server's limit for a list of all branches."""

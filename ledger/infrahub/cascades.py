@@ -17,11 +17,20 @@ from functools import cache
 from typing import Any, NamedTuple
 
 from ledger.core.schema import PROFILES_FIELD, DestinationSchema, Kind, Relationship
-from ledger.infrahub.nodes import READ_BATCH_SIZE, NodeLookup, get_pointers, is_unset, iter_batches
-from ledger.infrahub.objects import FieldSelection, NodeReader, ObservedObject, PeerPointer
+from ledger.infrahub.nodes import (
+    READ_BATCH_SIZE,
+    FieldSelection,
+    NodeLookup,
+    NodeReader,
+    ObservedObject,
+    PeerPointer,
+    get_pointers,
+    is_unset,
+    iter_batches,
+)
 from ledger.plan.describe import format_object
 from ledger.plan.model import NODE_ID, RemovedObject
-from ledger.plan.validation.normal_form import normal_form
+from ledger.plan.values import normal_form
 
 
 class Link(NamedTuple):

@@ -1,23 +1,335 @@
-"""A destination as the writer opens it for one run."""
+"""A destination as the writer opens it for one run, and the writing of planned operations to it.
+
+Each operation is validated, its peers are resolved, and one mutation is sent. :mod:`ledger.infrahub.responses`
+then decides what the response proves.
+
+Creates and updates use the same repeatable upsert, except for objects with no key or only a uniqueness constraint,
+which an upsert cannot match. Those are created with ``<Kind>Create`` and a client id derived from the destination, run
+and operation. If an earlier attempt succeeded, the server reports the id as in use, and reading it back confirms that
+the object exists exactly once. Overlapping attempts would create two nodes with the same id, so this module never
+resends a write, and the writer waits for the settle period before it retries.
+"""
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable
+from abc import ABC, abstractmethod
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass
-from typing import Protocol
+from typing import Any, Protocol
+
+import structlog
 
 from ledger.core.binding import DestinationBinding
-from ledger.core.schema import DestinationSchema
+from ledger.core.errors import ApplyLedgerError, Remedy, format_sentence
+from ledger.core.schema import DestinationSchema, Kind
+from ledger.infrahub import mutations
 from ledger.infrahub.branches import BranchClient
-from ledger.infrahub.gateway import open_gateway
-from ledger.infrahub.objects import NodeReader
+from ledger.infrahub.errors import (
+    DestinationReadError,
+    OutcomeUnknownError,
+    ProvenUnwrittenError,
+    StaleDestinationIdError,
+)
+from ledger.infrahub.gateway import DispatchGuard, InfrahubGateway, InfrahubSettings, TransportFactory, open_gateway
+from ledger.infrahub.mutations import Mutation, Peers
+from ledger.infrahub.nodes import FieldSelection, NodeReader
+from ledger.infrahub.peers import InfrahubPeerResolver
 from ledger.infrahub.reader import InfrahubReader
-from ledger.infrahub.schema import SchemaCache, fetch_schema
-from ledger.infrahub.settings import InfrahubSettings
-from ledger.infrahub.transport import DispatchGuard, TransportFactory
-from ledger.infrahub.write_surface import InfrahubWriteSurface, PlannedWriteDestination
+from ledger.infrahub.responses import REJECTIONS, Cause, Exchange, classify
+from ledger.infrahub.server import SchemaCache, fetch_schema
+from ledger.plan.canonical import canonical_value
+from ledger.plan.describe import SecretFields, format_object
+from ledger.plan.errors import PlanArtifactError, UnserializablePayloadValueError
+from ledger.plan.keys import check_key_coverage, check_key_values
 from ledger.plan.manifest import Lineage
+from ledger.plan.model import NODE_ID, PartialUpdate, PlannedOperation, RemovedObject, is_placeholder
+from ledger.plan.validate import check_operation_values, require_known_kind
+
+_log = structlog.get_logger(__name__)
+
+
+class PeerResolver(Protocol):
+    """Maps peer identities to node ids at the destination for the duration of one apply."""
+
+    async def resolve(self, *, peer_kind: str, identity: Mapping[str, Any], referring_operation_id: str) -> str:
+        """Return the id of the matching object. Raise if there is no match or more than one."""
+        ...
+
+    def remember(self, kind: str, identity: Mapping[str, Any], node_id: str) -> None:
+        """Cache the id of an object written by this apply."""
+        ...
+
+
+class PlannedWriteDestination(ABC):
+    """A destination that a saved plan can be applied to.
+
+    A destination opts in by subclassing. Admission rejects an object that only has methods with these names (ADR 0002).
+    """
+
+    @abstractmethod
+    def new_peer_resolver(self) -> PeerResolver:
+        """Create a resolver for one apply."""
+
+    @abstractmethod
+    async def apply_planned_operation(self, *, operation: PlannedOperation, peers: PeerResolver) -> str:
+        """Write one operation and return the node id that the destination confirmed.
+
+        Raises:
+            ProvenUnwrittenError: The operation is invalid, a peer is missing or ambiguous, or the recorded id is stale.
+                For an invalid operation, ``findings`` holds each problem under its own code.
+            OutcomeUnknownError: The write was not confirmed for any other reason.
+        """
+
+
+class InfrahubWriteSurface(PlannedWriteDestination):
+    """Writes the operations of one run to an Infrahub branch.
+
+    Args:
+        gateway: The client. Each of its requests passes the dispatch guard.
+        schema: The schema of the branch, fetched once per apply.
+        run_id: The run, used to derive client ids.
+        lineage: The source and owner to record, from the plan's manifest.
+    """
+
+    def __init__(
+        self, gateway: InfrahubGateway, schema: DestinationSchema, *, run_id: str, lineage: Lineage | None = None
+    ) -> None:
+        self._gateway = gateway
+        self._schema = schema
+        self._run_id = run_id
+        self._lineage = lineage
+
+    def new_peer_resolver(self) -> InfrahubPeerResolver:
+        """Create an empty resolver for one apply."""
+        return InfrahubPeerResolver(self._gateway, self._schema, self._derive_id)
+
+    async def apply_planned_operation(self, *, operation: PlannedOperation, peers: PeerResolver) -> str:
+        """Write one operation. See :meth:`PlannedWriteDestination.apply_planned_operation`."""
+        kind = _validate(operation, self._schema)
+        if operation.cascade is not None:
+            # A new object may take the key of a deleted one. Remembering that one by id makes the cache drop its key.
+            for item in operation.cascade:
+                peers.remember(item.kind, {NODE_ID: item.id}, item.id)
+            await self._delete(operation, kind, operation.cascade)
+            return operation.target
+
+        operation = _omit_unchanged(operation)
+        resolved = await _resolve_peers(operation, peers)
+        _warn_about_null_peers(operation, kind)
+        node_id = await self._write(operation, kind, self._build_mutation(operation, kind, resolved))
+        peers.remember(operation.kind, operation.identity, node_id)
+        return node_id
+
+    def _derive_id(self, operation_id: str) -> str:
+        binding = self._gateway.settings.binding
+        return mutations.derive_client_id(binding, run_id=self._run_id, operation_id=operation_id)
+
+    def _build_mutation(self, operation: PlannedOperation, kind: Kind, resolved: dict[str, Peers]) -> Mutation:
+        payload = operation.payload or {}
+        upsert_cannot_match = kind.keyed_by_constraint_alone or is_placeholder(operation.identity)
+        if operation.action == "create" and upsert_cannot_match:
+            client_id = self._derive_id(operation.operation_id)
+            mutation = mutations.build_create(kind, payload, resolved, client_id=client_id)
+        else:
+            mutation = mutations.build_upsert(
+                kind,
+                payload,
+                resolved,
+                destination_id=operation.destination_id,
+                reset_nulls=isinstance(operation, PartialUpdate),
+            )
+        if self._lineage is None:
+            return mutation
+        return mutations.add_lineage(mutation, self._lineage, operation, resolved)
+
+    async def _write(self, operation: PlannedOperation, kind: Kind, mutation: Mutation) -> str:
+        """Send a create or an update, and return the confirmed node id."""
+        exchange = await self._gateway.write(mutation.query, mutation.variables)
+        if operation.action == "update" and mutations.may_replace_large_value(kind, operation.payload or {}):
+            await self._gateway.transport.reconnect()  # See gateway.LARGE_REQUEST.
+
+        cause = classify(exchange, mutation.expected)
+        if cause is Cause.CONFIRMED:
+            return str(exchange.body.data[mutation.expected.field]["object"]["id"])
+        if cause in (Cause.STALE_ID, Cause.ID_OF_OTHER_KIND):
+            raise self._build_stale_id_error(operation, exchange, cause)
+        if cause is Cause.CLIENT_ID_IN_USE:
+            return await self._confirm_earlier_create(operation, exchange)
+        raise self._build_unknown_error(operation, exchange, cause)
+
+    async def _confirm_earlier_create(self, operation: PlannedOperation, exchange: Exchange) -> str:
+        """Return the client id if an earlier attempt created exactly one object with it on this branch."""
+        client_id = self._derive_id(operation.operation_id)
+        query = mutations.build_client_id_query(operation.kind)
+        subject = f"the new {operation.kind}"
+        try:
+            data = await self._gateway.fetch(query, {"ids": [client_id]}, subject)
+            with self._gateway.parsing(subject):
+                count = mutations.count_objects_with_id(client_id, data, operation.kind)
+        except DestinationReadError as error:
+            reason = f"its id is in use, but reading it back failed. {error.message}"
+            raise self._build_unknown_error(operation, exchange, Cause.UNCONFIRMED, reason) from None
+        if count == 0:
+            raise self._build_unknown_error(operation, exchange, Cause.CLIENT_ID_IN_USE)
+        if count > 1:
+            raise self._build_unknown_error(operation, exchange, Cause.DUPLICATE_ID, f"{count} objects have its id")
+        return client_id
+
+    async def _delete(self, operation: PlannedOperation, kind: Kind, cascade: Sequence[RemovedObject]) -> None:
+        """Send a delete, and confirm that its whole cascade is gone (G6). A repeat is answered with not-found."""
+        mutation = mutations.build_delete(kind, operation.target)
+        exchange = await self._gateway.write(mutation.query, mutation.variables)
+        cause = classify(exchange, mutation.expected)
+        if cause is Cause.ID_OF_OTHER_KIND:
+            raise self._build_stale_id_error(operation, exchange, cause)
+        may_be_gone = cause in (Cause.CONFIRMED, Cause.STALE_ID)
+        if not may_be_gone:
+            raise self._build_unknown_error(operation, exchange, cause)
+
+        try:
+            survivor = await self._find_survivor(cascade)
+        except DestinationReadError as error:
+            reason = f"it was answered, but reading the objects back failed. {error.message}"
+            raise self._build_unknown_error(operation, exchange, Cause.UNCONFIRMED, reason) from None
+        if survivor is not None:
+            reason = f"{self._format(survivor)} still exists"
+            raise self._build_unknown_error(operation, exchange, Cause.UNCONFIRMED, reason)
+
+    async def _find_survivor(self, cascade: Sequence[RemovedObject]) -> RemovedObject | None:
+        reader = InfrahubReader(self._gateway, schema=self._schema)
+        for kind in dict.fromkeys(item.kind for item in cascade):
+            members = {item.id: item for item in cascade if item.kind == kind}
+            survivors = await reader.find(kind, FieldSelection(), {"id": list(members)})
+            if survivors:
+                return members.get(survivors[0].id, cascade[0])
+        return None
+
+    def _build_stale_id_error(
+        self, operation: PlannedOperation, exchange: Exchange, cause: Cause
+    ) -> StaleDestinationIdError:
+        problem = f"Could not {operation.action} {self._format(operation)} because it no longer exists"
+        message = format_sentence(f"{problem}: {self._gateway.describe(exchange)}")
+        return StaleDestinationIdError(message, next_action=cause.next_action)
+
+    def _build_unknown_error(
+        self, operation: PlannedOperation, exchange: Exchange, cause: Cause, reason: str | None = None
+    ) -> OutcomeUnknownError:
+        """Build the error for an unconfirmed write. ``reason`` must be redacted, and defaults to the response."""
+        problem = "Infrahub did not confirm" if exchange.sent else "Could not send"
+        reason = reason or self._gateway.describe(exchange)
+        code = exchange.server_code
+        return OutcomeUnknownError(
+            format_sentence(f"{problem} the request to {operation.action} {self._format(operation)}: {reason}"),
+            next_action=cause.next_action,
+            remedy=cause.remedy,
+            sent=exchange.sent,
+            rejected=cause in REJECTIONS,
+            http_status=exchange.status,
+            server_code=code and self._gateway.redact(code),
+        )
+
+    def _format(self, item: PlannedOperation | RemovedObject) -> str:
+        return format_object(item.kind, item.identity, secrets=SecretFields(self._schema))
+
+
+def _omit_unchanged(operation: PlannedOperation) -> PlannedOperation:
+    """Remove the unchanged key of a partial update. Sending it would cost queries and undo a manual rename."""
+    if not isinstance(operation, PartialUpdate):
+        return operation
+    unchanged = operation.unchanged_fields
+    payload = {name: value for name, value in (operation.payload or {}).items() if name not in unchanged}
+    references = [item for item in operation.relationships or () if item.field not in unchanged]
+    return operation.model_copy(update={"payload": payload, "relationships": references})
+
+
+async def _resolve_peers(operation: PlannedOperation, peers: PeerResolver) -> dict[str, Peers]:
+    """Resolve each relationship to one id, to None for a clear, or to a list of ids in plan order."""
+    resolved: dict[str, Peers] = {}
+    for reference in operation.relationships or ():
+        try:
+            ids = [
+                await peers.resolve(peer_kind=kind, identity=identity, referring_operation_id=operation.operation_id)
+                for kind, identity in reference.typed_peers
+            ]
+        except UnserializablePayloadValueError as error:
+            raise _build_refusal([error]) from error
+        if reference.cardinality == "many":
+            resolved[reference.field] = ids
+        else:
+            resolved[reference.field] = ids[0] if ids else None
+    return resolved
+
+
+def _warn_about_null_peers(operation: PlannedOperation, kind: Kind) -> None:
+    if operation.action != "update":
+        return
+    for name, value in (operation.payload or {}).items():
+        if value is None and name in kind.relationships:
+            _log.warning(
+                "null relationship omitted, the existing peer is kept",
+                operation_id=operation.operation_id,
+                kind=operation.kind,
+                field=name,
+            )
+
+
+def _validate(operation: PlannedOperation, schema: DestinationSchema) -> Kind:
+    """Check an operation against the live schema before anything is sent, and return its kind.
+
+    The checks are the planner's own, so a hand-written or outdated plan is rejected for the same reasons.
+    """
+    _require_target(operation)
+    try:
+        kind = require_known_kind(operation, schema)
+        for name, value in (operation.payload or {}).items():
+            canonical_value(value, kind=operation.kind, field=name)  # Raises if the value has no canonical form.
+    except PlanArtifactError as error:
+        raise _build_refusal([error]) from error
+
+    problems: list[ApplyLedgerError] = []
+    try:
+        check_key_coverage(operation, kind, schema=schema)
+        check_key_values(operation, kind, schema=schema)
+    except PlanArtifactError as error:
+        problems.append(error)
+    problems += check_operation_values(operation, kind, schema=schema)
+    if problems:
+        raise _build_refusal(problems)
+    return kind
+
+
+def _require_target(operation: PlannedOperation) -> None:
+    """Refuse a delete that is only recorded, and an update that does not know its object."""
+    if operation.is_recorded_delete:
+        raise ProvenUnwrittenError(
+            f"Operation {operation.operation_id} only records the delete of a {operation.kind}.",
+            next_action="skip the operation, and delete the object by hand if needed",
+        )
+    if operation.created_by is not None and operation.destination_id is None:
+        raise ProvenUnwrittenError(
+            f"Update {operation.operation_id} changes a {operation.kind} that {operation.created_by} did not create.",
+            next_action="fix the problem of the create first",
+        )
+    if operation.action == "update" and operation.destination_id is None:
+        raise ProvenUnwrittenError(
+            f"Update {operation.operation_id} does not have the id of the {operation.kind} to change.",
+            next_action="make a fresh plan",
+            remedy=Remedy.REPLAN,
+        )
+
+
+def _build_refusal(problems: Sequence[ApplyLedgerError]) -> ProvenUnwrittenError:
+    """Report all problems of an operation together (G11), as proof that it wrote nothing."""
+    return ProvenUnwrittenError(
+        " ".join(problem.message for problem in problems),
+        next_action=problems[0].next_action,
+        remedy=problems[0].remedy,
+        findings=[problem.findings[0] for problem in problems],
+    )
+
+
+# Opening a destination
 
 SettingsLookup = Callable[[DestinationBinding], InfrahubSettings]
 

@@ -14,12 +14,12 @@ from typing import Any, Literal
 from ledger.core.binding import DestinationBinding
 from ledger.core.schema import Kind
 from ledger.events.commit import NAMESPACE
-from ledger.infrahub.classification import Expectation
 from ledger.infrahub.queries import parse_count
+from ledger.infrahub.responses import Expectation
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.manifest import Lineage
 from ledger.plan.model import PartialUpdate, PlannedOperation
-from ledger.plan.validation.attribute_values import UNINDEXED_KINDS
+from ledger.plan.values import UNINDEXED_KINDS
 
 Form = Literal["Upsert", "Create", "Update"]
 Peers = str | list[str] | None

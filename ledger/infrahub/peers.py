@@ -15,17 +15,15 @@ from typing import Any
 
 from ledger.core.errors import Remedy, format_sentence
 from ledger.core.schema import Attribute, DestinationSchema, KeyPath, Kind
-from ledger.infrahub.classification import classify
 from ledger.infrahub.errors import OutcomeUnknownError, PeerAmbiguousError, PeerNotFoundError
 from ledger.infrahub.gateway import InfrahubGateway
 from ledger.infrahub.queries import get_edges, get_id, get_variable_type
-from ledger.infrahub.responses import Exchange, FailedExchange
+from ledger.infrahub.responses import Exchange, FailedExchange, classify
 from ledger.plan.canonical import Identity, canonical_json_bytes, canonical_operation_id, same_bytes
 from ledger.plan.describe import SecretFields, format_object, is_reference, quote_name
+from ledger.plan.keys import is_unique_by, is_usable
 from ledger.plan.model import get_node_id, is_placeholder
-from ledger.plan.validation.attribute_values import check_type
-from ledger.plan.validation.keying import is_unique_by, is_usable
-from ledger.plan.validation.normal_form import normalise_peer_identity
+from ledger.plan.values import check_type, normalise_peer_identity
 
 
 class InfrahubPeerResolver:

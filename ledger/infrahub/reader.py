@@ -19,15 +19,12 @@ from ledger.core.schema import DestinationSchema, Kind
 from ledger.infrahub import queries
 from ledger.infrahub.branches import Branch, BranchClient
 from ledger.infrahub.errors import IncompleteExtractionError
-from ledger.infrahub.gateway import InfrahubGateway, open_gateway
-from ledger.infrahub.nodes import iter_batches
-from ledger.infrahub.objects import FieldSelection, ObservedObject, Protection
-from ledger.infrahub.protection import ProtectionQuery
+from ledger.infrahub.gateway import InfrahubGateway, InfrahubSettings, TransportFactory, open_gateway
+from ledger.infrahub.nodes import FieldSelection, ObservedObject, Protection, iter_batches
+from ledger.infrahub.queries import ProtectionQuery
 from ledger.infrahub.responses import Ending, FailedExchange
 from ledger.infrahub.revisions import Watch
-from ledger.infrahub.schema import SchemaCache, fetch_schema
-from ledger.infrahub.settings import InfrahubSettings
-from ledger.infrahub.transport import TransportFactory
+from ledger.infrahub.server import SchemaCache, fetch_schema
 from ledger.plan.errors import SchemaMismatchError, SecretValueRefusedError
 from ledger.plan.manifest import Account
 
@@ -121,7 +118,7 @@ class InfrahubReader:
     async def find(
         self, kind: str, fields: FieldSelection, filters: Mapping[str, Sequence[Any]]
     ) -> list[ObservedObject]:
-        """Return the objects that match all filters. See :meth:`ledger.infrahub.objects.NodeReader.find`."""
+        """Return the objects that match all filters. See :meth:`ledger.infrahub.nodes.NodeReader.find`."""
         definition = await self._require_kind(kind)
         _require_fields(definition, fields)
         query = queries.build_find_query(definition, fields, filters)

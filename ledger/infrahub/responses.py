@@ -1,13 +1,27 @@
-"""The outcome of one HTTP request, and the parsing of its response body."""
+"""The outcome of one HTTP request, and what it proves about a write (G5, G6).
+
+Only ``CONFIRMED`` proves that an operation was applied. Only ``STALE_ID`` and ``ID_OF_OTHER_KIND`` prove that nothing
+was written. Both require a not-found error for the id of an update, a path on which Infrahub creates nothing. No other
+error is proof: Infrahub can commit a write and then return a "defunct connection" error with HTTP 200, a plain-text 500
+or a list of GraphQL errors. The other causes therefore differ only in their advice.
+
+For a delete, neither ``ok`` nor an unknown id is proof. The write surface reads the objects back.
+
+The *recorded id* is the node id that the plan gives for an update or a delete. A *client id* is one that the writer
+chooses for a create, as ``destination.py`` explains.
+"""
 
 from __future__ import annotations
 
+import dataclasses
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from enum import StrEnum
-from typing import Any, TypeGuard
+from enum import Enum, StrEnum
+from typing import Any, Literal, TypeGuard
+
+from ledger.core.errors import Remedy
 
 _ERROR_CODE = re.compile(r"[A-Z][A-Z0-9_]{0,63}")
 """Error codes are stored in events, so anything else is discarded."""
@@ -171,4 +185,253 @@ def _parse_error(item: dict[str, Any]) -> ServerError:
         http_status=status if type(status) is int else None,
         path=tuple(path) if isinstance(path, list) else (),
         data=data if isinstance(data, dict) else {},
+    )
+
+
+# Classification
+
+
+@dataclass(frozen=True, slots=True)
+class Expectation:
+    """The mutation that a response is checked against.
+
+    Attributes:
+        field: The mutation's field name in the response.
+        action: The planned action.
+        node_id: The id that was sent, or None if the server assigns one.
+        data: The mutation's input, including peer ids.
+    """
+
+    field: str
+    action: Literal["create", "update", "delete"]
+    node_id: str | None = None
+    data: Mapping[str, Any] = dataclasses.field(default_factory=dict)
+
+
+class Cause(Enum):
+    """The meaning of a response.
+
+    Attributes:
+        description: The responses that have this cause.
+        advice: What the operator should do first.
+        remedy: ``REPLAN`` if sending the operation again cannot succeed.
+    """
+
+    CONFIRMED = ("`ok: true` and the expected node id", "")
+    STALE_ID = ("the recorded id is unknown", "check why the object was deleted", Remedy.REPLAN)
+    ID_OF_OTHER_KIND = ("the recorded id belongs to another kind", "check why the object was replaced", Remedy.REPLAN)
+    CLIENT_ID_IN_USE = (
+        "the client id of a create is already in use",
+        "check whether the object was deleted or is on another branch",
+        Remedy.REPLAN,
+    )
+    DUPLICATE_ID = (
+        "several objects have the client id, because attempts overlapped",
+        "delete the object at the destination once for each duplicate",
+        Remedy.REPLAN,
+    )
+    UNREACHABLE = ("no connection", "check that the server is up and reachable")
+    RESPONSE_LOST = ("a timeout or a closed connection", "check the object at the destination")
+    UNCONFIRMED = ("a result that is missing, malformed or mixed with errors", "check the object and the server's log")
+    NOT_INFRAHUB = (
+        "a redirect, or a body that is not GraphQL",
+        "check that the address is an Infrahub server and not a proxy or login page",
+    )
+    TOO_LARGE = ("a response above the size limit", "check the address, and that no object has oversized values")
+    BUSY = ("HTTP 429, or a merge that locks the branch", "wait until the destination is less busy")
+    SERVER_FAULT = ("HTTP 5xx, or an internal error", "check the server's log")
+    DATABASE_UNAVAILABLE = ("the server's database is down", "check that the destination's database is up")
+    TOKEN_REJECTED = ("HTTP 401, or a missing or expired token", "set a valid token for the destination")
+    PERMISSION_DENIED = ("HTTP 403, or a missing permission", "grant the missing permission to the token's account")
+    BRANCH_UNAVAILABLE = (
+        "HTTP 404, or a branch that is missing, merged or behind main",
+        "check the address and that the branch exists and is not merged, and rebase it if it is behind main",
+    )
+    INVALID_REQUEST = (
+        "an unknown field or an invalid variable",
+        "check whether the destination's schema or version has changed",
+        Remedy.REPLAN,
+    )
+    KEY_ELSEWHERE = (
+        "the key belongs to an object that is not visible here",
+        "rebase the branch if the key is in use on main, or change the key if a sibling kind uses it",
+        Remedy.REPLAN,
+    )
+    NOT_UNIQUE = (
+        "a uniqueness constraint is violated",
+        "find the conflicting object, which may be on main only or of a sibling kind; rebase the branch or correct the "
+        "source or mapping",
+        Remedy.REPLAN,
+    )
+    REJECTED = ("any other error", "correct the problem in the source, the mapping or the destination", Remedy.REPLAN)
+
+    def __init__(self, description: str, advice: str, remedy: Remedy = Remedy.RETRY) -> None:
+        self.description = description
+        self.advice = advice
+        self.remedy = remedy
+
+    @property
+    def next_action(self) -> str:
+        """The next step after an operation failed with this cause."""
+        step = "make a fresh plan" if self.remedy is Remedy.REPLAN else "resume the run"
+        return f"{self.advice}, then {step}"
+
+
+REJECTIONS = frozenset(
+    {
+        Cause.CLIENT_ID_IN_USE,
+        Cause.TOKEN_REJECTED,
+        Cause.PERMISSION_DENIED,
+        Cause.BRANCH_UNAVAILABLE,
+        Cause.INVALID_REQUEST,
+        Cause.KEY_ELSEWHERE,
+        Cause.NOT_UNIQUE,
+        Cause.REJECTED,
+    }
+)
+"""The causes with which Infrahub turns a write down, as opposed to an outage. The outcome is still unknown (G5)."""
+
+_BY_ENDING = {
+    **dict.fromkeys(NEVER_SENT, Cause.UNREACHABLE),
+    Ending.TIMED_OUT: Cause.RESPONSE_LOST,
+    Ending.CONNECTION_LOST: Cause.RESPONSE_LOST,
+    Ending.UNDECODABLE: Cause.NOT_INFRAHUB,
+    Ending.TOO_LARGE: Cause.TOO_LARGE,
+}
+_BY_STATUS = {
+    401: Cause.TOKEN_REJECTED,
+    403: Cause.PERMISSION_DENIED,
+    404: Cause.BRANCH_UNAVAILABLE,
+    429: Cause.BUSY,
+}
+_BY_ERROR_CODE: Mapping[str | None, Cause] = {
+    "AUTHENTICATION_REQUIRED": Cause.TOKEN_REJECTED,
+    "TOKEN_EXPIRED": Cause.TOKEN_REJECTED,
+    "PERMISSION_DENIED": Cause.PERMISSION_DENIED,
+    "BRANCH_NOT_FOUND": Cause.BRANCH_UNAVAILABLE,
+    "BRANCH_NEEDS_REBASE": Cause.BRANCH_UNAVAILABLE,
+    "BRANCH_ALREADY_MERGED": Cause.BRANCH_UNAVAILABLE,
+    "MERGE_IN_PROGRESS": Cause.BUSY,
+    "MERGE_RECOVERY_REQUIRED": Cause.BUSY,
+}
+
+
+def classify(exchange: Exchange, expected: Expectation | None = None) -> Cause:
+    """Return the meaning of a response. ``expected`` is the mutation that was sent, or None for a failed read."""
+    if exchange.ending is not Ending.RESPONDED:
+        return _BY_ENDING[exchange.ending]
+    if exchange.status != 200:
+        return _classify_status(exchange.status or 0)
+
+    body = exchange.body
+    if body.shape in (Shape.NOT_JSON, Shape.NOT_GRAPHQL):
+        return Cause.NOT_INFRAHUB
+    if body.shape is Shape.ERRORS:
+        return _classify_errors(body.errors) if expected is None else _classify_failed_mutation(body, expected)
+    if body.shape is Shape.DATA and expected is not None and _confirms(body.data, expected):
+        return Cause.CONFIRMED
+    return Cause.UNCONFIRMED
+
+
+def _confirms(data: Mapping[str, Any], expected: Expectation) -> bool:
+    """Return whether the data is just the mutation's result, with ``ok: true`` and the right node id (G6)."""
+    result = data.get(expected.field)
+    if not isinstance(result, dict) or len(data) > 1:
+        return False
+    if result.get("ok") is not True:
+        return False
+    if expected.action == "delete":
+        return True
+    node = result.get("object")
+    if not isinstance(node, dict) or not is_node_id(node.get("id")):
+        return False
+    return expected.node_id in (None, node["id"])
+
+
+def _classify_status(status: int) -> Cause:
+    if status in _BY_STATUS:
+        return _BY_STATUS[status]
+    if 400 <= status < 500:
+        return Cause.REJECTED
+    if 500 <= status < 600:
+        return Cause.SERVER_FAULT
+    return Cause.NOT_INFRAHUB
+
+
+def _classify_failed_mutation(body: ResponseBody, expected: Expectation) -> Cause:
+    if _has_result(body.data):
+        return Cause.UNCONFIRMED
+
+    # An error is conclusive only if it is the only one and belongs to the mutation.
+    error = body.errors[0]
+    if len(body.errors) == 1 and error.path[:1] == (expected.field,):
+        not_found = error.code == "NODE_NOT_FOUND" and error.http_status == 404
+        if not_found and _is_about_recorded_id(error, expected):
+            return Cause.ID_OF_OTHER_KIND if "exists, but it is a" in error.message else Cause.STALE_ID
+        if not_found and _is_about_hidden_object(error, expected):
+            return Cause.KEY_ELSEWHERE
+        if _is_client_id_conflict(error, expected):
+            return Cause.CLIENT_ID_IN_USE
+    return _classify_errors(body.errors)
+
+
+def _classify_errors(errors: Sequence[ServerError]) -> Cause:
+    if any(error.http_status == 503 for error in errors):
+        return Cause.DATABASE_UNAVAILABLE
+    if any((error.http_status or 0) >= 500 for error in errors):
+        # Unknown fields and invalid variables are also reported as 500, but without a path.
+        return Cause.SERVER_FAULT if any(error.path for error in errors) else Cause.INVALID_REQUEST
+    # Infrahub has a code for this only from version 1.12.
+    if any(error.code == "UNIQUENESS_VIOLATION" or "uniqueness constraint" in error.message for error in errors):
+        return Cause.NOT_UNIQUE
+    return _BY_ERROR_CODE.get(errors[0].code, Cause.REJECTED)
+
+
+def _has_result(data: object) -> bool:
+    if isinstance(data, dict):
+        return any(value is not None for value in data.values())
+    return data is not None
+
+
+def _is_about_recorded_id(error: ServerError, expected: Expectation) -> bool:
+    """Return whether the error is about the targeted object. A missing peer has the same code and status."""
+    return (
+        expected.action != "create"
+        and expected.node_id is not None
+        and error.data.get("identifier") == expected.node_id
+    )
+
+
+def _is_about_hidden_object(error: ServerError, expected: Expectation) -> bool:
+    """Return whether the error is about an invisible object that holds the key of a create.
+
+    That object was created on the default branch after the fork, or belongs to a sibling kind. A missing peer of the
+    same kind causes the same error, but with an id that was part of the request.
+    """
+    identifier = error.data.get("identifier")
+    return (
+        expected.action == "create"
+        and expected.field == f"{error.data.get('node_kind')}Upsert"
+        and is_node_id(identifier)
+        and identifier not in _list_peer_ids(expected.data)
+    )
+
+
+def _list_peer_ids(data: Mapping[str, Any]) -> list[Any]:
+    ids: list[Any] = []
+    for value in data.values():
+        peers = value if isinstance(value, list) else [value]
+        ids += [peer.get("id") for peer in peers if isinstance(peer, dict)]
+    return ids
+
+
+def _is_client_id_conflict(error: ServerError, expected: Expectation) -> bool:
+    constraint = error.data.get("constraint")
+    return (
+        expected.action == "create"
+        and expected.node_id is not None
+        and error.code == "ATTRIBUTE_CONSTRAINT_VIOLATION"
+        and error.data.get("field_name") == "id"
+        and isinstance(constraint, str)
+        and constraint.startswith(f"{expected.node_id} is already in use")
     )

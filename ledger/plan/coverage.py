@@ -23,8 +23,7 @@ from ledger.plan.canonical import Identity, canonical_identity, canonical_json_b
 from ledger.plan.describe import SecretFields, escape_name, format_object, format_values
 from ledger.plan.errors import build_finding
 from ledger.plan.files import COVERAGE_FILE
-from ledger.plan.holds import HoldCause
-from ledger.plan.manifest import CoverageRecord
+from ledger.plan.manifest import CoverageRecord, HoldCause
 from ledger.plan.model import (
     DECODED,
     KeyText,

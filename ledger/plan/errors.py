@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from ledger.core.errors import Finding, RefusalError, Remedy
+from ledger.core.exit_codes import ExitCode
 from ledger.core.text import format_count
 
 REPLAN = "make a fresh plan"
@@ -98,3 +99,40 @@ class SchemaMismatchError(PlanArtifactError):
 
 class SecretValueRefusedError(PlanArtifactError):
     """A plan cannot contain the value of a password attribute."""
+
+
+# Refusals that decide the exit code or the state of a run. plan.refused records them by the names of their classes.
+
+
+class StalePlanError(RefusalError):
+    """The source or the destination has changed since the plan was created."""
+
+    exit_code = ExitCode.STALE
+    remedy = Remedy.REPLAN
+
+
+class OwnershipConflictError(RefusalError):
+    """The plan would overwrite, unlink, delete or duplicate something of another source."""
+
+    exit_code = ExitCode.STALE
+    remedy = Remedy.REPLAN
+
+
+class StoppedBeforeStartError(RefusalError):
+    """The run was stopped before it started."""
+
+    exit_code = ExitCode.INTERRUPTED
+
+
+class ProposalOpenError(RefusalError):
+    """The plan would be proposed while another proposal of its source is open."""
+
+
+def get_refusal_exit_code(findings: Sequence[Finding]) -> ExitCode:
+    """Return the exit code of a refused run. A specific code is used only if it describes every finding."""
+    codes = {finding.code for finding in findings}
+    if codes == {StoppedBeforeStartError.code}:
+        return ExitCode.INTERRUPTED
+    if codes and codes <= {StalePlanError.code, OwnershipConflictError.code}:
+        return ExitCode.STALE
+    return ExitCode.REFUSED

@@ -16,17 +16,14 @@ from typing import Any, NamedTuple
 from pydantic import ValidationError
 
 from ledger.core.errors import TamperingError
-from ledger.events.catalog import OwnershipTransferred, PolicyChanged, SchemaRecorded
-from ledger.events.policy import Precedence
-from ledger.field_history import FieldHistory
-from ledger.ownership import ObjectOwnership
+from ledger.events.catalog import OwnershipTransferred, PolicyChanged, Precedence, SchemaRecorded
+from ledger.ownership import FieldHistory, ObjectOwnership
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.claims import Claim, ClaimChange
 from ledger.plan.model import PlannedOperation
 from ledger.projections.branches import Base, BaseBehindError, MergeReplay, read_base
 from ledger.projections.names import Name, NodeIndex, list_peer_names
-from ledger.projections.page import Transaction
-from ledger.projections.plan_lines import iter_claim_changes, iter_operations, split_batches
+from ledger.projections.page import Transaction, iter_claim_changes, iter_operations, split_batches
 from ledger.projections.progress import RUN_END_KINDS, RunProgress, read_progress
 from ledger.store.database import Session
 

@@ -22,8 +22,7 @@ from ledger.plan.model import PlannedOperation, RemovedObject, get_node_id
 from ledger.plan.records import get_removed_fields, observed_values
 from ledger.projections.branches import MergeReplay
 from ledger.projections.names import Name, NodeIndex, list_peer_names
-from ledger.projections.page import LoadedEvent, Transaction
-from ledger.projections.plan_lines import parse_operation
+from ledger.projections.page import LoadedEvent, Transaction, parse_operation
 from ledger.retries import MIN_REPEATS
 
 _NULL = "null"

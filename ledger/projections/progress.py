@@ -17,8 +17,7 @@ from typing import Any, NamedTuple
 from ledger.events.catalog import TERMINAL_KINDS, UNAPPROVED_KINDS
 from ledger.plan.claims import Claim, ClaimChange
 from ledger.plan.model import NODE_ID, PlannedOperation, is_placeholder
-from ledger.projections.page import Transaction
-from ledger.projections.plan_lines import iter_operations
+from ledger.projections.page import Transaction, iter_operations
 from ledger.store.database import Session
 
 RUN_END_KINDS = TERMINAL_KINDS - UNAPPROVED_KINDS

@@ -18,7 +18,7 @@ from ledger.core.models import Position, View
 from ledger.core.text import format_count
 from ledger.events.catalog import Freshness, Truncation
 from ledger.events.commit import PlanCommit, Policy, format_utc
-from ledger.events.refusals import get_refusal_exit_code
+from ledger.plan.errors import get_refusal_exit_code
 from ledger.proposals import Proposal
 from ledger.store.inbox import describe_request
 

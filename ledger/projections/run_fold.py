@@ -1,10 +1,20 @@
-"""The rules by which events change a run. Apart from the check in ``verify``, nothing else derives a run's state."""
+"""The rules by which events change a run, and the fold that writes the tables ``run`` and ``operation``.
+
+Apart from the check in ``verify``, nothing else derives a run's state.
+"""
 
 from __future__ import annotations
 
-from typing import Any
+import asyncio
+import json
+from collections.abc import Iterable
+from datetime import datetime
+from typing import Any, NamedTuple
+
+from pydantic import ValidationError
 
 from ledger.approvals import advance_approval
+from ledger.core.errors import TamperingError
 from ledger.core.text import format_count
 from ledger.events.catalog import (
     START_KINDS,
@@ -30,9 +40,11 @@ from ledger.events.catalog import (
     RunStopped,
     StoredEvent,
 )
-from ledger.projections.page import LoadedEvent
+from ledger.plan.describe import format_name
+from ledger.projections.page import LoadedEvent, Outcome, Page, Transaction
 from ledger.projections.run import Attempt, Ending, Failure, OperationAttempts, Run, RunState, RunStep, format_policy
 from ledger.proposals import advance_proposal
+from ledger.store.database import Session
 
 OutcomeBody = OperationApplied | OperationSkipped | OperationFailed | OperationUnknown
 Changes = dict[str, Any]
@@ -236,3 +248,113 @@ def _describe_progress(body: Body) -> str | None:
         case RunStopped(last_ordinal=int()):
             return f"after operation {body.last_ordinal:,}"
     return None
+
+
+# The tables
+
+# fmt: off
+_COLUMNS = {
+    "binding_id", "run_id", "url", "branch", "source", "actor", "reason", "plan_checksum", "reverts",
+    "state", "running", "approved_by", "approved_at", "error", "message",
+    "planned", "applied", "skipped", "failed", "unknown", "rejected", "created", "updated", "deleted",
+    "committed_at", "started_at", "last_outcome_at", "ended_at",
+    "committed_position", "started_position", "ended_position", "position",
+}
+_DETAILS = {
+    "commit", "approval", "proposal", "freshness", "ending", "failure", "attempts", "timeline",
+    "resumed_from", "events", "unrecognised_events",
+}
+"""The fields of a run that are stored together, in the column ``details``."""
+# fmt: on
+
+
+class _OperationRow(NamedTuple):
+    binding_id: int
+    position: int
+    run_id: str | None
+    ordinal: int | None
+    attempt: int | None
+    operation_id: str | None
+    source: str
+    recorded_at: datetime
+    action: str
+    is_step: bool
+    kind: str
+    name: str
+    object_key: bytes
+    node_id: str | None
+    outcome: str
+    rejected: bool
+    error: str | None
+    message: str | None
+
+
+async def fold_runs(tx: Transaction, page: Page) -> None:
+    """Update the tables with the next page of events."""
+    runs: dict[str, Run] = {}
+    await advance_runs(tx.session, tx.binding_id, runs, page)
+    if runs:
+        await tx.session.fetch_all("save_runs", tx.binding_id, list(runs), encode_runs(runs.values()))
+    await tx.insert("operation", await asyncio.to_thread(_build_operation_rows, tx.binding_id, page))
+
+
+async def advance_runs(session: Session, binding_id: int, runs: dict[str, Run], page: Page) -> None:
+    """Apply a page of events to ``runs``, by ID. A run that is not among them yet starts from its stored row."""
+    missing = {entry.event.run_id for entry in page if entry.event.run_id} - runs.keys()
+    if missing:
+        runs.update({run_id: Run(binding_id=binding_id, run_id=run_id) for run_id in missing})
+        for row in await session.fetch_all("stored_runs", binding_id, list(missing)):
+            runs[row["run_id"]] = decode_run(row["run"])
+    for entry in page:
+        if entry.event.run_id:
+            runs[entry.event.run_id] = apply_event(runs[entry.event.run_id], entry)
+
+
+def encode_runs(runs: Iterable[Run]) -> str:
+    """Return a JSON array with a row of ``ledger.run`` for each run."""
+    rows = []
+    for run in runs:
+        columns = run.model_dump(mode="json", include=_COLUMNS)
+        rows.append(columns | {"details": run.model_dump(mode="json", include=_DETAILS)})
+    return json.dumps(rows)
+
+
+def decode_run(document: str) -> Run:
+    """Parse the JSON of a row, merged with its ``details``. Raise ``TamperingError`` if it is malformed."""
+    try:
+        return Run.model_validate_json(document)
+    except ValidationError:
+        raise TamperingError(
+            "A row of the table ledger.run is malformed.",
+            next_action="find out who changed it, then run `apply-ledger rebuild`",
+        ) from None  # The validation error would quote stored values.
+
+
+def _build_operation_rows(binding_id: int, page: Page) -> list[_OperationRow]:
+    return [_build_operation_row(binding_id, entry, entry.outcome) for entry in page if entry.body and entry.outcome]
+
+
+def _build_operation_row(binding_id: int, entry: LoadedEvent, outcome: Outcome) -> _OperationRow:
+    event, body, operation = entry.event, entry.body, outcome.operation
+    failure = body if isinstance(body, OperationFailed | OperationUnknown) else None
+    planned_node_id = operation.get("destination_id") or (outcome.coverage or {}).get("destination_id")
+    return _OperationRow(
+        binding_id=binding_id,
+        position=event.position,
+        run_id=event.run_id,
+        ordinal=event.ordinal,
+        attempt=event.attempt,
+        operation_id=event.operation_id,
+        source=outcome.source,
+        recorded_at=event.recorded_at,
+        action=operation.get("action", ""),
+        is_step="step" in operation,
+        kind=operation.get("kind", ""),
+        name=format_name(operation.get("identity", {})),
+        object_key=outcome.object_key,
+        node_id=body.node_id if isinstance(body, OperationApplied) else planned_node_id,
+        outcome=event.kind.removeprefix("operation."),
+        rejected=isinstance(body, OperationUnknown) and body.rejected,
+        error=failure.error if failure else None,
+        message=failure.message if failure else None,
+    )

@@ -11,8 +11,7 @@ from ledger.approvals import Approval
 from ledger.core.errors import Finding
 from ledger.core.text import sanitize_message
 from ledger.plan.describe import SENSITIVE, escape_name, is_secret_name
-from ledger.plan.problems import Problem
-from ledger.plan.selected import SelectedObject
+from ledger.plan.report import Problem, SelectedObject
 
 
 @dataclass(frozen=True, slots=True)

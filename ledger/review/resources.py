@@ -24,7 +24,7 @@ from ledger.plan.describe import (
     format_object,
     format_value,
 )
-from ledger.plan.holds import Hold
+from ledger.plan.manifest import Hold
 from ledger.plan.model import NODE_ID, RemovedObject
 from ledger.plan.records import get_removed_fields
 from ledger.plan.saved import Resource, SavedPlan

@@ -14,9 +14,8 @@ from ledger.plan.coverage import COVERAGE_ACTIONS, CoverageAction
 from ledger.plan.describe import escape_name
 from ledger.plan.manifest import APPLICABLE_FORMATS, Lineage
 from ledger.plan.model import collect_removed
-from ledger.plan.problems import Problem
+from ledger.plan.report import Problem, SelectedObject
 from ledger.plan.saved import PlanSummary, Resource, SavedPlan, format_counts
-from ledger.plan.selected import SelectedObject
 from ledger.review.context import PlanOrigin
 from ledger.review.printer import Printer
 

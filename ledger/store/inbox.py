@@ -1,23 +1,29 @@
-"""The inbox, which holds the commit, resume and stop commands for a binding's writer."""
+"""The inbox: the commands for a binding's writer, and the Kafka messages that could not become one (G10)."""
 
 from __future__ import annotations
 
+import asyncio
+import hashlib
 import json
 import uuid
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any, Literal
 
+import structlog
 from pydantic import ValidationError
 
+from ledger.core.cancellation import wait_unless_stopped
+from ledger.core.errors import Finding
+from ledger.core.models import Sha256, View
 from ledger.core.text import shorten_text
-from ledger.events.catalog import derive_event_id
+from ledger.events.catalog import PlanRefused, derive_event_id, new_event
 from ledger.events.commit import MAX_ACTOR_BYTES, MAX_REASON_BYTES, PlanCommit, Policy
 from ledger.plan.canonical import canonical_json_text
-from ledger.store.database import build_record
-from ledger.store.errors import CommandRefusedError, StoreError, UnreadableValueError
-from ledger.store.log import BindingQueries
+from ledger.store.database import Timeouts, build_record, open_connection
+from ledger.store.errors import DRIVER_ERRORS, CommandRefusedError, StoreError, UnreadableValueError
+from ledger.store.log import BindingQueries, BindingRow
 
 CommandKind = Literal["commit", "resume", "stop", "narrow"]
 CommandState = Literal["done", "refused"]
@@ -51,6 +57,29 @@ class RunCommand:
     def describe(self) -> str:
         """Return the time, actor and reason of the command on one line."""
         return describe_request(self.received_at, self.body.get("actor"), self.body.get("reason"))
+
+
+@dataclass(frozen=True, slots=True)
+class MessageLocation:
+    """The location of a Kafka message."""
+
+    topic: str
+    partition: int
+    offset: int
+
+    def __str__(self) -> str:
+        return f"{self.topic}/{self.partition}/{self.offset}"
+
+
+class RefusedMessage(View):
+    """A Kafka message that was refused. Only a digest of its content is stored. `reason` has one finding per line."""
+
+    topic: str
+    partition: int
+    offset: int
+    digest: Sha256
+    reason: str
+    recorded_at: datetime
 
 
 class InboxQueries(BindingQueries):
@@ -156,6 +185,52 @@ class InboxQueries(BindingQueries):
         arguments = (binding_id, command_id or uuid.uuid4(), kind, run_id, canonical_json_text(body))
         return StoredCommand(**await self._session.fetch_one(query, *arguments, action=f"{kind} run {run_id}"))
 
+    async def refuse_message(
+        self, location: MessageLocation, *, digest: bytes, findings: Sequence[Finding], binding: BindingRow | None
+    ) -> bool:
+        """Record an invalid message and return whether the record is new.
+
+        Args:
+            location: The message's topic, partition and offset.
+            digest: The SHA-256 of its body. The body is not stored.
+            findings: The reasons for refusing it.
+            binding: Its binding, if registered, which gets a ``plan.refused`` event. The event has no run ID, so that
+                an untrusted message cannot end a run.
+        """
+        reason = "\n".join(str(finding) for finding in findings)
+        message = (location.topic, location.partition, location.offset, digest, reason)
+        if binding is None:
+            return bool(await self._session.fetch_value("refuse_message", *message, None, None, None))
+        # A topic that is created again reuses its offsets, so the event ID depends on the digest too.
+        event = new_event(
+            "plan.refused",
+            PlanRefused(findings=list(findings)),
+            url=binding.url,
+            branch=binding.branch,
+            key=f"{location}/{digest.hex()}",
+        )
+        return bool(
+            await self._session.fetch_value("refuse_message", *message, binding.id, event.event_id, event.body.decode())
+        )
+
+    async def list_refused_messages(
+        self, *, before: tuple[datetime, str, int, int] | None = None, limit: int
+    ) -> list[RefusedMessage]:
+        """Return refused messages, newest first. ``before`` is the time, topic, partition and offset of one."""
+        rows = await self._session.fetch_all("refused_messages", *(before or (None, None, None, None)), limit)
+        return [RefusedMessage(**row) for row in rows]
+
+    async def get_message_refusal(self, location: MessageLocation, body: bytes | None = None) -> str | None:
+        """Return the reasons why a message was refused, one per line, or None.
+
+        Pass the message's ``body`` to ignore other messages that had this location before the topic was re-created.
+        """
+        digest = None if body is None else hashlib.sha256(body).digest()
+        reason = await self._session.fetch_value(
+            "message_refusal", location.topic, location.partition, location.offset, digest
+        )
+        return None if reason is None else str(reason)
+
 
 def _check_text_sizes(actor: str, reason: str) -> None:
     """Limit the actor and reason, so that later events that include them fit the body limit."""
@@ -203,3 +278,56 @@ def parse_commit(body: str, run_id: str) -> PlanCommit:
 def parse_command(row: Any) -> RunCommand:
     """Convert an inbox row to a command."""
     return build_record(RunCommand, row, body=json.loads(row["body"]))
+
+
+# The database sends a notification when it stores a command. Losing one is harmless, because writers also poll.
+
+_log = structlog.get_logger(__name__)
+
+CHANNEL = "apply_ledger_commands"
+
+
+class CommandListener:
+    """Listen on a dedicated connection and wake the writers of this process."""
+
+    def __init__(self, dsn: str, *, check_interval: float = 5.0, timeouts: Timeouts | None = None) -> None:
+        """Check the connection, or reconnect, every ``check_interval`` seconds."""
+        self._dsn = dsn
+        self._check_interval = check_interval
+        self._timeouts = timeouts or Timeouts()
+        self._events: dict[str, asyncio.Event] = {}
+        self.is_listening = False
+
+    def subscribe(self, binding_id: int) -> asyncio.Event:
+        """Return an event that is set when the binding gets a command. Clear it before reading the inbox."""
+        return self._events.setdefault(str(binding_id), asyncio.Event())
+
+    async def run_until(self, stop: asyncio.Event) -> None:
+        """Listen until ``stop`` is set, reconnecting as needed."""
+        while not stop.is_set():
+            try:
+                await self._listen(stop)
+            except DRIVER_ERRORS as exc:
+                _log.info("cannot listen for commands, relying on polling", error=type(exc).__name__)
+            self.is_listening = False
+            await wait_unless_stopped(stop, self._check_interval)
+
+    async def _listen(self, stop: asyncio.Event) -> None:
+        connection = await open_connection(self._dsn, application_name="apply-ledger listener", timeouts=self._timeouts)
+        try:
+            async with asyncio.timeout(self._timeouts.command):  # add_listener() has no timeout.
+                await connection.add_listener(CHANNEL, self._handle_notification)
+            self.is_listening = True
+            for event in self._events.values():  # Commands may have arrived while disconnected.
+                event.set()
+            while not stop.is_set():
+                await wait_unless_stopped(stop, self._check_interval)
+                await connection.execute("select 1", timeout=self._check_interval)
+        finally:
+            connection.terminate()
+
+    def _handle_notification(self, _connection: Any, _process: int, _channel: str, payload: str) -> None:
+        """Wake the binding's subscriber. Any role can send any payload, so ignore unknown ones."""
+        event = self._events.get(payload)
+        if event is not None:
+            event.set()

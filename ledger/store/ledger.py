@@ -7,15 +7,10 @@ from typing import NamedTuple, Self
 from ledger.events.catalog import PolicyChanged
 from ledger.store.approvals import ApprovalQueries
 from ledger.store.branches import BranchQueries
-from ledger.store.checkpoints import CheckpointQueries
-from ledger.store.connection import Timeouts
-from ledger.store.database import Session
+from ledger.store.database import Session, Timeouts
 from ledger.store.history import HistoryQueries
 from ledger.store.inbox import InboxQueries
-from ledger.store.intake import IntakeQueries
-from ledger.store.metrics import MetricQueries
 from ledger.store.ownership import OwnershipQueries
-from ledger.store.relay import RelayQueries
 from ledger.store.sources import SourceQueries
 from ledger.store.syncs import SyncQueries
 from ledger.store.tokens import TokenQueries
@@ -36,11 +31,7 @@ class Ledger(
     ApprovalQueries,
     SourceQueries,
     HistoryQueries,
-    CheckpointQueries,
     OwnershipQueries,
-    RelayQueries,
-    MetricQueries,
-    IntakeQueries,
     TokenQueries,
 ):
     """A pooled connection to the ledger. Use it as an async context manager, or call :meth:`close`.

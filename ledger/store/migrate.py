@@ -16,10 +16,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from ledger.store.connection import Timeouts, connect, find_pending_migrations
-from ledger.store.database import transaction
+from ledger.store.database import Timeouts, connect, find_pending_migrations, get_query, load_migrations, transaction
 from ledger.store.errors import translate_errors
-from ledger.store.sql_files import get_query, load_migrations
 
 _TIMEOUTS = Timeouts(lock=60.0, statement=600.0)
 _SCRAM_ITERATIONS = 4096

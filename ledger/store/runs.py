@@ -28,7 +28,7 @@ from ledger.projections.run import (
     Run,
     RunState,
 )
-from ledger.projections.run_tables import advance_runs, decode_run, encode_runs
+from ledger.projections.run_fold import advance_runs, decode_run, encode_runs
 from ledger.store.log import BindingRow
 from ledger.store.plans import PlanQueries
 from ledger.store.workers import LiveWorker, WorkerQueries

@@ -6,8 +6,7 @@ import json
 from collections.abc import Iterable
 from itertools import count
 
-from ledger.events.catalog import PolicyChanged
-from ledger.events.policy import Precedence
+from ledger.events.catalog import PolicyChanged, Precedence
 from ledger.plan.manifest import PlanManifest, SourceRevision, decode_manifest, parse_manifest
 from ledger.store.database import Session
 

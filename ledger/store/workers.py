@@ -1,4 +1,4 @@
-"""Queries for the state that workers share outside the log: heartbeats and the outboxes of notifications."""
+"""Queries of the workers: their heartbeats, the outboxes of notifications, the cursors of the relay, and metrics."""
 
 from __future__ import annotations
 
@@ -21,6 +21,39 @@ class LiveWorker:
     def covers(self, binding: DestinationBinding) -> bool:
         """Return whether the worker serves a binding, by its name or as one of its server's branches."""
         return str(binding) in self.serves or str(binding.with_branch(ANY_BRANCH)) in self.serves
+
+
+@dataclass(frozen=True, slots=True)
+class RelayClaim:
+    """Exclusive access to a relay cursor. ``position`` and ``hash`` are its values when it was claimed."""
+
+    binding_id: int
+    topic: str
+    owner: str
+    epoch: int
+    position: int
+    hash: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class BindingState:
+    """The gauges of one binding. Ages are in seconds."""
+
+    id: int
+    url: str
+    branch: str
+    head_position: int
+    lease_held: bool
+    open_commands: int
+    oldest_open_command_age: float
+    checkpoint_position: int
+    checkpoint_age: float | None
+    relay_position: int | None
+
+    @property
+    def binding(self) -> DestinationBinding:
+        """The destination's URL and branch."""
+        return DestinationBinding(url=self.url, branch=self.branch)
 
 
 class WorkerQueries(BindingQueries):
@@ -62,3 +95,58 @@ class WorkerQueries(BindingQueries):
     async def save_outbox(self, receiver: str, version: int, outbox: str, lock_seconds: int = 0) -> bool:
         """Store the next version of an outbox. Return False if another worker has stored it first."""
         return bool(await self._session.fetch_value("save_outbox", receiver, version, outbox, lock_seconds))
+
+    # The relay
+
+    async def claim_relay(self, binding_id: int, topic: str, *, owner: str, ttl: float) -> RelayClaim:
+        """Claim a free or expired relay for ``ttl`` seconds.
+
+        ``owner`` is a random ID for this claim. Retrying with the same ID is safe.
+
+        Raises:
+            LeaseHeldError: Another process holds the relay.
+            StoreError: The binding does not exist.
+        """
+        row = await self._session.fetch_one("claim_relay", binding_id, topic, owner, ttl)
+        return RelayClaim(binding_id, topic, owner, row["epoch"], row["position"], row["hash"])
+
+    async def advance_relay(self, claim: RelayClaim, *, position: int, hash_: bytes, ttl: float) -> None:
+        """Record that events up to ``position`` were delivered, and renew the claim.
+
+        Raises:
+            FencedError: Another process has taken over. The cursor is unchanged.
+            IntegrityError: The cursor would move backwards or to an event that is not in this log.
+        """
+        await self._session.fetch_value(
+            "advance_relay", claim.binding_id, claim.topic, claim.owner, claim.epoch, position, hash_, ttl
+        )
+
+    async def set_relay_topic(self, claim: RelayClaim, topic_id: str) -> tuple[int, bytes]:
+        """Record the topic's id and return the cursor's position and hash, which are reset if the id has changed.
+
+        Raises:
+            FencedError: Another process has taken over.
+        """
+        row = await self._session.fetch_one(
+            "set_relay_topic", claim.binding_id, claim.topic, claim.owner, claim.epoch, topic_id
+        )
+        return row["position"], row["hash"]
+
+    async def release_relay(self, claim: RelayClaim) -> None:
+        """Release the claim so that another process can take over immediately."""
+        await self._session.fetch_value("release_relay", claim.binding_id, claim.topic, claim.owner, claim.epoch)
+
+    # Metrics
+
+    async def list_binding_states(self) -> list[BindingState]:
+        """Return the gauges of each binding, oldest first."""
+        return [BindingState(**row) for row in await self._session.fetch_all("binding_states")]
+
+    async def count_events_by_kind(self, binding_id: int, *, after: int, until: int) -> dict[str, int]:
+        """Count the events after position ``after``, up to and including ``until``."""
+        rows = await self._session.fetch_all("event_counts", binding_id, after, until)
+        return {row["kind"]: row["events"] for row in rows}
+
+    async def count_refused_messages(self) -> int:
+        """Count the Kafka messages that the intake has refused."""
+        return int(await self._session.fetch_value("refused_message_count"))

@@ -17,12 +17,10 @@ from tenacity import AsyncRetrying, retry_if_exception, stop_after_attempt, wait
 
 from ledger.core.cancellation import run_shielded
 from ledger.events.catalog import NewEvent, WriterOpened, new_event
-from ledger.store.connection import Timeouts, check_server, open_connection
-from ledger.store.database import retry_transient
+from ledger.store.database import Timeouts, check_server, describe_query, get_query, open_connection, retry_transient
 from ledger.store.errors import EPOCH_MOVED, LeaseHeldError, StoreError, translate_errors
 from ledger.store.inbox import CommandState
 from ledger.store.log import AppendResult, InFlight, Lease, encode_events, parse_in_flight
-from ledger.store.sql_files import describe_query, get_query
 
 _CLAIM_ATTEMPTS = 5
 _RELEASE_RETRY_SECONDS = 5.0

@@ -33,8 +33,7 @@ from ledger.events.commit import format_utc
 from ledger.plan.canonical import parse_json
 from ledger.projections.run import OutcomeName, Run, RunState, RunSummary
 from ledger.store.history import END_OF_LOG, Node
-from ledger.store.inbox import RunCommand
-from ledger.store.intake import RefusedMessage
+from ledger.store.inbox import RefusedMessage, RunCommand
 from ledger.store.runs import Operation, OperationFilter, RunFilter
 from ledger.store.workers import LiveWorker
 from ledger.web.auth import CAN_AUDIT, CAN_DECIDE, CAN_OPERATE, CAN_READ, CAN_TRIGGER, CurrentCaller, authenticate_api

@@ -11,9 +11,7 @@ from typing import Any
 from ledger.core.schema import BOOLEAN_KINDS, NUMBER_KINDS, Attribute, DestinationSchema, Kind, Relationship
 from ledger.core.text import with_close_match
 from ledger.plan.errors import UnserializablePayloadValueError
-from ledger.plan.validation.attribute_values import check_value
-from ledger.plan.validation.keying import is_pool_request
-from ledger.plan.validation.normal_form import normal_form
+from ledger.plan.values import check_value, is_pool_request, normal_form
 from producers.documents.model import ClientId, FriendlyId, NodeId, ParseError, Reference
 from producers.documents.reader import Unquoted
 from producers.planner.extract.cells import coerce_value

@@ -23,7 +23,7 @@ from ledger.core.schema import (
     Relationship,
 )
 from ledger.plan.canonical import canonical_json_text
-from ledger.plan.validation.normal_form import normalise_text
+from ledger.plan.values import normalise_text
 from producers.documents.model import find_default_key
 from producers.planner.declared import DeclaredObject, build_mapping, list_friendly_ids
 from producers.planner.dependencies import list_constraints

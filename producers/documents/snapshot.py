@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 from ledger.core.schema import PROFILES_FIELD, TEMPLATE_FIELD, DestinationSchema, Kind, Relationship
 from ledger.infrahub.errors import IncompleteExtractionError
-from ledger.infrahub.objects import FieldSelection, ObservedObject, PeerPointer
+from ledger.infrahub.nodes import FieldSelection, ObservedObject, PeerPointer
 from ledger.infrahub.reader import InfrahubReader
 from producers.documents.model import find_default_key
 

@@ -8,11 +8,11 @@ from typing import Any
 
 from ledger.core.errors import ApplyLedgerError
 from ledger.plan.canonical import identity_bytes
+from ledger.plan.collisions import CollisionIndex, Origin
 from ledger.plan.errors import DestinationIdentityCollisionError, UnkeyedCreateRefusedError
-from ledger.plan.validation.attribute_values import check_value
-from ledger.plan.validation.collision import CollisionIndex, Origin
-from ledger.plan.validation.keying import explain_unwritable_key, get_candidate_keys, is_usable
-from ledger.plan.validation.validate import validate_operation
+from ledger.plan.keys import explain_unwritable_key, get_candidate_keys, is_usable
+from ledger.plan.validate import validate_operation
+from ledger.plan.values import check_value
 from producers.errors import InvalidRowError
 from producers.planner.extract.mapping import KindMapping
 from producers.planner.extract.records import Node, ObjectRef, SourceRecord, build_value_error, describe_typed_value

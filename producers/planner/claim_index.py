@@ -12,8 +12,8 @@ from collections.abc import Collection, Sequence
 from functools import cached_property, lru_cache
 from typing import Any
 
-from ledger.events.policy import Precedence
-from ledger.infrahub.objects import PeerPointer
+from ledger.events.catalog import Precedence
+from ledger.infrahub.nodes import PeerPointer
 from ledger.ownership import ObjectOwnership, Ownership, resolve_precedence
 from ledger.plan.canonical import Identity
 from ledger.plan.claims import Claim

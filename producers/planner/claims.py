@@ -13,7 +13,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Set
 
 from ledger.core.text import format_count
-from ledger.infrahub.objects import PeerPointer
+from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.canonical import canonical_operation_id, same_bytes
 from ledger.plan.claims import Claim, ClaimChange
 from producers.planner.model import Context, DesiredObject, ObjectId

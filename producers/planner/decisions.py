@@ -22,7 +22,7 @@ from ledger.approvals import (
 from ledger.plan.canonical import canonical_operation_id
 from ledger.plan.claims import ClaimChange
 from ledger.plan.coverage import CoverageLine, FieldConflict
-from ledger.plan.holds import Hold
+from ledger.plan.manifest import Hold
 from ledger.plan.model import PlannedOperation, group_steps, merge_steps
 from ledger.plan.split import PlanContent
 from producers.planner.dependencies import list_constraints

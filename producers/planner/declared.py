@@ -12,8 +12,8 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from ledger.core.schema import DestinationSchema, Kind
+from ledger.plan.keys import Key, is_usable
 from ledger.plan.model import NODE_ID, build_placeholder
-from ledger.plan.validation.keying import Key, is_usable
 from producers.documents.model import find_default_key
 from producers.planner.extract.mapping import (
     NAMESPACE_FIELD,

@@ -14,7 +14,7 @@ from typing import Any, Self
 
 from ledger.core.errors import Finding
 from ledger.infrahub.cascades import DeleteGraph, read_graph_for_review
-from ledger.infrahub.objects import PeerPointer
+from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.coverage import Providers
 from ledger.plan.model import PlannedOperation, RemovedObject
 from producers.errors import PlanningError, PlanRefusedError

@@ -16,9 +16,9 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence, S
 from dataclasses import dataclass, field
 
 from ledger.infrahub.cascades import DeleteGraph, Link
-from ledger.infrahub.objects import PeerPointer
+from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.canonical import canonical_operation_id, identity_bytes
-from ledger.plan.holds import Hold
+from ledger.plan.manifest import Hold
 from ledger.plan.model import NODE_ID, PlannedOperation, RemovedObject
 from producers.planner.dependencies import find_dependencies, is_required_by_peer
 from producers.planner.diff import Diff, is_removable

@@ -19,10 +19,10 @@ from functools import cached_property
 from itertools import product
 from typing import Any
 
-from ledger.infrahub.objects import PeerPointer
+from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.canonical import same_bytes
 from ledger.plan.claims import Claim
-from ledger.plan.holds import Hold
+from ledger.plan.manifest import Hold
 from producers.config.model import DriftPolicy
 from producers.errors import PlanningError
 from producers.planner.extract.mapping import FieldMapping

@@ -31,7 +31,7 @@ from enum import Enum, auto
 
 from ledger.plan.describe import is_reference
 from ledger.plan.model import PlannedOperation
-from ledger.plan.validation.attribute_values import check_value
+from ledger.plan.values import check_value
 from producers.planner.deletes import DeletePlan
 from producers.planner.dependencies import Dependencies, Dependency, UniqueValue, UniqueValues
 from producers.planner.diff import RecordedDelete, build_operation

@@ -19,7 +19,7 @@ from diffsync.enum import DiffSyncFlags
 
 from ledger.core.text import remove_invisible
 from ledger.plan.canonical import canonical_json_text, config_version
-from ledger.plan.holds import Hold
+from ledger.plan.manifest import Hold
 from ledger.plan.model import PlannedOperation
 from ledger.plan.split import PlanContent
 from producers.config.loader import LoadedConfiguration

@@ -10,10 +10,10 @@ from bisect import insort
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 
+from ledger.approvals import find_agnostic_targets
 from ledger.core.errors import ConfigurationError
-from ledger.infrahub.objects import Protection
+from ledger.infrahub.nodes import Protection
 from ledger.infrahub.reader import InfrahubReader
-from ledger.plan.agnostic import find_agnostic_targets
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.manifest import Account, Lineage
 from ledger.plan.model import PlannedOperation

@@ -21,7 +21,7 @@ from collections.abc import Callable, Iterable, Sequence, Set
 from dataclasses import replace
 
 from ledger.plan.canonical import canonical_json_text
-from ledger.plan.validation.keying import get_candidate_keys
+from ledger.plan.keys import get_candidate_keys
 from producers.errors import PlanningError
 from producers.planner.extract.records import Node, SourceRecord
 from producers.planner.guards import hold_similar_keys

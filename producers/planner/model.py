@@ -22,12 +22,12 @@ from diffsync.enum import DiffSyncFlags
 from ledger.core.errors import Finding
 from ledger.core.schema import DestinationSchema, Kind
 from ledger.infrahub.cascades import DeleteGraph
-from ledger.infrahub.objects import PeerPointer
+from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.claims import ClaimChange
 from ledger.plan.coverage import CoverageLine, FieldConflict, Providers
+from ledger.plan.keys import is_usable
 from ledger.plan.model import NODE_ID, PlannedOperation
-from ledger.plan.validation.keying import is_usable
 from producers.config.model import DriftPolicy
 from producers.planner.claim_index import ClaimIndex
 from producers.planner.extract.destination import DestinationSide

@@ -18,11 +18,11 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from ledger.core.schema import Relationship
-from ledger.infrahub.objects import PeerPointer
+from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.canonical import same_bytes
 from ledger.plan.coverage import ConflictPeer, FieldConflict
 from ledger.plan.describe import format_object, is_reference
-from ledger.plan.validation.keying import is_usable
+from ledger.plan.keys import is_usable
 from producers.errors import InvalidRowError
 from producers.planner.desired import build_desired_objects
 from producers.planner.drift import DriftJudge, note_kept

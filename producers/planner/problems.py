@@ -14,11 +14,11 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence, S
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from ledger.core.errors import ApplyLedgerError, Finding
-from ledger.events.refusals import OwnershipConflictError
 from ledger.plan.coverage import CoverageLine, FieldConflict
 from ledger.plan.describe import format_object
-from ledger.plan.holds import Hold
-from ledger.plan.problems import MAX_EXAMPLES, Problem
+from ledger.plan.errors import OwnershipConflictError
+from ledger.plan.manifest import Hold
+from ledger.plan.report import MAX_EXAMPLES, Problem
 from producers.errors import PlanningError, PlanRefusedError
 from producers.planner.extract.records import SourceRecord
 

@@ -9,10 +9,9 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Sequence
 
-from ledger.approvals import HeldChange
+from ledger.approvals import AGNOSTIC_HOLD, HeldChange, find_agnostic_targets
 from ledger.core.text import format_count
-from ledger.plan.agnostic import AGNOSTIC_HOLD, find_agnostic_targets
-from ledger.plan.holds import Hold
+from ledger.plan.manifest import Hold
 from ledger.plan.split import PlanContent, find_dependants
 from ledger.proposals import Backlog
 from producers.planner.decisions import EarlierDecisions

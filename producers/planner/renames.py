@@ -10,7 +10,7 @@ from collections import Counter, defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from ledger.plan.holds import Hold
+from ledger.plan.manifest import Hold
 from producers.planner.extract.records import Node, ObjectRef
 from producers.planner.model import Context, Matches, Row
 from producers.planner.problems import Problems

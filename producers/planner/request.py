@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from ledger.approvals import HeldChange, HeldClaim
+from ledger.events.catalog import ApprovalPolicy
 from ledger.events.commit import Delivery
-from ledger.events.policy import ApprovalPolicy
 from ledger.infrahub.errors import IncompleteExtractionError
 from ledger.infrahub.reader import InfrahubReader
 from ledger.ownership import Ownership

@@ -20,8 +20,7 @@ from ledger.plan.coverage import Providers, count_by_action
 from ledger.plan.files import DESTINATION_SIDE, SOURCE_SIDE, write_durably
 from ledger.plan.manifest import Lineage, PlanHeader, PlanManifest
 from ledger.plan.model import collect_removed
-from ledger.plan.problems import Problem, list_occurrences
-from ledger.plan.selected import SelectedObject
+from ledger.plan.report import Problem, SelectedObject, list_occurrences
 from ledger.plan.table import write_plan_table
 from ledger.plan.write import write_plan_artifact
 from ledger.proposals import Backlog

@@ -19,9 +19,9 @@ from ledger.plan.canonical import canonical_operation_id
 from ledger.plan.claims import ClaimChange
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.describe import format_name, format_object, list_spellings, quote_object
-from ledger.plan.holds import Hold
+from ledger.plan.manifest import Hold
 from ledger.plan.model import collect_removed
-from ledger.plan.selected import SelectedObject, SelectedOutcome
+from ledger.plan.report import SelectedObject, SelectedOutcome
 from ledger.plan.split import PlanContent, find_dependants, find_needed, skip_changes
 from producers.planner.coverage import SOURCE_ID, get_source_id
 from producers.planner.decisions import Earlier

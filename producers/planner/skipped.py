@@ -12,7 +12,7 @@ from dataclasses import replace
 from typing import Any
 
 from ledger.plan.canonical import canonical_json_text
-from ledger.plan.validation.keying import is_usable
+from ledger.plan.keys import is_usable
 from producers.planner.extract.records import ObjectRef, SourceRecord
 from producers.planner.model import Context, Matches, Row
 from producers.planner.problems import Problems

@@ -17,8 +17,7 @@ from pydantic import SecretStr
 
 from ledger.core.schema import DestinationSchema
 from ledger.infrahub.cascades import DeleteGraph, read_graph_for_review
-from ledger.infrahub.nodes import iter_batches
-from ledger.infrahub.objects import FieldSelection, PeerPointer
+from ledger.infrahub.nodes import FieldSelection, PeerPointer, iter_batches
 from ledger.infrahub.reader import InfrahubReader
 from ledger.plan.coverage import Providers
 from producers.config.loader import LoadedConfiguration

@@ -13,9 +13,9 @@ from dataclasses import dataclass, field, replace
 from ledger.approvals import match_approval_rules
 from ledger.core.errors import Finding
 from ledger.plan.describe import format_object
-from ledger.plan.holds import Hold, HoldCause
+from ledger.plan.manifest import Hold, HoldCause
 from ledger.plan.model import collect_removed, list_deletes
-from ledger.plan.problems import Problem
+from ledger.plan.report import Problem
 from ledger.plan.split import PlanContent, find_dependants, skip_changes, split_plan
 from ledger.proposals import Backlog
 from producers.errors import PlanningError

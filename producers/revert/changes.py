@@ -9,8 +9,7 @@ from typing import Any
 
 from ledger.core.schema import TEMPLATE_FIELD, DestinationSchema
 from ledger.infrahub.cascades import Link, iter_links
-from ledger.infrahub.nodes import NodeLookup, is_readable, list_peers
-from ledger.infrahub.objects import NodeReader, PeerPointer
+from ledger.infrahub.nodes import NodeLookup, NodeReader, PeerPointer, is_readable, list_peers
 from ledger.plan.canonical import Identity, object_key
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.manifest import PlanManifest

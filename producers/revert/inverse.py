@@ -12,12 +12,11 @@ from typing import Any
 
 from ledger.core.schema import POOL_SUFFIX, PROFILES_FIELD, TEMPLATE_FIELD, TEMPLATE_PREFIX, DestinationSchema
 from ledger.infrahub.cascades import Link, iter_links
-from ledger.infrahub.nodes import is_readable
-from ledger.infrahub.objects import PeerPointer
+from ledger.infrahub.nodes import PeerPointer, is_readable
 from ledger.plan.canonical import same_bytes
 from ledger.plan.coverage import FieldConflict
 from ledger.plan.model import NODE_ID, RemovedObject
-from ledger.plan.validation.normal_form import normal_form
+from ledger.plan.values import normal_form
 from producers.planner.declared import DeclaredObject
 from producers.planner.extract.mapping import NAMESPACE_FIELD
 from producers.planner.extract.records import Node

@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 from typing import Any, NamedTuple, Self
 
-from ledger.infrahub.objects import PeerPointer
+from ledger.infrahub.nodes import PeerPointer
 from ledger.ownership import ObjectOwnership, Ownership
 from ledger.plan.canonical import same_bytes
 from ledger.plan.claims import Claim, ClaimChange, Restoration, merge_claims

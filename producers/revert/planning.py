@@ -13,8 +13,7 @@ from typing import Any
 
 from ledger.core.schema import TEMPLATE_FIELD, DestinationSchema
 from ledger.infrahub.cascades import DeleteGraph, read_graph
-from ledger.infrahub.nodes import is_readable
-from ledger.infrahub.objects import PeerPointer
+from ledger.infrahub.nodes import PeerPointer, is_readable
 from ledger.plan.canonical import canonical_operation_id
 from ledger.plan.claims import Claim, ClaimChange
 from ledger.plan.coverage import CoverageLine, FieldConflict, MappingEntry, Providers

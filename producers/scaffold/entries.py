@@ -14,8 +14,8 @@ from typing import Any
 
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.schema import Attribute, DestinationSchema
-from ledger.plan.validation.attribute_values import check_value
-from ledger.plan.validation.keying import get_candidate_keys
+from ledger.plan.keys import get_candidate_keys
+from ledger.plan.values import check_value
 from producers.planner.extract.destination import DestinationSide
 from producers.planner.extract.mapping import NAMESPACE_FIELD, has_namespace
 from producers.planner.extract.records import Node

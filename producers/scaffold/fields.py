@@ -15,9 +15,8 @@ from typing import Any
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.schema import NUMBER_KINDS, Attribute, Kind, Relationship
 from ledger.core.text import format_count
-from ledger.plan.validation.attribute_values import check_value
-from ledger.plan.validation.keying import get_candidate_keys, is_unique_by
-from ledger.plan.validation.normal_form import normal_form
+from ledger.plan.keys import get_candidate_keys, is_unique_by
+from ledger.plan.values import check_value, normal_form
 from producers.config.model import FilterTable
 from producers.planner.extract.cells import convert_value
 from producers.planner.extract.mapping import FieldMapping

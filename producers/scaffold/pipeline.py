@@ -18,9 +18,9 @@ import yaml
 from ledger.core.errors import ConfigurationError
 from ledger.core.schema import DestinationSchema
 from ledger.infrahub.gateway import InfrahubGateway
-from ledger.infrahub.objects import FieldSelection, ObservedObject
+from ledger.infrahub.nodes import FieldSelection, ObservedObject
 from ledger.infrahub.reader import InfrahubReader
-from ledger.plan.validation.keying import get_candidate_keys
+from ledger.plan.keys import get_candidate_keys
 from producers.config.model import SyncConfiguration
 from producers.planner.extract.mapping import compile_mapping
 from producers.scaffold.catalog import Table

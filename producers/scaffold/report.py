@@ -16,7 +16,7 @@ from tempfile import TemporaryDirectory
 from ledger.core.text import format_count
 from ledger.infrahub.reader import InfrahubReader
 from ledger.plan.coverage import Providers
-from ledger.plan.problems import Problem
+from ledger.plan.report import Problem
 from producers.config.model import SyncConfiguration
 from producers.planner.claim_index import ClaimIndex
 from producers.planner.extract.cache import CachingReader

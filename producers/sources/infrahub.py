@@ -11,7 +11,7 @@ from typing import Any, ClassVar, TypeVar
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.schema import DestinationSchema, Kind
 from ledger.core.text import with_close_match
-from ledger.infrahub.objects import FieldSelection, PeerPointer
+from ledger.infrahub.nodes import FieldSelection, PeerPointer
 from ledger.infrahub.reader import InfrahubReader
 from producers.errors import SourceUnreadableError
 from producers.sources.context import InfrahubSourceSettings, SourceContext

@@ -9,9 +9,15 @@ from pathlib import Path
 
 import pytest
 
-from consumers.checkpoints import CheckpointScheduler
-from ledger.audit.checkpoint import PublishedCheckpoint, find_signers, publish_checkpoint, read_checkpoint
-from ledger.audit.keys import KeyFolder, load_public_key
+from ledger.audit.checkpoint import (
+    CheckpointScheduler,
+    KeyFolder,
+    PublishedCheckpoint,
+    find_signers,
+    load_public_key,
+    publish_checkpoint,
+    read_checkpoint,
+)
 from ledger.audit.verify import verify_binding
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, ConflictError, NotFoundError, TamperingError
 from ledger.store.ledger import Ledger
@@ -203,7 +209,7 @@ async def test_worker_reports_a_failure_until_it_recovers(
         else:
             stop.set()
 
-    monkeypatch.setattr("consumers.checkpoints.wait_unless_stopped", between_passes)
+    monkeypatch.setattr("ledger.audit.checkpoint.wait_unless_stopped", between_passes)
     await scheduler.run(copy, asyncio.Event())
 
     assert problems == [f"There is no signing key in {keys.path}.", ""]

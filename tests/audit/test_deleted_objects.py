@@ -18,7 +18,7 @@ from ledger.audit.state import list_state_changes, list_states
 from ledger.core.schema import parse_schema
 from ledger.events.commit import Policy
 from ledger.infrahub.cascades import read_graph_for_review
-from ledger.infrahub.objects import PeerPointer
+from ledger.infrahub.nodes import PeerPointer
 from ledger.infrahub.reader import open_reader
 from ledger.plan import read_saved_plan
 from ledger.plan.model import PlannedOperation

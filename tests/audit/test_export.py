@@ -16,9 +16,8 @@ import pyarrow.parquet as pq
 import pytest
 from cryptography.exceptions import InvalidSignature
 
-from ledger.audit.checkpoint import publish_checkpoint
+from ledger.audit.checkpoint import KeyFolder, PublicKey, publish_checkpoint
 from ledger.audit.export import export_binding, verify_export
-from ledger.audit.keys import KeyFolder, PublicKey
 from ledger.audit.verify import Check
 from ledger.core.errors import ApplyLedgerError, ConflictError
 from ledger.store.ledger import Ledger

@@ -17,8 +17,7 @@ import pytest
 from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 
-from ledger.audit.checkpoint import sign_checkpoint
-from ledger.audit.keys import KeyFolder, PublicKey
+from ledger.audit.checkpoint import KeyFolder, PublicKey, sign_checkpoint
 from ledger.audit.verify import (
     MAX_LISTED_PROBLEMS,
     Check,
@@ -33,17 +32,19 @@ from ledger.audit.verify import (
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import NotFoundError
 from ledger.events.catalog import (
+    ApprovalPolicy,
     ApprovalRequested,
+    ApprovalRules,
     Body,
     Checkpoint,
     PlanDecided,
     PolicyChanged,
+    Precedence,
     RunProposed,
     StoredEvent,
 )
 from ledger.events.chain import GENESIS, event_hash
 from ledger.events.commit import Policy
-from ledger.events.policy import ApprovalPolicy, ApprovalRules, Precedence
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.store.ledger import Ledger
 from tests.support.ledgers.audit_scenario import CREATED, SCENARIO_PLANS, TAG

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from ledger.infrahub import health
+from ledger.infrahub import server
 from ledger.infrahub.gateway import InfrahubGateway
 from tests.support.harness.cli import (
     CONFIGURATION,
@@ -88,7 +88,7 @@ def test_other_version_is_reported(
     async def read_version(_gateway: InfrahubGateway) -> str:
         return version
 
-    monkeypatch.setattr(health, "read_version", read_version)
+    monkeypatch.setattr(server, "read_version", read_version)
     assert text in cli.expect(code, "doctor")
 
 

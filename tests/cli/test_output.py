@@ -17,7 +17,7 @@ from ledger.cli import runs as run_display
 from ledger.cli.output import OutputFormat, TerminalReporter, print_error, write_rows
 from ledger.cli.runs import MAX_ITEMS, print_run
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, ErrorGroup, Finding, RefusalError
-from ledger.core.logs import configure_logging
+from ledger.core.telemetry import configure_logging
 from tests.support.ledgers.run_documents import make_run
 
 EVENT: dict[str, Any] = {

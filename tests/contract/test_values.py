@@ -9,8 +9,7 @@ import pytest
 
 from ledger.core.schema import parse_schema
 from ledger.plan.errors import UnserializablePayloadValueError
-from ledger.plan.validation.attribute_values import check_value
-from ledger.plan.validation.normal_form import normal_form
+from ledger.plan.values import check_value, normal_form
 from producers.planner.extract.cells import coerce_value
 from tests.contract.harness.attribute_inputs import VALUES
 from tests.contract.harness.recording import Transcript, read_recording

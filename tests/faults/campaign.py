@@ -21,7 +21,7 @@ from random import Random
 
 import structlog
 
-from consumers.writer.hooks import Failpoint
+from consumers.writer.settings import Failpoint
 from ledger.events.commit import Policy
 from ledger.store.errors import CommandRefusedError, LedgerUnavailableError
 from ledger.store.ledger import Ledger

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from consumers.writer.hooks import Failpoint
+from consumers.writer.settings import Failpoint
 from ledger.core.binding import DestinationBinding
 from ledger.events.commit import Policy
 from ledger.store.ledger import Ledger

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from consumers.writer.hooks import Failpoint
+from consumers.writer.settings import Failpoint
 from tests.faults.writer_process import Fault, Task, start_task
 from tests.support.harness.delivery import PROPOSE, DeliveryLab
 from tests.support.harness.lab import SCHEMA

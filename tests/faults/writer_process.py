@@ -22,14 +22,12 @@ import httpx
 import structlog
 
 from consumers.writer import lease
-from consumers.writer.errors import LeaseLostError
-from consumers.writer.hooks import Failpoint, WriterHooks
-from consumers.writer.lease import LeaseGuard, LeaseKeeper
-from consumers.writer.settings import WriterSettings
+from consumers.writer.lease import LeaseGuard, LeaseKeeper, LeaseLostError
+from consumers.writer.settings import Failpoint, WriterHooks, WriterSettings
 from consumers.writer.worker import Worker
 from consumers.writer.writer import BindingWriter
 from ledger.infrahub.destination import InfrahubOpener
-from ledger.infrahub.settings import InfrahubSettings
+from ledger.infrahub.gateway import InfrahubSettings
 from ledger.store.errors import FencedError, LedgerUnavailableError
 from ledger.store.ledger import Ledger
 from scripts.servers.sandbox.journal import SENDER_HEADER

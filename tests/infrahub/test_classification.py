@@ -10,8 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ledger.infrahub.classification import Cause, Expectation, classify
-from ledger.infrahub.responses import Ending, Exchange, parse_body
+from ledger.infrahub.responses import Cause, Ending, Exchange, Expectation, classify, parse_body
 
 FIELD = "LabSiteUpsert"
 UPDATE = Expectation(field=FIELD, action="update", node_id="id-1")

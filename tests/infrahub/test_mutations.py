@@ -9,7 +9,7 @@ import httpx
 import pytest
 from structlog.testing import capture_logs
 
-from consumers.writer.outcomes import classify_failure
+from consumers.writer.apply import classify_failure
 from ledger.core.errors import Remedy
 from ledger.infrahub.errors import OutcomeUnknownError, PeerNotFoundError, ProvenUnwrittenError
 from ledger.infrahub.mutations import Peers, add_lineage, build_upsert

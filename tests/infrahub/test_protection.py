@@ -11,7 +11,7 @@ from ledger.infrahub.errors import (
     DestinationReadError,
     IncompleteExtractionError,
 )
-from ledger.infrahub.objects import Protection
+from ledger.infrahub.nodes import Protection
 from ledger.plan.manifest import Account
 from tests.support.fakes.scripted_infrahub import ScriptedInfrahub, graphql, lab_reader
 

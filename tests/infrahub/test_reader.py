@@ -8,12 +8,11 @@ import httpx
 import pytest
 
 from ledger.core.exit_codes import ExitCode
-from ledger.infrahub import transport
 from ledger.infrahub.errors import (
     DestinationReadError,
     IncompleteExtractionError,
 )
-from ledger.infrahub.objects import FieldSelection, ObservedObject, PeerPointer
+from ledger.infrahub.nodes import FieldSelection, ObservedObject, PeerPointer
 from ledger.plan.errors import SchemaMismatchError, SecretValueRefusedError
 from ledger.plan.manifest import Account
 from scripts.servers.sandbox.faults import FaultRule
@@ -247,7 +246,7 @@ async def test_change_between_pages_is_detected(lab: Lab, deleted: int, added: i
 
 
 async def test_page_size_is_halved_while_responses_are_too_large(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(transport, "MAX_RESPONSE_BYTES", 100_000)
+    monkeypatch.setattr("ledger.infrahub.gateway.MAX_RESPONSE_BYTES", 100_000)
     too_large = text("x" * 100_001)
     server = ScriptedInfrahub()
     server.enqueue(too_large, too_large, page("LabSite", ["a"], count=1))

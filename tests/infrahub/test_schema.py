@@ -15,7 +15,7 @@ from ledger.infrahub.errors import (
     DestinationUnavailableError,
 )
 from ledger.infrahub.reader import open_reader
-from ledger.infrahub.schema import SchemaCache
+from ledger.infrahub.server import SchemaCache
 from scripts.paths import ROOT
 from tests.contract.harness.schema import sandbox_document
 from tests.support.fakes.scripted_infrahub import (

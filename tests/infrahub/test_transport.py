@@ -15,9 +15,14 @@ import pytest
 from infrahub_sdk import Config
 
 from ledger.core.errors import ConfigurationError
-from ledger.infrahub import transport
 from ledger.infrahub.errors import DestinationReadError, DestinationUnavailableError
-from ledger.infrahub.gateway import InfrahubGateway, open_gateway
+from ledger.infrahub.gateway import (
+    LARGE_REQUEST,
+    InfrahubGateway,
+    Transport,
+    create_destination_tls_context,
+    open_gateway,
+)
 from ledger.infrahub.responses import Ending, Exchange
 from ledger.infrahub.sdk import build_sdk_options
 from tests.support.fakes.scripted_infrahub import (
@@ -173,7 +178,7 @@ async def test_guard_is_checked_before_every_attempt() -> None:
 
 
 @pytest.mark.rules("G5")
-@pytest.mark.parametrize(("status", "size"), [("500 Internal Server Error", 0), ("200 OK", transport.LARGE_REQUEST)])
+@pytest.mark.parametrize(("status", "size"), [("500 Internal Server Error", 0), ("200 OK", LARGE_REQUEST)])
 async def test_connection_that_infrahub_silently_closes_is_not_reused(status: str, size: int) -> None:
     async with connect(respond(BODY, status), respond(BODY)) as (server, gateway):
         await gateway.write(MUTATION, {"notes": "x" * size})
@@ -182,7 +187,7 @@ async def test_connection_that_infrahub_silently_closes_is_not_reused(status: st
 
 
 async def test_connection_is_reused(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(transport, "KEEPALIVE_SECONDS", 60)
+    monkeypatch.setattr("ledger.infrahub.gateway.KEEPALIVE_SECONDS", 60)
     async with connect(respond(BODY), respond(BODY)) as (server, gateway):
         await gateway.read(QUERY, {})
         await gateway.read(QUERY, {})
@@ -190,7 +195,7 @@ async def test_connection_is_reused(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 async def test_compressed_response_is_limited_by_its_decoded_size(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(transport, "MAX_RESPONSE_BYTES", 1000)
+    monkeypatch.setattr("ledger.infrahub.gateway.MAX_RESPONSE_BYTES", 1000)
     bodies = (gzip.compress(BODY), gzip.compress(BODY + b" " * 1000), BODY)
     async with connect(*(respond(body, headers="content-encoding: gzip\r\n") for body in bodies)) as (_, gateway):
         endings = [(await gateway.write(MUTATION, {})).ending for _ in bodies]
@@ -198,7 +203,7 @@ async def test_compressed_response_is_limited_by_its_decoded_size(monkeypatch: p
 
 
 def test_every_sdk_option_is_set_explicitly() -> None:
-    options = build_sdk_options(lab_settings(), transport.Transport(lab_settings(), timeout=1))
+    options = build_sdk_options(lab_settings(), Transport(lab_settings(), timeout=1))
     assert options.keys() == Config.model_fields.keys()
 
 
@@ -272,4 +277,4 @@ async def test_setting_that_the_sdk_rejects_is_named_without_its_value() -> None
 
 def test_unreadable_ca_file_is_reported(tmp_path: Path) -> None:
     with pytest.raises(ConfigurationError, match=r"ca\.pem"):
-        transport.create_destination_tls_context(lab_settings(url="https://a.test", ca_file=tmp_path / "ca.pem"))
+        create_destination_tls_context(lab_settings(url="https://a.test", ca_file=tmp_path / "ca.pem"))

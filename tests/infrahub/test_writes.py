@@ -16,7 +16,7 @@ from ledger.infrahub.errors import (
     StaleDestinationIdError,
 )
 from ledger.infrahub.mutations import derive_client_id
-from ledger.infrahub.objects import FieldSelection
+from ledger.infrahub.nodes import FieldSelection
 from ledger.infrahub.reader import open_reader
 from ledger.plan.model import PlannedOperation
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule

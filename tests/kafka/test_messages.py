@@ -16,7 +16,7 @@ from ledger.core.errors import RefusalError
 from ledger.events.commit import MAX_REASON_BYTES
 from ledger.kafka.messages import Message, decode_commit, encode_commit
 from ledger.kafka.settings import KafkaSettings
-from ledger.store.intake import MessageLocation
+from ledger.store.inbox import MessageLocation
 from ledger.store.ledger import Ledger
 from tests.support.ledgers.store import BINDING, make_commit
 

@@ -11,8 +11,8 @@ import pytest
 from pydantic import SecretStr, ValidationError
 
 from ledger.core.errors import ConfigurationError, UnavailableError
+from ledger.kafka.client import check_topics, create_topics
 from ledger.kafka.settings import KafkaSettings
-from ledger.kafka.topics import check_topics, create_topics
 from producers.publish import publish_commit
 from scripts.servers.kafka_broker import KafkaCluster, broker_jars
 from tests.support.ledgers.store import make_commit

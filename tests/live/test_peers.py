@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from ledger.core.errors import ApplyLedgerError
+from ledger.infrahub.destination import PeerResolver
 from ledger.infrahub.errors import PeerAmbiguousError, PeerNotFoundError
-from ledger.infrahub.write_surface import PeerResolver
 from ledger.plan.model import PlannedOperation
 from tests.live.objects import delete_node, put_cable_ends
 from tests.live.surface import LiveSurface

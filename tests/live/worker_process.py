@@ -16,7 +16,7 @@ import structlog
 from consumers.writer.worker import Worker
 from consumers.writer.writer import BindingWriter
 from ledger.core.binding import DestinationBinding
-from ledger.infrahub.transport import DispatchGuard
+from ledger.infrahub.gateway import DispatchGuard
 from ledger.store.ledger import Ledger
 from tests.support.harness.real_writer import build_writer_settings, opener_for
 

@@ -10,7 +10,7 @@ import pytest
 
 from ledger.core.errors import ApplyLedgerError
 from ledger.infrahub.errors import IncompleteExtractionError
-from ledger.infrahub.objects import FieldSelection, ObservedObject, PeerPointer
+from ledger.infrahub.nodes import FieldSelection, ObservedObject, PeerPointer
 from ledger.plan.errors import SchemaMismatchError, UnserializablePayloadValueError
 from producers.errors import PlanRefusedError, SourceUnreadableError
 from producers.planner.request import PlanOptions, PlanRequest

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from ledger.plan.problems import list_occurrences
+from ledger.plan.report import list_occurrences
 from producers.errors import InvalidRowError, PlanRefusedError
 from producers.planner.extract.source import ABSENT, get_path_value
 from producers.run_directory import read_run_record

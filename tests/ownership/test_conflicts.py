@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from ledger.core.exit_codes import ExitCode
-from ledger.events.policy import Precedence
+from ledger.events.catalog import Precedence
 from producers.errors import PlanRefusedError
 from producers.planner.run import PlannedRun
 from tests.support.harness.lab import Inventory, Lab, is_settled, review

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import pytest
 
-from ledger.events.policy import Precedence
+from ledger.events.catalog import Precedence
 from ledger.ownership import ObjectOwnership, Ownership
 from ledger.plan.claims import Claim
 from ledger.plan.model import collect_removed

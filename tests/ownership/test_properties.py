@@ -17,12 +17,12 @@ from typing import Any
 
 import pytest
 
-from consumers.writer.errors import LeaseLostError
-from consumers.writer.hooks import Failpoint, WriterHooks
+from consumers.writer.lease import LeaseLostError
 from consumers.writer.run import RunOutcome
+from consumers.writer.settings import Failpoint, WriterHooks
 from ledger.core.exit_codes import ExitCode
-from ledger.events.policy import Precedence
-from ledger.events.refusals import StoppedBeforeStartError
+from ledger.events.catalog import Precedence
+from ledger.plan.errors import StoppedBeforeStartError
 from producers.planner.run import PlannedRun
 from tests.ownership.model import SOURCES, TAGS, Cell, Cells, Model, put
 from tests.support.harness.lab import Inventory, Lab, is_settled

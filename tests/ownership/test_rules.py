@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from ledger.events.policy import Precedence
+from ledger.events.catalog import Precedence
 from ledger.ownership import Conflict, ObjectOwnership, WriteVerdict
 from ledger.plan.claims import Claim, Restoration
 

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from ledger.plan.model import PlannedOperation
-from ledger.plan.problems import list_occurrences
 from ledger.plan.read import read_raw_artifact
+from ledger.plan.report import list_occurrences
 from ledger.plan.verify import verify_plan
 from tests.support.fakes.reader import FakeDestination
 from tests.support.plans.artifacts import read_coverage

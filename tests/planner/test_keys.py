@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from ledger.core.exit_codes import ExitCode
-from ledger.plan.problems import list_occurrences
+from ledger.plan.report import list_occurrences
 from producers.errors import PlanRefusedError
 from tests.support.fakes.memory_source import MemorySource
 from tests.support.harness.pipeline import Pipeline, names, operations

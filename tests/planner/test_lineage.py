@@ -10,7 +10,7 @@ import pytest
 from rich.console import Console
 
 from ledger.core.errors import ConfigurationError
-from ledger.infrahub.objects import Protection
+from ledger.infrahub.nodes import Protection
 from ledger.plan.manifest import Account
 from ledger.plan.saved import read_saved_plan
 from ledger.review.document import build_review_document

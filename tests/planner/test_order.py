@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from ledger.core.exit_codes import ExitCode
-from ledger.plan.problems import list_occurrences
+from ledger.plan.report import list_occurrences
 from producers.errors import PlanRefusedError
 from tests.support.harness.pipeline import Pipeline, operations
 from tests.support.plans.planning import Rows, entry, mapped, write_config

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from ledger.plan.model import PlannedOperation
-from ledger.plan.problems import list_occurrences
+from ledger.plan.report import list_occurrences
 from producers.config.loader import LoadedConfiguration
 from producers.errors import PlanRefusedError
 from tests.support.fakes.reader import FakeDestination

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from ledger.events.policy import ApprovalRules
+from ledger.events.catalog import ApprovalRules
 from ledger.plan import read_saved_plan
 from producers.planner.run import PlannedRun
 from tests.support.harness.cli import TOKEN, CommandLine

@@ -12,8 +12,8 @@ import pytest
 
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
-from ledger.plan.problems import list_occurrences
 from ledger.plan.read import load_plan_artifact
+from ledger.plan.report import list_occurrences
 from producers.errors import PlanRefusedError
 from tests.support.fakes.memory_source import MemorySource
 from tests.support.harness.pipeline import Pipeline, names, operations

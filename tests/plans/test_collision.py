@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from ledger.core.schema import Attribute, Relationship
-from ledger.plan.validation.collision import CollisionIndex
+from ledger.plan.collisions import CollisionIndex
 from tests.support.plans.validation import create, kind, operation, pair, real_schema, ref, schema, update
 
 NAME = Attribute(name="name", kind="Text")

@@ -13,7 +13,7 @@ from ledger.plan.errors import InvalidPlanError
 from ledger.plan.model import PlannedOperation, RelationshipReference
 from ledger.plan.read import load_plan_artifact
 from ledger.plan.saved import read_saved_plan
-from ledger.plan.validation.validate import validate_operations
+from ledger.plan.validate import validate_operations
 from ledger.review.document import build_review_document
 from tests.support.plans.artifacts import manifest_document, raw_run
 from tests.support.plans.committed import cover, in_order, save

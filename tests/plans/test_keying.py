@@ -8,7 +8,7 @@ import pytest
 
 from ledger.core.schema import Attribute, Relationship
 from ledger.plan.errors import UnaccountedIdentityComponentError, UnkeyedCreateRefusedError
-from ledger.plan.validation.keying import check_create_key, check_key_coverage, check_key_values, is_usable
+from ledger.plan.keys import check_create_key, check_key_coverage, check_key_values, is_usable
 from tests.support.plans.validation import create, kind, operation, pair, real_schema, ref, update
 
 NAME = Attribute(name="name", kind="Text", optional=False)

@@ -15,8 +15,7 @@ from hypothesis import strategies as st
 from ledger.core.schema import Attribute, Relationship
 from ledger.plan.canonical import canonical_json_bytes, object_key
 from ledger.plan.errors import UnserializablePayloadValueError
-from ledger.plan.validation.attribute_values import check_value
-from ledger.plan.validation.normal_form import normal_form, normalise_peer_identity
+from ledger.plan.values import check_value, normal_form, normalise_peer_identity
 from tests.support.plans.validation import kind, pair, schema
 
 KINDS = ["Text", "TextArea", "Number", "Boolean", "Dropdown", "DateTime", "URL", "Email", "List", "JSON", "Any"]

@@ -9,11 +9,10 @@ from typing import Any
 
 import pytest
 
+from ledger.plan.collisions import CollisionIndex
 from ledger.plan.model import PlannedOperation
-from ledger.plan.validation.attribute_values import check_value
-from ledger.plan.validation.collision import CollisionIndex
-from ledger.plan.validation.normal_form import normal_form
-from ledger.plan.validation.validate import validate_operations
+from ledger.plan.validate import validate_operations
+from ledger.plan.values import check_value, normal_form
 from tests.support.plans.validation import DATA, create, pair, real_schema, ref
 
 SCHEMA = real_schema()

@@ -9,8 +9,7 @@ import pytest
 from ledger.core.schema import DestinationSchema, parse_schema
 from ledger.plan.errors import SchemaMismatchError
 from ledger.plan.model import PlannedOperation
-from ledger.plan.validation.validate import validate_operations
-from ledger.plan.validation.values import check_operation_values, find_reserved_names
+from ledger.plan.validate import check_operation_values, find_reserved_names, validate_operations
 from tests.support.plans.lab_schema import attribute, lab_document, node
 from tests.support.plans.operations import create, update
 

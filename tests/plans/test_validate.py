@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
+from ledger.plan import validate
+from ledger.plan.keys import check_key_coverage, check_key_values
 from ledger.plan.model import PlannedOperation
-from ledger.plan.validation import validate
-from ledger.plan.validation.keying import check_key_coverage, check_key_values
-from ledger.plan.validation.validate import validate_operation, validate_operations
+from ledger.plan.validate import validate_operation, validate_operations
 from tests.support.plans.validation import create, operation, pair, real_schema, ref, update
 
 SCHEMA = real_schema()

@@ -8,9 +8,8 @@ import pytest
 
 from ledger.core.schema import Attribute, Relationship
 from ledger.plan.errors import NullRelationshipValueError, SchemaMismatchError, SecretValueRefusedError
-from ledger.plan.validation.attribute_values import MAX_TEXT_BYTES, check_value
-from ledger.plan.validation.validate import find_unsent_nulls
-from ledger.plan.validation.values import check_operation_values, require_known_kind
+from ledger.plan.validate import check_operation_values, find_unsent_nulls, require_known_kind
+from ledger.plan.values import MAX_TEXT_BYTES, check_value
 from tests.support.plans.validation import create, kind, operation, pair, ref, schema, update
 
 DEVICE = kind(

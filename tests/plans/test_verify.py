@@ -24,7 +24,7 @@ from ledger.plan.files import CLAIMS_FILE, COVERAGE_FILE, MANIFEST_FILE, OPERATI
 from ledger.plan.manifest import plan_checksum
 from ledger.plan.read import RawPlanArtifact, read_raw_artifact
 from ledger.plan.saved import SavedPlan
-from ledger.plan.validation.validate import validate_operations
+from ledger.plan.validate import validate_operations
 from ledger.plan.verify import check_plan, check_stored_plan, verify_plan
 from ledger.review.document import build_review_document
 from ledger.review.render import render_review

@@ -5,8 +5,7 @@ from __future__ import annotations
 import pytest
 
 from ledger.core.errors import TamperingError, UnavailableError
-from ledger.events.catalog import OwnershipTransferred, PolicyChanged
-from ledger.events.policy import Precedence
+from ledger.events.catalog import OwnershipTransferred, PolicyChanged, Precedence
 from ledger.ownership import Conflict
 from ledger.plan.claims import ClaimChange
 from ledger.projections.claims import StoredOwnership

@@ -30,7 +30,7 @@ from ledger.app.settings import DestinationSettings
 from ledger.app.submit import Receipt, commit_plan
 from ledger.app.tokens import Role, create_token
 from ledger.core.exit_codes import ExitCode
-from ledger.events.policy import ApprovalRules
+from ledger.events.catalog import ApprovalRules
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.schedules.conftest import NAME
 from tests.schedules.installation import Installation

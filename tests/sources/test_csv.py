@@ -9,7 +9,7 @@ import pytest
 import yaml
 
 from ledger.core.schema import Attribute
-from ledger.infrahub.objects import FieldSelection
+from ledger.infrahub.nodes import FieldSelection
 from producers.config.loader import load_configuration
 from producers.errors import SourceUnreadableError
 from producers.planner.extract.cells import convert_for_field

@@ -12,7 +12,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from ledger.core.exit_codes import ExitCode
-from ledger.plan.problems import list_occurrences
+from ledger.plan.report import list_occurrences
 from producers.errors import PlanRefusedError
 from producers.planner.run import PlannedRun
 from tests.support.fakes.memory_source import MemorySource

@@ -13,8 +13,7 @@ import pytest
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError
 from ledger.core.exit_codes import ExitCode
-from ledger.store.connection import Timeouts
-from ledger.store.database import Session, transaction
+from ledger.store.database import Session, Timeouts, get_sql_dir, transaction
 from ledger.store.errors import (
     LedgerPermissionError,
     LedgerSetupError,
@@ -25,7 +24,6 @@ from ledger.store.errors import (
 )
 from ledger.store.ledger import Ledger
 from ledger.store.log import InFlight, Lease
-from ledger.store.sql_files import get_sql_dir
 from tests.store.sql import rolled_back
 from tests.support.ledgers.store import (
     RUN,

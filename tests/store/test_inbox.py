@@ -15,10 +15,9 @@ from ledger.core.errors import ApplyLedgerError
 from ledger.events.catalog import PlanCommitted
 from ledger.events.commit import PlanCommit, Policy
 from ledger.store.errors import CommandRefusedError, StoreError
-from ledger.store.inbox import StoredCommand
+from ledger.store.inbox import CommandListener, StoredCommand
 from ledger.store.ledger import Ledger
 from ledger.store.log import Lease
-from ledger.store.notifications import CommandListener
 from ledger.store.writer import WriterStore
 from tests.store.sql import SUCCESS, rolled_back, try_statement
 from tests.support.ledgers.store import (

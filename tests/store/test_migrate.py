@@ -10,11 +10,11 @@ from typing import Any
 
 import pytest
 
+from ledger.store.database import BASE_VERSION
 from ledger.store.errors import LedgerPermissionError, LedgerSetupError, StoreError
 from ledger.store.ledger import Ledger
 from ledger.store.log import Lease
 from ledger.store.migrate import get_schema_state, migrate, set_role_passwords
-from ledger.store.sql_files import BASE_VERSION
 from tests.support.ledgers.store import applied, assert_chain_intact, connection_to, open_writer
 from tests.support.servers.postgres import PASSWORD, PostgresServer, get_binaries
 

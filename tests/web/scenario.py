@@ -13,13 +13,12 @@ from collections.abc import Iterator
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from ledger.audit.checkpoint import publish_checkpoint
-from ledger.audit.keys import KeyFolder
+from ledger.audit.checkpoint import KeyFolder, publish_checkpoint
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import Finding
 from ledger.events.catalog import OperationFailed, OperationUnknown, PlanRefused, Truncation, new_outcome
 from ledger.plan.canonical import canonical_json_bytes, object_key
-from ledger.store.intake import MessageLocation
+from ledger.store.inbox import MessageLocation
 from tests.support.ledgers.audit_scenario import TAG, changed_tag, commit, make_covered_plan, record_audit_scenario, tag
 from tests.support.ledgers.events import BRANCH, URL
 from tests.support.ledgers.recorded_runs import RecordedPlan, Recorder, copy_scenario, make_commit, make_plan

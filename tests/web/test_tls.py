@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from ledger.core.tls import create_tls_context
-from ledger.infrahub.transport import create_destination_tls_context
+from ledger.core.credentials import create_tls_context
+from ledger.infrahub.gateway import create_destination_tls_context
 from scripts.paths import ROOT
 from tests.support.fakes.scripted_infrahub import lab_settings
 

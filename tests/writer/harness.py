@@ -7,9 +7,9 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from consumers.writer.errors import LeaseLostError
-from consumers.writer.hooks import Failpoint, WriterHooks, WriterProgress
+from consumers.writer.lease import LeaseLostError
 from consumers.writer.run import RunOutcome
+from consumers.writer.settings import Failpoint, WriterHooks, WriterProgress
 from consumers.writer.writer import BindingWriter
 from ledger.events.commit import Policy
 from ledger.plan.model import PlannedOperation

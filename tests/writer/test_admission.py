@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 
-from consumers.writer.errors import LeaseLostError
-from consumers.writer.hooks import Failpoint
+from consumers.writer.lease import LeaseLostError
 from consumers.writer.run import RunOutcome
+from consumers.writer.settings import Failpoint
 from ledger.core.binding import DestinationBinding
 from ledger.core.exit_codes import ExitCode
 from ledger.core.schema import Attribute, DestinationSchema

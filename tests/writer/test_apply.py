@@ -10,8 +10,8 @@ import pytest
 from structlog.testing import capture_logs
 
 from consumers.writer.history import RunHistory
-from consumers.writer.hooks import Failpoint, WriterHooks
 from consumers.writer.run import WriterSession
+from consumers.writer.settings import Failpoint, WriterHooks
 from ledger.core.errors import Remedy
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy

@@ -11,13 +11,13 @@ from unittest.mock import AsyncMock
 import pytest
 
 from consumers.freshness import FreshnessMonitor
-from consumers.writer.errors import LeaseLostError
-from consumers.writer.hooks import Failpoint, WriterHooks
+from consumers.writer.lease import LeaseLostError
+from consumers.writer.settings import Failpoint, WriterHooks
 from ledger.core.errors import ConfigurationError
 from ledger.core.exit_codes import ExitCode
+from ledger.events.catalog import ApprovalRules, Precedence
 from ledger.events.commit import Policy
-from ledger.events.policy import ApprovalRules, Precedence
-from ledger.events.refusals import StalePlanError
+from ledger.plan.errors import StalePlanError
 from ledger.store.errors import ApprovalMissingError, CommandRefusedError
 from producers.planner.run import PlannedRun
 from scripts.servers.sandbox import FaultAnswer, FaultRule

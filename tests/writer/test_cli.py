@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from consumers.writer.errors import LeaseLostError
-from consumers.writer.hooks import Failpoint
+from consumers.writer.lease import LeaseLostError
+from consumers.writer.settings import Failpoint
 from ledger.app.apply import RunWaiter
 from tests.support.harness.cli import CommandLine
 from tests.support.plans.committed import tag

@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from consumers.writer.errors import LeaseLostError
-from consumers.writer.hooks import Failpoint
+from consumers.writer.lease import LeaseLostError
 from consumers.writer.run import RunOutcome
+from consumers.writer.settings import Failpoint
 from ledger.core.errors import Remedy
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
-from ledger.events.refusals import ProposalOpenError, StalePlanError
+from ledger.plan.errors import ProposalOpenError, StalePlanError
 from ledger.proposals import get_branch_name
 from ledger.store.errors import CommandRefusedError
 from scripts.servers.sandbox import FaultAnswer

@@ -12,9 +12,8 @@ import pytest
 from ledger.approvals import Approval
 from ledger.audit.verify import verify_binding
 from ledger.core.exit_codes import ExitCode
-from ledger.events.policy import ApprovalRules
-from ledger.plan.holds import Hold
-from ledger.plan.manifest import PlanHeader
+from ledger.events.catalog import ApprovalRules
+from ledger.plan.manifest import Hold, PlanHeader
 from ledger.plan.read import load_plan_artifact
 from ledger.plan.write import write_plan_artifact
 from ledger.store.errors import DecisionForbiddenError

@@ -9,9 +9,8 @@ from typing import Any
 
 import pytest
 
-from consumers.writer.errors import LeaseExpiringError, LeaseLostError
-from consumers.writer.hooks import Failpoint
-from consumers.writer.lease import LeaseGuard, run_to_completion
+from consumers.writer.lease import LeaseExpiringError, LeaseGuard, LeaseLostError, run_to_completion
+from consumers.writer.settings import Failpoint
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError
 from ledger.events.commit import Policy

@@ -11,8 +11,8 @@ import pytest
 from consumers.writer.run import RunOutcome
 from ledger.core.errors import ConfigurationError
 from ledger.core.exit_codes import ExitCode
+from ledger.events.catalog import Precedence
 from ledger.events.commit import Policy
-from ledger.events.policy import Precedence
 from ledger.ownership import Ownership
 from ledger.plan.canonical import object_key
 from ledger.plan.model import PlannedOperation, RelationshipReference

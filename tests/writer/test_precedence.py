@@ -6,7 +6,7 @@ import pytest
 
 from ledger.core.errors import ConfigurationError
 from ledger.core.schema import Attribute, DestinationSchema, Kind, Relationship
-from ledger.events.policy import Precedence
+from ledger.events.catalog import Precedence
 from ledger.ownership import resolve_precedence
 
 

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from structlog.testing import capture_logs
 
-from consumers.writer.hooks import Failpoint, WriterHooks
+from consumers.writer.settings import Failpoint, WriterHooks
 from consumers.writer.worker import Worker
 from consumers.writer.writer import BindingWriter
 from ledger.core.binding import DestinationBinding

@@ -23,7 +23,7 @@ from pydantic import Field
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.schema import DestinationSchema, Kind
 from ledger.infrahub.errors import DestinationUnavailableError
-from ledger.infrahub.objects import FieldSelection, ObservedObject, PeerPointer
+from ledger.infrahub.nodes import FieldSelection, ObservedObject, PeerPointer
 from ledger.infrahub.reader import InfrahubReader
 from producers.cache import CacheFile, CachePolicy, FullReadRequiredError, ReadMode
 from producers.planner.extract.mapping import CompiledMapping, compute_schema_hash

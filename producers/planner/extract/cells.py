@@ -11,7 +11,7 @@ import re
 from typing import Any
 
 from ledger.core.schema import BOOLEAN_KINDS, NUMBER_KINDS, Attribute
-from ledger.plan.validation.attribute_values import check_value
+from ledger.plan.values import check_value
 from producers.config.filters import CompiledFilter
 from producers.planner.extract.mapping import FieldMapping
 

@@ -14,10 +14,10 @@ from typing import Any
 
 from ledger.core.schema import PROFILES_FIELD
 from ledger.infrahub.errors import IncompleteExtractionError
-from ledger.infrahub.objects import FieldSelection, ObservedObject, PeerPointer
+from ledger.infrahub.nodes import FieldSelection, ObservedObject, PeerPointer
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.errors import UnserializablePayloadValueError
-from ledger.plan.validation.normal_form import normal_form
+from ledger.plan.values import normal_form
 from producers.planner.extract.cache import CachingReader
 from producers.planner.extract.mapping import DEFAULT_NAMESPACE_FLAG, NAMESPACE_FIELD, NAMESPACE_KIND, CompiledMapping
 from producers.planner.extract.records import Node, ObjectRef

@@ -15,10 +15,10 @@ from typing import Any
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.schema import PROFILES_FIELD, TEMPLATE_FIELD, Attribute, DestinationSchema, KeyPath, Kind, Relationship
 from ledger.core.text import with_close_match
-from ledger.infrahub.objects import FieldSelection
+from ledger.infrahub.nodes import FieldSelection
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.errors import SchemaMismatchError, SecretValueRefusedError
-from ledger.plan.validation.keying import get_candidate_keys
+from ledger.plan.keys import get_candidate_keys
 from producers.config.filters import CompiledFilter, compile_filter
 from producers.config.model import DriftPolicy, EntryTable, FieldTable, SyncConfiguration
 from producers.config.transforms import CompiledTransform, compile_transform

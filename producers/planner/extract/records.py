@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.text import escape_text
-from ledger.infrahub.objects import PeerPointer
+from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.canonical import Identity, canonical_json_text
 from ledger.plan.describe import format_object, format_value
 from ledger.plan.errors import SchemaMismatchError

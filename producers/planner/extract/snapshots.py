@@ -17,7 +17,7 @@ from ledger.plan.errors import SchemaMismatchError
 from ledger.plan.files import DESTINATION_SIDE, SOURCE_SIDE
 from ledger.plan.manifest import SourceSnapshotRecord
 from ledger.plan.snapshots import SnapshotWriter, build_column_error, get_column_type
-from ledger.plan.validation.attribute_values import check_value
+from ledger.plan.values import check_value
 from producers.planner.extract.mapping import CompiledMapping
 from producers.planner.extract.records import Node, SourceRecord, build_value_error
 from producers.planner.extract.references import encode_reference

@@ -14,8 +14,7 @@ from ledger.core.text import escape_text, format_count
 from ledger.infrahub.errors import IncompleteExtractionError
 from ledger.plan.canonical import canonical_value, same_bytes
 from ledger.plan.errors import UnserializablePayloadValueError
-from ledger.plan.validation.attribute_values import matches_only_at_start
-from ledger.plan.validation.normal_form import normal_form
+from ledger.plan.values import matches_only_at_start, normal_form
 from producers.config.filters import CompiledFilter
 from producers.config.transforms import apply_transforms
 from producers.errors import InvalidRowError

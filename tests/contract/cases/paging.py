@@ -6,7 +6,7 @@ import uuid
 from collections.abc import Iterable
 from typing import Any
 
-from ledger.infrahub.objects import FieldSelection
+from ledger.infrahub.nodes import FieldSelection
 from ledger.infrahub.queries import build_count_query, build_page_query
 from tests.contract.harness.case import case
 from tests.contract.harness.objects import create_site, create_tag

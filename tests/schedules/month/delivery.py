@@ -10,7 +10,7 @@ from typing import Any, Protocol
 import asyncpg
 import pytest
 
-from consumers.writer.hooks import Failpoint
+from consumers.writer.settings import Failpoint
 from consumers.writer.writer import BindingWriter
 from ledger.app import Application, apply, planning
 from ledger.app.inputs import ResolvedSource

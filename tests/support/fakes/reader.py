@@ -12,7 +12,7 @@ from typing import Any
 
 from ledger.core.binding import DestinationBinding
 from ledger.core.schema import DestinationSchema, Kind, parse_schema
-from ledger.infrahub.objects import FieldSelection, ObservedObject, PeerPointer, Protection
+from ledger.infrahub.nodes import FieldSelection, ObservedObject, PeerPointer, Protection
 from ledger.infrahub.reader import InfrahubReader
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.manifest import Account

@@ -10,10 +10,9 @@ from typing import Any
 
 from ledger.core.binding import DestinationBinding
 from ledger.core.schema import Attribute, DestinationSchema, Kind, parse_key_path
-from ledger.infrahub.destination import OpenDestination
+from ledger.infrahub.destination import OpenDestination, PeerResolver, PlannedWriteDestination
 from ledger.infrahub.errors import OutcomeUnknownError, ProvenUnwrittenError
-from ledger.infrahub.transport import DispatchGuard
-from ledger.infrahub.write_surface import PeerResolver, PlannedWriteDestination
+from ledger.infrahub.gateway import DispatchGuard
 from ledger.plan.canonical import identity_bytes
 from ledger.plan.model import PlannedOperation
 

@@ -26,7 +26,7 @@ import pytest
 import structlog
 
 from ledger.cli.main import main
-from ledger.store.connection import check_server
+from ledger.store.database import check_server
 from ledger.store.embedded import Dsns, EmbeddedPostgres
 from scripts.paths import ROOT
 from tests.support.servers.sandbox import RunningSandbox

@@ -8,8 +8,8 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from consumers.writer.hooks import Failpoint, WriterHooks
 from consumers.writer.run import RunOutcome
+from consumers.writer.settings import Failpoint, WriterHooks
 from ledger.audit.verify import verify_binding
 from ledger.events.commit import Policy
 from ledger.plan.manifest import PlanHeader

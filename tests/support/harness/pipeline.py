@@ -13,25 +13,23 @@ from typing import Any
 import httpx
 from pydantic import SecretStr
 
-from consumers.writer.hooks import WriterHooks
 from consumers.writer.run import RunOutcome
+from consumers.writer.settings import WriterHooks
 from consumers.writer.writer import BindingWriter
 from ledger.app.tokens import generate_token
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
-from ledger.events.catalog import StoredEvent
+from ledger.events.catalog import ApprovalPolicy, Precedence, StoredEvent
 from ledger.events.commit import Delivery, PlanCommit, Policy
-from ledger.events.policy import ApprovalPolicy, Precedence
-from ledger.infrahub.destination import InfrahubOpener
+from ledger.infrahub.destination import InfrahubOpener, InfrahubWriteSurface
+from ledger.infrahub.gateway import InfrahubSettings
 from ledger.infrahub.peers import InfrahubPeerResolver
 from ledger.infrahub.reader import open_reader
-from ledger.infrahub.settings import InfrahubSettings
-from ledger.infrahub.write_surface import InfrahubWriteSurface
 from ledger.ownership import Ownership
 from ledger.plan.model import PlannedOperation
-from ledger.plan.problems import list_occurrences
 from ledger.plan.read import load_plan_artifact
+from ledger.plan.report import list_occurrences
 from ledger.store.ledger import Ledger
 from producers.config.loader import LoadedConfiguration
 from producers.planner.run import PlannedRun

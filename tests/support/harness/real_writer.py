@@ -11,14 +11,13 @@ from typing import Any
 
 from pydantic import SecretStr
 
-from consumers.writer.hooks import WriterHooks
-from consumers.writer.settings import WriterSettings
+from consumers.writer.settings import WriterHooks, WriterSettings
 from consumers.writer.writer import BindingWriter
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import OUTCOME_KINDS, StoredEvent
 from ledger.events.commit import PlanCommit, Policy
 from ledger.infrahub.destination import DestinationOpener, InfrahubOpener
-from ledger.infrahub.settings import InfrahubSettings
+from ledger.infrahub.gateway import InfrahubSettings
 from ledger.plan.model import PlannedOperation
 from ledger.store.ledger import Ledger
 from scripts.paths import ROOT

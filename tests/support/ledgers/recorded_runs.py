@@ -32,8 +32,7 @@ from ledger.events.catalog import (
 from ledger.events.commit import PlanCommit, Policy, commit_id, format_utc
 from ledger.plan.canonical import canonical_json_bytes, object_key, operation_id
 from ledger.plan.coverage import summarise_coverage
-from ledger.plan.holds import Hold
-from ledger.plan.manifest import artifact_digest, encode_checksum_body, plan_checksum
+from ledger.plan.manifest import Hold, artifact_digest, encode_checksum_body, plan_checksum
 from ledger.plan.model import PlannedOperation
 from ledger.store.inbox import CommandState
 from ledger.store.ledger import Ledger

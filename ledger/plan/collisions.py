@@ -24,7 +24,7 @@ from ledger.plan.canonical import canonical_json_bytes, canonical_json_text, ide
 from ledger.plan.describe import SecretFields, format_objects, is_reference
 from ledger.plan.errors import DestinationIdentityCollisionError
 from ledger.plan.model import PlannedOperation
-from ledger.plan.validation.normal_form import normal_form, normalise_peer_identity
+from ledger.plan.values import normal_form, normalise_peer_identity
 
 Origin = Literal["create", "update", "unchanged", "destination"]
 

@@ -19,6 +19,7 @@ from ledger.core.schema import DestinationSchema, KeyPath, Kind, parse_key_path
 from ledger.plan.describe import SecretFields, format_object
 from ledger.plan.errors import UnaccountedIdentityComponentError, UnkeyedCreateRefusedError
 from ledger.plan.model import NODE_ID, PlannedOperation, RelationshipReference, is_placeholder
+from ledger.plan.values import is_pool_request
 
 Key = tuple[KeyPath, ...]
 
@@ -242,11 +243,6 @@ def is_usable(value: Any) -> bool:
     if isinstance(value, (list, dict)):
         return bool(value) and not is_pool_request(value)
     return value is not None
-
-
-def is_pool_request(value: Any) -> bool:
-    """Return whether a value requests an allocation from a pool, which gives a different result each time."""
-    return isinstance(value, dict) and "from_pool" in value
 
 
 # Both checks

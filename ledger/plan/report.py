@@ -1,10 +1,14 @@
-"""Problems: the differences that cannot be applied until something changes, reported once per root cause."""
+"""What a pass reports besides its changes: its problems, and what became of the objects that ``--only`` names.
+
+A *problem* is a difference that cannot be applied until something changes. It is reported once per root cause.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import Literal
 
-from pydantic import Field
+from pydantic import BaseModel, ConfigDict, Field
 
 from ledger.core.errors import Finding, SafeText
 from ledger.core.text import format_count
@@ -54,3 +58,29 @@ def list_occurrences(findings: Iterable[Finding]) -> list[Finding]:
         else:
             expanded.append(finding)
     return expanded
+
+
+SelectedOutcome = Literal[
+    "create", "update", "delete", "unchanged", "held", "conflict", "problem", "skipped", "filtered", "no_row", "unknown"
+]
+
+
+class SelectedObject(BaseModel):
+    """What a plan does about one named object, and why.
+
+    Attributes:
+        term: The value of ``--only`` that names the object.
+        label: The object's kind and name, with its place in the source. For an ``unknown`` one, the term.
+        node_id: The node that the object is matched to, if any.
+        outcome: ``filtered`` if a filter excludes its row, ``no_row`` if it is only at the destination and stays there,
+            and ``unknown`` if it is in neither side, or is a kind that the source does not map.
+        reason: The explanation, as a clause.
+    """
+
+    model_config = ConfigDict(frozen=True)
+
+    term: SafeText
+    label: SafeText
+    node_id: str | None = None
+    outcome: SelectedOutcome
+    reason: SafeText

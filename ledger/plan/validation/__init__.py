@@ -1,1 +1,0 @@
-"""Validation of operations against a destination schema."""
