@@ -72,7 +72,7 @@ class Relay:
         try:
             position = claim.position
             if topic_id:  # Brokers before Kafka 2.8 have none. A new id returns the cursor to the first event.
-                position, _ = await self._ledger.set_relay_topic(claim, topic_id)
+                position = await self._ledger.set_relay_topic(claim, topic_id)
             batch = self._ledger.iter_events(binding_id, after=position, until=position + _BATCH_SIZE)
             events = [event async for event in batch]
             if not events:

@@ -188,7 +188,7 @@ def find_agnostic_targets(
     operations: Iterable[PlannedOperation], coverage: Iterable[CoverageLine], schema: DestinationSchema
 ) -> set[str]:
     """Return the targets of the changes that write an object of a branch-agnostic kind, or update such a field."""
-    # An update also sends the object's identity, so its line tells better what it changes.
+    # An update also lists the fields that only name its object. Its coverage line has just those that change.
     changed = {line.target: line.differences for line in coverage if line.action == "update"}
     targets = set()
     for operation in operations:
@@ -309,7 +309,7 @@ class Approval(BaseModel):
         return f"rejected by {who} (undo with `apply-ledger approve {self.run_id}`)"
 
     def covers(self, fingerprint: str) -> bool:
-        """Return whether this pending request makes another one for a plan with this fingerprint unnecessary."""
+        """Return whether this request has the same changes, and has not failed admission since an approval."""
         return self.admission is None and self.request.fingerprint == fingerprint
 
 
@@ -404,7 +404,7 @@ def list_standalone_claims(plan: PlanArtifact | PlanContent) -> list[ClaimChange
     return [claim for claim in plan.claims or () if claim.forced and claim.node not in written]
 
 
-def list_binding_rejections(rejected: Sequence[HeldChange]) -> list[HeldChange]:
+def list_enforced_rejections(rejected: Sequence[HeldChange]) -> list[HeldChange]:
     """Return the rejected changes that later plans must not repeat.
 
     Rejecting renames as reassigned ids only says how to match their rows. Once those are matched by key, the writes
@@ -413,8 +413,8 @@ def list_binding_rejections(rejected: Sequence[HeldChange]) -> list[HeldChange]:
     runs_with_doubted_renames = {change.approval.run_id for change in rejected if change.is_doubted_rename}
     forbidden = []
     for change in rejected:
-        is_dependant = change.hold is None and change.operation.action != "delete"
-        may_need_rename = is_dependant and change.approval.run_id in runs_with_doubted_renames
+        waited_for_another = change.hold is None and change.operation.action != "delete"
+        may_need_rename = waited_for_another and change.approval.run_id in runs_with_doubted_renames
         if change.is_doubted_rename or may_need_rename:
             continue
         forbidden.append(change)

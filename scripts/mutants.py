@@ -281,7 +281,7 @@ MUTANTS = (
     Mutant(
         "a stale batch is not written",
         "consumers/writer/apply.py",
-        "raise RemainderRefused(findings)",
+        "raise RefusedMidway(findings)",
         "pass",
         "tests/writer/test_freshness.py::test_stale_batch_ends_run_and_resume_checks_again",
     ),

@@ -18,7 +18,7 @@ from pathlib import Path
 from consumers.freshness import FreshnessMonitor, lacks_observed_values
 from consumers.writer.history import RunHistory
 from consumers.writer.ownership import OwnershipResult, check_ownership
-from ledger.approvals import HeldChange, fingerprint_operation, iter_changes, list_binding_rejections
+from ledger.approvals import HeldChange, fingerprint_operation, iter_changes, list_enforced_rejections
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ErrorGroup, Finding, RefusalError, Remedy
 from ledger.core.schema import DestinationSchema
@@ -151,7 +151,8 @@ class Admission:
         findings += await self._check_staleness(artifact)
 
         writes = self.destination.writes
-        if findings or not isinstance(writes, PlannedWriteDestination):  # Such a destination is among the findings.
+        # _check_files has reported a destination of another type. The second test only tells the type checker so.
+        if findings or not isinstance(writes, PlannedWriteDestination):
             raise self._build_refusal(findings)
         if artifact.manifest.lineage and self.destination.with_lineage:
             writes = self.destination.with_lineage(artifact.manifest.lineage)
@@ -267,8 +268,10 @@ class Admission:
         return await asyncio.to_thread(_find_rejected_changes, artifact, self.destination.schema, rejected)
 
     async def _check_staleness(self, artifact: PlanArtifact) -> Sequence[Finding]:
-        approval_allows_stale = self.approved is None or self.approved.policy.allow_stale
-        if self.is_delivered or (self.policy.allow_stale and approval_allows_stale):
+        allows_stale = self.policy.allow_stale
+        if self.approved is not None and not self.approved.policy.allow_stale:
+            allows_stale = False  # A resume command cannot relax what was approved.
+        if self.is_delivered or allows_stale:
             return []
         error = await check_staleness(
             self.ledger,
@@ -296,7 +299,7 @@ def _find_rejected_changes(
     # rename whose row id seemed to be reassigned covers only the identical change.
     by_fingerprint = {change.fingerprint: change for change in rejected if change.is_doubted_rename}
     by_target: dict[str, list[HeldChange]] = defaultdict(list)
-    for change in list_binding_rejections(rejected):
+    for change in list_enforced_rejections(rejected):
         by_fingerprint[change.fingerprint] = change
         by_target[change.target].append(change)
 
@@ -326,8 +329,8 @@ def _find_rejected_changes(
 # The evidence is the source's revision in the manifest, which the plan's checksum covers (G1). For a plan without one,
 # creation times decide.
 #
-# A held plan waits while its source goes on applying safe plans, so these do not make it stale. Passes withdraw what
-# the source no longer asks for, and the approval checks freshness.
+# A held plan waits while its source goes on applying its other changes, so these do not make it stale. Passes withdraw
+# what the source no longer asks for, and freshness is checked after the approval.
 
 
 async def check_staleness(
@@ -359,8 +362,9 @@ async def check_staleness(
             return _stale_error(message, source, expected=expected, found=found)
         if current == planned:
             return None
-        may_be_overtaken = manifest.holds or is_approved  # By its source's safe plans. The checks below decide.
-        if not may_be_overtaken:
+        # The revision of a plan that waits is expected to move on, so one of the checks below decides instead.
+        waits_for_decision = manifest.holds or is_approved
+        if not waits_for_decision:
             verb = "applied" if current.merges == planned.merges else "merged"
             message = f"Another plan of source '{source}' was {verb} after this one was created."
             return _stale_error(message, source, expected=expected, found=found)

@@ -45,7 +45,7 @@ _MAX_GUARD_TRIES = 3
 _MIN_SETTLE_WAIT = 0.01
 
 
-class RemainderRefused(Exception):
+class RefusedMidway(Exception):
     """A check during the run failed. Every outcome is recorded, and the caller must refuse the rest of the plan."""
 
     def __init__(self, findings: Sequence[Finding]) -> None:
@@ -76,13 +76,13 @@ class ApplyLoop:
         self._branches = plan.branches
         self._peers = plan.destination.new_peer_resolver()
         self._started_at = read_clock()
-        self._may_have_sent = False
+        self._may_have_sent = False  # Whether the attempt in flight may have sent a write. An exception records this.
 
     async def run(self) -> Ending:
         """Send operations until the plan is complete, an operation fails or the run is stopped.
 
         Raises:
-            RemainderRefused: The destination has changed during the run.
+            RefusedMidway: The destination has changed during the run.
             MergeInProgress: The run stays open.
             StoreError, LeaseLostError: This process cannot record anything more.
             DestinationUnavailableError, LeaseExpiringError: A check could not be made. The run stays open.
@@ -96,9 +96,10 @@ class ApplyLoop:
         except ShutdownRequested:
             await self._log.flush()
             return "left_open"
-        except (RemainderRefused, MergeInProgress, StoreError, LeaseLostError):
+        except (RefusedMidway, MergeInProgress, StoreError, LeaseLostError):
             raise
         except BaseException as exception:  # Includes cancellation.
+            # A check between two operations could not read the destination. The run stays open for another try.
             is_postponed = self._log.in_flight is None and isinstance(exception, TRANSIENT_READ_ERRORS)
             if not is_postponed:
                 await self._end_on_exception(exception)
@@ -113,7 +114,7 @@ class ApplyLoop:
                 continue
             if self._plan.freshness.is_due(ordinal):
                 await self._check(partial(self._plan.freshness.check_batch, ordinal))
-            outcome = await self._apply(self._bind(operation), ordinal)
+            outcome = await self._apply(self._complete_update(operation), ordinal)
             if not isinstance(outcome, OperationApplied):
                 return await self._end_on_failure(operation.operation_id, outcome)
             self._report_progress("applying")
@@ -127,14 +128,14 @@ class ApplyLoop:
             await self._begin(attempt, operation)  # One transaction: the last outcome and the new marker.
             outcome = await self._send(operation)
             self._log.add_outcome(attempt, outcome)
-            if has_met_merge(outcome):
+            if _has_met_merge(outcome):
                 await self._log.flush()
                 await self._wait_for_merge()
                 raise MergeInProgress
 
             unknown_outcomes = self._history.count_unknown_since_start(operation_id)
             has_attempts_left = unknown_outcomes < self._settings.max_converge_attempts
-            will_retry = self._policy.on_unknown == "converge" and has_attempts_left and can_retry(outcome)
+            will_retry = self._policy.on_unknown == "converge" and has_attempts_left and _can_retry(outcome)
             if not will_retry:
                 return outcome
             await self._log.flush()
@@ -142,7 +143,7 @@ class ApplyLoop:
                 # There is no settle period to wait for, but a server that is down needs time to come back.
                 self._keeper.extend_settle_period(self._settings.converge_wait * 2 ** (unknown_outcomes - 1))
 
-    def _bind(self, operation: PlannedOperation) -> PlannedOperation:
+    def _complete_update(self, operation: PlannedOperation) -> PlannedOperation:
         """Add what an update's line does not contain: the node that this run created, and the observed values."""
         if operation.created_by is not None:
             node_id = self._history.node_ids.get(operation.created_by)
@@ -194,14 +195,18 @@ class ApplyLoop:
         except (StoreError, LeaseLostError, *TRANSIENT_READ_ERRORS):
             raise
         except ApplyLedgerError as error:
-            raise RemainderRefused(error.findings) from error
+            raise RefusedMidway(error.findings) from error
         if findings:
-            raise RemainderRefused(findings)
+            raise RefusedMidway(findings)
 
     # The request
 
     async def _send(self, operation: PlannedOperation) -> Outcome:
-        """Make one attempt. If the guard blocks it before it has written anything, renew the lease and start again."""
+        """Make one attempt. If the guard blocks it before it has written anything, renew the lease and start again.
+
+        An attempt can take several requests: lookups of peers, the write, and a read that confirms it. The guard can
+        block any of them, so its count of writes tells whether the write had already been sent.
+        """
         self._keeper.hooks.on_failpoint(Failpoint.BEFORE_DISPATCH)
         for _ in range(_MAX_GUARD_TRIES):
             self._guard.writes = 0
@@ -352,12 +357,12 @@ def classify_blocked_request(error: ApplyLedgerError, *, sent: bool) -> Operatio
     return _build_unknown(error.code, "Too little time was left on the lease to finish this operation.", sent=sent)
 
 
-def can_retry(outcome: Outcome) -> bool:
+def _can_retry(outcome: Outcome) -> bool:
     """Return whether sending the operation again can settle its outcome."""
     return isinstance(outcome, OperationUnknown) and outcome.remedy is Remedy.RETRY
 
 
-def has_met_merge(outcome: Outcome) -> bool:
+def _has_met_merge(outcome: Outcome) -> bool:
     """Return whether Infrahub turned a write away because a merge was in progress."""
     return isinstance(outcome, OperationUnknown) and outcome.server_code == "MERGE_IN_PROGRESS"
 

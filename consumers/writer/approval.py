@@ -46,28 +46,34 @@ class GateResult:
 
 
 async def check_approval(admission: Admission, artifact: PlanArtifact, policy: PolicyChanged) -> GateResult:
-    """Decide whether a run may start under the destination's recorded ``policy``."""
-    commit, approved, schema = admission.commit, admission.approved, admission.destination.schema
+    """Decide whether a run may start under the destination's recorded ``policy``.
+
+    Two lists decide. ``planned`` has the holds that any committer may release, unless one predicts an approval rule.
+    ``reasons`` has the writer's own reasons to ask for an approver. A run that comes back with a decision passes the
+    gate again, because the policy may have changed while it waited.
+    """
+    commit, schema = admission.commit, admission.destination.schema
     planned = list(artifact.manifest.holds or ())
-    agnostic = set()
+    agnostic = set()  # The targets of the changes that cannot go through the proposal that was asked for.
     if admission.asks_for_proposal(policy.deliver):
         agnostic = find_agnostic_targets(artifact.operations, artifact.coverage or (), schema)
     if agnostic and AGNOSTIC_HOLD not in planned:
         planned.append(AGNOSTIC_HOLD)
 
-    decided = approved
-    if agnostic and approved is not None and AGNOSTIC_HOLD not in approved.holds:
+    decided = admission.approved
+    if agnostic and decided is not None and AGNOSTIC_HOLD not in decided.holds:
         decided = None  # That person expected a proposal, and has not agreed to a direct write.
     if decided is not None and decided.needs_approver:
-        return GateResult()
+        return GateResult()  # An approver has agreed, which satisfies every rule.
 
     required = policy.get_approval_policy(commit.source)
     reasons = await asyncio.to_thread(list_approval_reasons, artifact, schema, required)
     if policy.deliver == "proposed_change":
         reasons += _list_bypass_reasons(artifact, planned, agnostic)
-    if decided is not None and not reasons:  # It was only released, which is enough unless a rule applies by now.
-        return GateResult()
-    is_new = approved is None and not admission.history.started
+    if decided is not None and not reasons:
+        return GateResult()  # A committer has released it, and no rule applies.
+
+    is_new = admission.approved is None and not admission.history.started
     if is_new and not reasons:
         waiting = await admission.ledger.list_waiting_changes(admission.binding_id, commit.source)
         reasons = await asyncio.to_thread(_list_inherited_reasons, artifact, waiting)
@@ -77,7 +83,7 @@ async def check_approval(admission: Admission, artifact: PlanArtifact, policy: P
         return GateResult()
     request = await _build_request(admission, artifact, holds)
     duplicate = await _find_duplicate(admission, artifact, request) if is_new else None
-    return GateResult(duplicate=duplicate) if duplicate else GateResult(request)
+    return GateResult(duplicate=duplicate) if duplicate else GateResult(request=request)
 
 
 def _list_bypass_reasons(artifact: PlanArtifact, holds: Sequence[Hold], agnostic: set[str]) -> list[str]:
@@ -91,7 +97,8 @@ def _list_bypass_reasons(artifact: PlanArtifact, holds: Sequence[Hold], agnostic
 def _list_inherited_reasons(artifact: PlanArtifact, waiting: Sequence[HeldChange]) -> list[str]:
     """Return a reason if the plan repeats or replaces a change that waits for an approver.
 
-    Otherwise a smaller plan could take a change past a rule about size.
+    Otherwise a smaller plan could take a change past a rule about size. A held plan needs an approver if it has the
+    same action on the object. A plan without holds needs one only if it repeats exactly what a rule has held.
     """
     needing_approver = {change.target: change for change in waiting if change.approval.request.needs_approver}
     if not needing_approver:
@@ -150,6 +157,7 @@ async def _build_request(admission: Admission, artifact: PlanArtifact, holds: li
 async def _find_duplicate(
     admission: Admission, artifact: PlanArtifact, request: ApprovalRequested
 ) -> PlanSuperseded | None:
+    """Return the ending of a run whose changes already wait in a request that the run does not withdraw."""
     replaced = artifact.manifest.withdraws or {}
     for pending in await admission.ledger.list_pending_approvals(admission.binding_id, request.source):
         is_strict_enough = pending.request.needs_approver or not request.needs_approver

@@ -12,11 +12,11 @@ from ledger.store.inbox import RunCommand
 from ledger.store.ledger import Ledger
 
 
-async def list_run_commands(ledger: Ledger, keeper: LeaseKeeper) -> list[RunCommand]:
-    """Return the open commands in the order of execution, and close the stop commands of runs that have ended.
+async def prepare_queue(ledger: Ledger, keeper: LeaseKeeper) -> list[RunCommand]:
+    """Close the stop commands of runs that have ended, and return the commands to execute, in this order.
 
-    1. ``narrow`` commands. Each replaces a waiting plan by a smaller one, its remainder (see ``narrowing``). A commit
-       that withdraws changes of that plan must find them in the remainder.
+    1. ``narrow`` commands. Each replaces a waiting plan by a smaller one (see ``narrowing``). A commit that withdraws
+       changes of that plan must find them in the smaller one.
     2. ``commit`` and ``resume`` commands, oldest first.
     3. The commands of approved runs whose source has a queued commit, because that may withdraw their changes.
 
@@ -24,21 +24,23 @@ async def list_run_commands(ledger: Ledger, keeper: LeaseKeeper) -> list[RunComm
     """
     binding_id = keeper.lease.binding_id
     commands = await ledger.list_open_commands(binding_id)
-    queued = [command for command in commands if command.kind == "narrow"]
-    queued += [command for command in commands if command.kind in ("commit", "resume")]
-    queued_runs = {command.run_id for command in queued}
+    queue = [command for command in commands if command.kind == "narrow"]
+    queue += [command for command in commands if command.kind in ("commit", "resume")]
+    queued_runs = {command.run_id for command in queue}
     for command in commands:
         if command.kind == "stop" and command.run_id not in queued_runs:
             await keeper.close_command(command.inbox_id)
-    if all(command.kind == "commit" for command in queued):
-        return queued  # An approved run is queued as a resume command, so there is none.
+    return await _put_approved_runs_last(ledger, binding_id, queue)
 
-    committed_sources = [command.body.get("source") for command in queued if command.kind == "commit"]
+
+async def _put_approved_runs_last(ledger: Ledger, binding_id: int, queue: list[RunCommand]) -> list[RunCommand]:
+    commits = [command for command in queue if command.kind == "commit"]
+    if len(commits) == len(queue):
+        return queue  # An approval queues its run with a resume command, so none is here.
+    committing_sources = [command.body.get("source") for command in commits]
     approvals = await ledger.list_pending_approvals(binding_id)
-    deferred_runs = {approval.run_id for approval in approvals if approval.request.source in committed_sources}
-    immediate = [command for command in queued if command.run_id not in deferred_runs]
-    deferred = [command for command in queued if command.run_id in deferred_runs]
-    return immediate + deferred
+    last_runs = {approval.run_id for approval in approvals if approval.request.source in committing_sources}
+    return sorted(queue, key=lambda command: command.run_id in last_runs)  # Sorting is stable, and False comes first.
 
 
 def is_executed(command: RunCommand, history: RunHistory) -> bool:

@@ -13,7 +13,7 @@ from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
 from consumers.writer.admission import Admission
-from consumers.writer.commands import list_run_commands
+from consumers.writer.commands import prepare_queue
 from consumers.writer.control import RunControl, ShutdownRequested, Signals
 from consumers.writer.lease import read_clock
 from consumers.writer.settings import Failpoint
@@ -247,5 +247,5 @@ class DeliverySteps:
 
 
 async def _find_command(session: WriterSession, run_id: str) -> RunCommand | None:
-    commands = await list_run_commands(session.ledger, session.keeper)
+    commands = await prepare_queue(session.ledger, session.keeper)
     return next((command for command in commands if command.run_id == run_id), None)

@@ -21,7 +21,7 @@ from consumers.writer.settings import Failpoint, WriterHooks, WriterSettings
 from ledger.core.cancellation import run_shielded
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
-from ledger.events.catalog import NewEvent
+from ledger.events.catalog import Body, NewEvent, new_event
 from ledger.store.errors import FencedError, LedgerUnavailableError, SettlePeriodError, StoreError
 from ledger.store.inbox import CommandState
 from ledger.store.log import InFlight, Lease
@@ -134,6 +134,11 @@ class LeaseKeeper:
             self.extend_settle_period(settle)
         self.hooks.on_failpoint(Failpoint.AFTER_APPEND)
 
+    async def record(self, kind: str, body: Body, *, key: str | int, run_id: str | None = None) -> None:
+        """Append one event, even if the caller is cancelled. See ``derive_event_id`` for ``key``."""
+        event = new_event(kind, body, url=self.lease.url, branch=self.lease.branch, key=key, run_id=run_id)
+        await run_to_completion(self.append([event]))
+
     async def close_command(self, inbox_id: int) -> None:
         """Close a command that has nothing left to do, without recording an event."""
         self.raise_if_lost()
@@ -147,6 +152,7 @@ class LeaseKeeper:
         Raises:
             LeaseLostError, FencedError: The lease is lost, or could not be renewed in time.
         """
+        # With a TTL of 60 s and a budget of 35 s, a request may start in the first 25 s. This renews after 12.5 s.
         budget = self.settings.request_budget
         start_window = self.settings.lease_ttl - budget
         left_to_start = self.seconds_left - budget
@@ -226,7 +232,7 @@ class LeaseKeeper:
 
 
 class LeaseGuard:
-    """The dispatch guard of one run. The client calls it immediately before each request.
+    """Keeps the requests of one run within the lease. The Infrahub client calls it immediately before each one.
 
     Attributes:
         writes: The number of requests let through that can write. The apply loop resets it for each attempt.

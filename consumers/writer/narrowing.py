@@ -11,9 +11,9 @@ from collections.abc import Collection
 from datetime import UTC, datetime
 from pathlib import Path
 
-from consumers.writer.lease import LeaseKeeper, run_to_completion
+from consumers.writer.lease import LeaseKeeper
 from ledger.approvals import Approval, collect_targets, fingerprint_plan, has_changes, list_approval_reasons
-from ledger.events.catalog import Body, PlanSuperseded, RejectionWithdrawn, new_event
+from ledger.events.catalog import PlanSuperseded, RejectionWithdrawn
 from ledger.events.commit import PlanCommit, commit_id, format_utc
 from ledger.plan.files import generate_run_id
 from ledger.plan.manifest import Hold, PlanHeader, PlanManifest
@@ -24,7 +24,7 @@ from ledger.store.ledger import Ledger
 
 
 async def narrow_rejected(ledger: Ledger, binding_id: int, run_id: str) -> None:
-    """Let the changes that a rejection has spared wait as a new run. This needs the writer's role, but no lease."""
+    """Let the changes that a rejection does not name wait as a new run. This needs the writer's role, but no lease."""
     approval = await ledger.get_approval(binding_id, run_id)
     if approval is not None and approval.rejection is not None:
         await _narrow(ledger, binding_id, approval, approval.rejection.targets)
@@ -49,14 +49,15 @@ async def _withdraw_from_rejection(
     rejected = {change.target for change in await ledger.list_changes(keeper.lease.binding_id, approval)}
     if rejected & targets:
         body = RejectionWithdrawn(withdrawn_by=by_run, remaining=len(rejected - targets))
-        await _append(keeper, "rejection.withdrawn", body, approval.run_id, key=by_run)
+        await keeper.record("rejection.withdrawn", body, run_id=approval.run_id, key=by_run)
 
 
 async def _withdraw_from_request(
     ledger: Ledger, keeper: LeaseKeeper, approval: Approval, targets: set[str], by_run: str
 ) -> None:
     binding_id = keeper.lease.binding_id
-    # The request may have been narrowed since the pass read it, for example by the pass's own safe plan.
+    # The request may have been narrowed since the pass read it, for example by the pass's own safe plan. Its changes
+    # then wait in its remainder, or in the remainder of that.
     pending: Approval | None = approval
     while pending is not None and not pending.is_pending:
         pending = await ledger.get_approval(binding_id, pending.remainder) if pending.remainder else None
@@ -67,12 +68,7 @@ async def _withdraw_from_request(
     await _narrow(ledger, binding_id, pending, targets)
     # This also voids an approval that arrives at the same moment.
     body = PlanSuperseded(plan_checksum=pending.request.plan_checksum, superseded_by=by_run)
-    await _append(keeper, "plan.superseded", body, pending.run_id, key=0)
-
-
-async def _append(keeper: LeaseKeeper, kind: str, body: Body, run_id: str, *, key: str | int) -> None:
-    event = new_event(kind, body, url=keeper.lease.url, branch=keeper.lease.branch, run_id=run_id, key=key)
-    await run_to_completion(keeper.append([event]))
+    await keeper.record("plan.superseded", body, run_id=pending.run_id, key=0)  # A run is superseded only once.
 
 
 async def _narrow(ledger: Ledger, binding_id: int, approval: Approval, targets: Collection[str]) -> None:
@@ -113,7 +109,7 @@ def _select_holds(approval: Approval, content: PlanContent, rule_reasons: list[s
     causes = {line.hold for line in content.coverage}
     planner_holds = [hold for hold in request.holds if hold.cause != "approval_rule" and hold.cause in causes]
     if not request.needs_approver:
-        return planner_holds or request.holds
+        return planner_holds or request.holds  # It goes on waiting even if only the changes that left were held.
     reasons = rule_reasons or [f"its changes were waiting for an approver in run {approval.run_id}"]
     return [Hold(cause="approval_rule", reason=reason) for reason in reasons] + planner_holds
 

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 import structlog
 
-from consumers.writer.lease import LeaseKeeper, run_to_completion
+from consumers.writer.lease import LeaseKeeper
 from consumers.writer.settings import WriterSettings
 from ledger.approvals import validate_approval_kinds
 from ledger.core.schema import DestinationSchema
-from ledger.events.catalog import ApprovalRules, PolicyChanged, new_event
+from ledger.events.catalog import ApprovalRules, PolicyChanged
 from ledger.ownership import resolve_precedence
 from ledger.plan.read import PlanArtifact
 from ledger.store.ledger import Ledger
@@ -46,11 +46,11 @@ async def record_policy(
         "deliver": settings.deliver,
     }
     position, recorded = await ledger.get_last_policy(lease.binding_id)
-    inherited = await ledger.read_policy(lease.binding_id, base.id if base and settings.inherits_policy else None)
+    base_id = base.id if base and settings.inherits_policy else None
+    inherited = await ledger.read_policy(lease.binding_id, base_id)
     policy = inherited.model_copy(update={name: value for name, value in declared.items() if value is not None})
     if policy != recorded:
-        event = new_event("policy.changed", policy, url=lease.url, branch=lease.branch, key=position)
-        await run_to_completion(keeper.append([event]))
+        await keeper.record("policy.changed", policy, key=position)
         if recorded.precedence.source_names and not policy.precedence.source_names:
             _log.warning("the recorded precedence was removed, because this writer's settings have none")
     return policy
@@ -58,10 +58,8 @@ async def record_policy(
 
 async def record_schema(ledger: Ledger, keeper: LeaseKeeper, schema: DestinationSchema, plan: PlanArtifact) -> None:
     """Append ``schema.recorded`` for the kinds that are new in a plan, and for those whose fields have changed."""
-    lease = keeper.lease
     kinds = {operation.kind for operation in plan.operations} | {change.kind for change in plan.claims or ()}
-    history = await ledger.read_field_history(lease.binding_id)
+    history = await ledger.read_field_history(keeper.lease.binding_id)
     for number, change in enumerate(history.find_changes(schema, kinds), start=history.count):
         key = f"{plan.manifest.run_id}/{number}"  # The count starts again with each new branch of the same name.
-        event = new_event("schema.recorded", change, url=lease.url, branch=lease.branch, key=key)
-        await run_to_completion(keeper.append([event]))
+        await keeper.record("schema.recorded", change, key=key)

@@ -21,7 +21,7 @@ from consumers.writer.admission import (
     read_committed_plan,
     require_valid_location,
 )
-from consumers.writer.apply import ApplyLoop, Ending, MergeInProgress, RemainderRefused
+from consumers.writer.apply import ApplyLoop, Ending, MergeInProgress, RefusedMidway
 from consumers.writer.approval import GateResult, check_approval
 from consumers.writer.branches import prepare_branch
 from consumers.writer.commands import build_command_error, is_executed, load_commit, parse_policy
@@ -251,7 +251,7 @@ class _Run:
             loop = ApplyLoop(plan, self._log, self._control, self._guard, policy, self._command.inbox_id)
             try:
                 return RunOutcome(commit.run_id, await loop.run())
-            except RemainderRefused as refusal:
+            except RefusedMidway as refusal:
                 return await self.refuse(refusal.findings)
 
     # Admission

@@ -15,7 +15,7 @@ from dataclasses import replace
 
 import structlog
 
-from consumers.writer.commands import list_run_commands
+from consumers.writer.commands import prepare_queue
 from consumers.writer.control import Signals, wait_for_any
 from consumers.writer.lease import LeaseExpiringError, LeaseLostError, read_clock
 from consumers.writer.run import POSTPONING_ERRORS, RunOutcome, WriterSession, execute_command
@@ -187,7 +187,7 @@ class _Supervisor:
             await self._publish_policy(session)
         while not stop.is_set():
             session.keeper.raise_if_lost()
-            commands = await list_run_commands(session.ledger, session.keeper)
+            commands = await prepare_queue(session.ledger, session.keeper)
             if not commands:
                 break
             started_at = read_clock()

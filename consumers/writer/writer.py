@@ -15,7 +15,7 @@ import structlog
 
 from consumers.writer.admission import require_valid_location
 from consumers.writer.apply import classify_crash
-from consumers.writer.commands import list_run_commands, load_commit, parse_policy
+from consumers.writer.commands import load_commit, parse_policy, prepare_queue
 from consumers.writer.control import Signals
 from consumers.writer.lease import LeaseGuard, LeaseKeeper, read_clock
 from consumers.writer.log import AttemptKey, RunLog
@@ -137,7 +137,7 @@ class BindingWriter:
         signals = Signals(shutdown or asyncio.Event(), interrupted or asyncio.Event(), run_id, actor)
         async with self.claim() as session:
             while not signals.is_set():
-                commands = await list_run_commands(session.ledger, session.keeper)
+                commands = await prepare_queue(session.ledger, session.keeper)
                 if all(command.run_id != run_id for command in commands):
                     return await _read_outcome(session, run_id)
                 if commands[0].run_id == run_id:

@@ -10,7 +10,7 @@ from contextlib import asynccontextmanager, suppress
 from ledger.app.context import Context, get_embedded_server
 from ledger.app.settings import Settings
 from ledger.core.errors import ConfigurationError, UnavailableError
-from ledger.store.embedded import EmbeddedPostgres, EmbeddedServerError
+from ledger.store.embedded import EmbeddedPostgres
 from ledger.store.errors import StoreError
 from ledger.store.ledger import Ledger
 from ledger.store.migrate import SchemaState, get_schema_state, migrate
@@ -99,5 +99,5 @@ async def _count_sessions(server: EmbeddedPostgres) -> Mapping[str, int]:
                 if not sessions or time.monotonic() > deadline:
                     return sessions
                 await asyncio.sleep(0.1)
-    except (EmbeddedServerError, StoreError):
+    except StoreError:
         return {}

@@ -13,7 +13,7 @@ from typing import Any
 
 from pydantic import Field
 
-from ledger.audit.state import get_state, list_attempts_by_name
+from ledger.audit.state import get_state, list_outcomes_by_name
 from ledger.core.models import Position, View
 from ledger.ownership import ObjectOwnership
 from ledger.plan.records import asserted_fields, observed_values
@@ -129,7 +129,7 @@ async def get_history(ledger: Ledger, node: Node, *, before: int | None = None, 
 async def _list_positions(ledger: Ledger, node: Node, before: int | None, limit: int | None) -> list[int]:
     before = END_OF_LOG if before is None else before
     positions = set(await ledger.list_node_positions(node.binding_id, node.key, before, limit))
-    attempts = await list_attempts_by_name(ledger, node)
+    attempts = await list_outcomes_by_name(ledger, node)
     positions.update(attempt.position for attempt in attempts if attempt.position < before)
     return sorted(positions, reverse=True)[:limit]
 
@@ -184,13 +184,13 @@ async def _load_entries(ledger: Ledger, node: Node, positions: Collection[int]) 
     for write in await ledger.list_writes_at(node.binding_id, node.key, positions):
         writes[write.order].append(write)
     entries = {}
-    for attempt in await ledger.list_attempts(node.binding_id, positions):
+    for attempt in await ledger.list_outcomes(node.binding_id, positions):
         order = attempt.position, 0
         entries[order] = _build_entry(node, attempt, writes[order])
     for merge in await ledger.list_merges(node.binding_id, positions):
         await ledger.catch_up(merge.branch_binding_id)
         outcomes = [branch_position for position, branch_position in writes if position == merge.position]
-        for attempt in await ledger.list_attempts(merge.branch_binding_id, outcomes, merged_into=node.binding_id):
+        for attempt in await ledger.list_outcomes(merge.branch_binding_id, outcomes, merged_into=node.binding_id):
             order = merge.position, attempt.position
             entries[order] = _build_entry(node, attempt, writes[order], merge)
     return {order: entries[order] for order in sorted(entries, reverse=True)}

@@ -17,7 +17,7 @@ from ledger.core.errors import UsageError
 from ledger.events.commit import format_utc
 from ledger.plan.canonical import object_key, same_bytes
 from ledger.plan.records import asserted_fields
-from ledger.store.history import AttemptWithoutNode, Deletion, FieldWrite, Milestones, Node
+from ledger.store.history import Deletion, FieldWrite, Milestones, Node, OutcomeWithoutNode
 from ledger.store.ledger import Ledger
 from ledger.store.log import BindingRow
 
@@ -137,16 +137,16 @@ class StateChange:
 
 async def get_state(ledger: Ledger, node: Node, at: int) -> ObjectState:
     """Return the state of one object at a position."""
-    [state] = await _load_states(ledger, node.binding_id, [node], await list_attempts_by_name(ledger, node), at)
+    [state] = await _load_states(ledger, node.binding_id, [node], await list_outcomes_by_name(ledger, node), at)
     return state
 
 
 async def list_states(ledger: Ledger, binding_id: int, at: int, *, kind: str | None = None) -> list[ObjectState]:
     """Return the state of each object that exists at a position, sorted by object key."""
-    attempts = await ledger.list_attempts_without_node(binding_id)
+    outcomes = await ledger.list_outcomes_without_node(binding_id)
     states = []
-    async for nodes in _iter_touched_nodes(ledger, binding_id, attempts, 0, at, kind):
-        states += [state for state in await _load_states(ledger, binding_id, nodes, attempts, at) if state.exists]
+    async for nodes in _iter_touched_nodes(ledger, binding_id, outcomes, 0, at, kind):
+        states += [state for state in await _load_states(ledger, binding_id, nodes, outcomes, at) if state.exists]
     return sorted(states, key=lambda state: state.object_key)
 
 
@@ -158,25 +158,25 @@ async def list_state_changes(
     ``second`` may be the earlier position.
     """
     earlier, later = sorted((first, second))
-    attempts = await ledger.list_attempts_without_node(binding_id)
+    outcomes = await ledger.list_outcomes_without_node(binding_id)
     changes = []
-    async for nodes in _iter_touched_nodes(ledger, binding_id, attempts, earlier, later, kind):
-        old_states = await _load_states(ledger, binding_id, nodes, attempts, earlier)
-        new_states = await _load_states(ledger, binding_id, nodes, attempts, later)
+    async for nodes in _iter_touched_nodes(ledger, binding_id, outcomes, earlier, later, kind):
+        old_states = await _load_states(ledger, binding_id, nodes, outcomes, earlier)
+        new_states = await _load_states(ledger, binding_id, nodes, outcomes, later)
         for old, new in zip(old_states, new_states, strict=True):
             if _has_changed(old, new):
                 changes.append(StateChange(old, new) if first < second else StateChange(new, old))
     return sorted(changes, key=lambda change: change.after.object_key)
 
 
-async def list_attempts_by_name(ledger: Ledger, node: Node) -> list[AttemptWithoutNode]:
+async def list_outcomes_by_name(ledger: Ledger, node: Node) -> list[OutcomeWithoutNode]:
     """Return the outcomes that belong to an object although they have no node id, oldest first."""
     if node.node_id is None:
         keys = [object_key(node.kind, node.identity)]
     else:
         keys = [name.object_key for name in await ledger.list_node_names(node.binding_id, [node.node_id])]
-    attempts = await ledger.list_attempts_without_node(node.binding_id, keys)
-    return [attempt for attempt in attempts if attempt.node_id == node.node_id]
+    outcomes = await ledger.list_outcomes_without_node(node.binding_id, keys)
+    return [outcome for outcome in outcomes if outcome.node_id == node.node_id]
 
 
 def _has_changed(old: ObjectState, new: ObjectState) -> bool:
@@ -192,49 +192,49 @@ def _has_changed(old: ObjectState, new: ObjectState) -> bool:
 
 
 async def _iter_touched_nodes(
-    ledger: Ledger, binding_id: int, attempts: Sequence[AttemptWithoutNode], after: int, until: int, kind: str | None
+    ledger: Ledger, binding_id: int, outcomes: Sequence[OutcomeWithoutNode], after: int, until: int, kind: str | None
 ) -> AsyncIterator[list[Node]]:
     """Yield, in batches, the objects that had an outcome after one position and up to another."""
-    attempts = [attempt for attempt in attempts if after < attempt.position <= until]
+    outcomes = [outcome for outcome in outcomes if after < outcome.position <= until]
     node_ids = set(await ledger.list_written_node_ids(binding_id, after, until))
-    node_ids.update(attempt.node_id for attempt in attempts if attempt.node_id)
+    node_ids.update(outcome.node_id for outcome in outcomes if outcome.node_id)
     remaining = iter(sorted(node_ids))
     while batch := list(islice(remaining, _NODES_PER_QUERY)):
         nodes = await ledger.list_nodes([binding_id], batch)
         yield [node for node in nodes if kind in (None, node.kind)]
 
-    unidentified = []
-    for key in {attempt.object_key for attempt in attempts if attempt.node_id is None}:
+    unidentified = []  # The objects whose node id the ledger never learned, as after a failed create.
+    for key in {outcome.object_key for outcome in outcomes if outcome.node_id is None}:
         matches = await ledger.match_names([binding_id], kind, key=key, limit=_NODES_PER_QUERY)
         unidentified += [match.node for match in matches if match.node.node_id is None]
     yield unidentified
 
 
 async def _load_states(
-    ledger: Ledger, binding_id: int, nodes: Sequence[Node], attempts: Sequence[AttemptWithoutNode], at: int
+    ledger: Ledger, binding_id: int, nodes: Sequence[Node], outcomes: Sequence[OutcomeWithoutNode], at: int
 ) -> list[ObjectState]:
-    """Return the state of each node. ``attempts`` must include the outcomes without a node id that belong to them."""
+    """Return the state of each node. ``outcomes`` must include the outcomes without a node id that belong to them."""
     node_ids = [node.node_id for node in nodes if node.node_id]
     milestones = await ledger.read_milestones(binding_id, node_ids, at)
     writes: dict[str | None, list[FieldWrite]] = defaultdict(list)
     for write in await ledger.list_latest_writes(binding_id, node_ids, at):
         writes[write.node_id].append(write)
-    attempts_by_node: dict[str, list[AttemptWithoutNode]] = defaultdict(list)
-    for attempt in attempts:
-        if attempt.position <= at:
-            attempts_by_node[attempt.node_id or attempt.object_key.hex()].append(attempt)
+    outcomes_by_node: dict[str, list[OutcomeWithoutNode]] = defaultdict(list)
+    for outcome in outcomes:
+        if outcome.position <= at:
+            outcomes_by_node[outcome.node_id or outcome.object_key.hex()].append(outcome)
     return [
-        _build_state(node, milestones.get(node.key, Milestones()), writes[node.node_id], attempts_by_node[node.key])
+        _build_state(node, milestones.get(node.key, Milestones()), writes[node.node_id], outcomes_by_node[node.key])
         for node in nodes
     ]
 
 
 def _build_state(
-    node: Node, milestones: Milestones, writes: Sequence[FieldWrite], attempts: Sequence[AttemptWithoutNode]
+    node: Node, milestones: Milestones, writes: Sequence[FieldWrite], outcomes: Sequence[OutcomeWithoutNode]
 ) -> ObjectState:
     state = ObjectState(node, milestones.identity or node.identity)
-    all_writes = [*writes, *_list_unconfirmed_writes(attempts, {write.position for write in writes})]
-    last_sent = 0  # The last confirmed write that named this object, which shows that it still existed.
+    all_writes = [*writes, *_list_unconfirmed_writes(outcomes, {write.position for write in writes})]
+    last_sent = 0  # The position of the last confirmed write to this object, which shows that it still existed.
     for write in sorted(all_writes, key=lambda write: write.order):
         if write.action == "unlink" and write.field not in state.writes:
             continue  # The ledger did not write the link that the delete removed.
@@ -249,24 +249,34 @@ def _build_state(
     deletion = milestones.deletion
     if deletion and (deletion.confirmed or deletion.position > last_sent):
         state.deletion = deletion
-    skipped_deletes = [attempt.position for attempt in attempts if attempt.outcome == "skipped"]
+    skipped_deletes = [outcome.position for outcome in outcomes if outcome.result == "skipped"]
     recorded_delete = max([milestones.recorded_delete or 0, *skipped_deletes])
     if recorded_delete > last_sent and not state.is_deleted:
         state.recorded_delete = recorded_delete
     return state
 
 
-def _list_unconfirmed_writes(attempts: Sequence[AttemptWithoutNode], known_positions: set[int]) -> list[FieldWrite]:
+def _list_unconfirmed_writes(outcomes: Sequence[OutcomeWithoutNode], known_positions: set[int]) -> list[FieldWrite]:
     """Return what the creates with an unknown outcome sent, unless ``field_write`` has their rows already."""
     writes = []
-    for attempt in attempts:
-        if attempt.outcome != "unknown" or attempt.position in known_positions:
+    for outcome in outcomes:
+        if outcome.result != "unknown" or outcome.position in known_positions:
             continue
-        for name, value in asserted_fields(attempt.line).items():
+        for name, value in asserted_fields(outcome.line).items():
             # A new object has no value to clear, and a null relationship is not even sent.
             if value is not None:
-                origin = attempt.position, attempt.action, attempt.run_id, attempt.source, attempt.recorded_at
-                writes.append(FieldWrite(attempt.node_id, name, *origin, new=value))
+                writes.append(
+                    FieldWrite(
+                        node_id=outcome.node_id,
+                        field=name,
+                        position=outcome.position,
+                        action=outcome.action,
+                        run_id=outcome.run_id,
+                        source=outcome.source,
+                        recorded_at=outcome.recorded_at,
+                        new=value,
+                    )
+                )
     return writes
 
 
@@ -299,7 +309,9 @@ def parse_bound(text: str, *, option: str, upper: bool = False) -> Bound:
         timestamp = datetime.fromisoformat(text)
         if upper and _WHOLE_SECONDS.search(text):
             timestamp = timestamp.replace(microsecond=999_999)
-        return (timestamp.replace(tzinfo=UTC) if timestamp.tzinfo is None else timestamp).astimezone(UTC)
+        if timestamp.tzinfo is None:
+            timestamp = timestamp.replace(tzinfo=UTC)
+        return timestamp.astimezone(UTC)
     except (ValueError, OverflowError):  # OverflowError: out of range after conversion to UTC.
         raise UsageError(
             f"The value {text!r} of {option} is not a position or a timestamp.",
@@ -331,7 +343,8 @@ async def _count_events(ledger: Ledger, row: BindingRow, timestamp: datetime, *,
     while low < high:
         middle = (low + high + 1) // 2
         recorded = await ledger.get_recorded_at(row.id, middle)
-        if recorded is not None and (recorded <= timestamp if inclusive else recorded < timestamp):
+        is_before = recorded is not None and recorded < timestamp
+        if is_before or (inclusive and recorded == timestamp):
             low = middle
         else:
             high = middle - 1

@@ -51,6 +51,7 @@ from ledger.plan.verify import check_stored_plan
 from ledger.proposals import get_branch_name, must_be_proposed
 from ledger.store.errors import UnreadableValueError
 from ledger.store.ledger import Ledger
+from ledger.store.log import UNREGISTERED_ID
 
 MAX_LISTED_PROBLEMS = 200
 _PROGRESS_INTERVAL = 1000
@@ -202,7 +203,7 @@ async def verify_binding(
 async def read_stored_log(ledger: Ledger, head: LogHead) -> tuple[AsyncIterator[StoredEvent], PlanLoader]:
     """Return the events up to a head and the plans from the database. A log that is missing has no events."""
     row = await ledger.get_binding(DestinationBinding(url=head.url, branch=head.branch))
-    binding_id = row.id if row else 0
+    binding_id = row.id if row else UNREGISTERED_ID
     return _iter_stored_events(ledger, binding_id, head.head_position), partial(load_plan_files, ledger, binding_id)
 
 
@@ -228,7 +229,7 @@ async def _iter_stored_events(ledger: Ledger, binding_id: int, until: int) -> As
 async def load_plan_files(ledger: Ledger, binding_id: int, run_id: str) -> PlanFiles | None:
     """Return a run's plan from the database, or None if it is not stored."""
     artifact = await ledger.get_artifact(binding_id, run_id)
-    if artifact is None or await ledger.get_plan(artifact.checksum) is None:
+    if artifact is None or await ledger.get_plan_body(artifact.checksum) is None:
         return None
     return PlanFiles(
         manifest=artifact.manifest,
@@ -272,7 +273,7 @@ async def verify_log(
 
 
 @dataclass(slots=True)
-class _Run:
+class _RunEvents:
     """The events of a run. ``policies`` has the recorded policy at each start or resumption, by position."""
 
     id: str
@@ -298,7 +299,7 @@ class _LogVerifier:
         self._hashes: dict[int, bytes] = {}
         self._epoch = 0
         self._policy = PolicyChanged(precedence=Precedence())
-        self._open_runs: dict[str, _Run] = {}
+        self._open_runs: dict[str, _RunEvents] = {}
 
     async def check_log(self, events: AsyncIterator[StoredEvent], progress: Progress | None) -> None:
         try:
@@ -394,7 +395,7 @@ class _LogVerifier:
             self._epoch = event.writer_epoch
 
     async def _add_to_run(self, run_id: str, event: StoredEvent, body: Body | None) -> None:
-        run = self._open_runs.setdefault(run_id, _Run(run_id))
+        run = self._open_runs.setdefault(run_id, _RunEvents(run_id))
         run.events.append(event)
         if isinstance(body, PlanCommitted):
             run.commit = body.commit
@@ -406,7 +407,7 @@ class _LogVerifier:
             # Only an applied run cannot be resumed. Checking it now keeps its events out of memory.
             await self._check_run(self._open_runs.pop(run_id))
 
-    async def _check_run(self, run: _Run) -> None:
+    async def _check_run(self, run: _RunEvents) -> None:
         report = self.report
         report.runs += 1
         _check_order(run, report)
@@ -439,7 +440,7 @@ def parse_valid_body(event: StoredEvent) -> Body | None:
         return None
 
 
-def _check_order(run: _Run, report: VerifyReport) -> None:
+def _check_order(run: _RunEvents, report: VerifyReport) -> None:
     """Report the first event that cannot follow the earlier events of its run."""
     state = "not committed"
     for event in run.events:
@@ -458,7 +459,9 @@ def _check_order(run: _Run, report: VerifyReport) -> None:
             state = _RUN_STATES_AFTER_ENDING.get(state, state)
 
 
-def _check_plan(run: _Run, commit: PlanCommit, files: PlanFiles | None, report: VerifyReport) -> PlanContent | None:
+def _check_plan(
+    run: _RunEvents, commit: PlanCommit, files: PlanFiles | None, report: VerifyReport
+) -> PlanContent | None:
     """Return the parsed plan of a run if it is stored and is the one that was committed (G1)."""
     position = run.events[0].position
     if files is None:
@@ -488,7 +491,7 @@ def _check_plan(run: _Run, commit: PlanCommit, files: PlanFiles | None, report: 
     return PlanContent(operations, claims=claims)
 
 
-def _check_outcomes(run: _Run, operations: Sequence[PlannedOperation], report: VerifyReport) -> None:
+def _check_outcomes(run: _RunEvents, operations: Sequence[PlannedOperation], report: VerifyReport) -> None:
     """Report the first outcome that is not the next attempt at the plan's first unfinished operation (G3)."""
     ordinal, attempt = 0, 1
     for event in run.events:
@@ -520,7 +523,7 @@ def _check_outcomes(run: _Run, operations: Sequence[PlannedOperation], report: V
 
 
 def _check_approvals(
-    run: _Run, commit: PlanCommit, plan: PlanContent, holds: Sequence[Hold], report: VerifyReport
+    run: _RunEvents, commit: PlanCommit, plan: PlanContent, holds: Sequence[Hold], report: VerifyReport
 ) -> None:
     """Report each start or resumption that lacks an approval which it needed."""
     approval_events = [event for event in run.events if event.kind in APPROVAL_KINDS]
@@ -540,7 +543,7 @@ def _check_approvals(
         report.add_problem(Check.APPROVALS, position, f"Run {run.id} started without a valid approval: {problem}.")
 
 
-def _check_direct_writes(run: _Run, plan: PlanContent, report: VerifyReport) -> None:
+def _check_direct_writes(run: _RunEvents, plan: PlanContent, report: VerifyReport) -> None:
     """Report each start or resumption that bypassed a required Proposed Change."""
     for index, event in enumerate(run.events):
         if event.kind not in ("run.started", "run.resumed") or run.policies[event.position].deliver == "direct":

@@ -159,14 +159,12 @@ def format_duration(seconds: float) -> str:
     if seconds < 10:
         return f"{seconds:.1f} s"
     rest = round(seconds)
-    parts: list[str] = []
+    counts = []
     for size, unit in _UNITS:
         count, rest = divmod(rest, size)
-        if count or parts:
-            parts.append(f"{count:,} {unit}" if count else "")
-        if len(parts) == 2:
-            break
-    return " ".join(part for part in parts if part)
+        if count or counts:  # Start at the largest unit that is needed.
+            counts.append((count, unit))
+    return " ".join(f"{count:,} {unit}" for count, unit in counts[:2] if count)
 
 
 # NDJSON streams, whose first line names the stream

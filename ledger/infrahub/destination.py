@@ -1,7 +1,7 @@
 """A destination as the writer opens it for one run, and the writing of planned operations to it.
 
-Each operation is validated, its peers are resolved, and one mutation is sent. :mod:`ledger.infrahub.responses`
-then decides what the response proves.
+The *write surface* validates each operation, resolves its peers and sends one mutation.
+:mod:`ledger.infrahub.responses` then decides what the response proves.
 
 Creates and updates use the same repeatable upsert, except for objects with no key or only a uniqueness constraint,
 which an upsert cannot match. Those are created with ``<Kind>Create`` and a client id derived from the destination, run
@@ -86,7 +86,7 @@ class InfrahubWriteSurface(PlannedWriteDestination):
     """Writes the operations of one run to an Infrahub branch.
 
     Args:
-        gateway: The client. Each of its requests passes the dispatch guard.
+        gateway: The client. Each of its requests passes the writer's lease check.
         schema: The schema of the branch, fetched once per apply.
         run_id: The run, used to derive client ids.
         lineage: The source and owner to record, from the plan's manifest.

@@ -28,7 +28,7 @@ from ledger.core.credentials import create_tls_context
 from ledger.core.errors import ConfigurationError, format_sentence
 from ledger.core.text import shorten_text
 from ledger.infrahub.errors import DestinationReadError, DestinationUnavailableError
-from ledger.infrahub.responses import Ending, Exchange, FailedExchange, ResponseBody, Shape, classify, parse_body
+from ledger.infrahub.responses import Exchange, FailedExchange, RequestEnd, ResponseBody, Shape, classify, parse_body
 
 
 class InfrahubSettings(BaseModel):
@@ -173,9 +173,11 @@ class Transport:
         Raises:
             FailedExchange: The result is not HTTP 200 with a JSON object that is free of errors.
         """
-        headers, content = _HEADERS | headers, None
+        headers = _HEADERS | headers
+        content = None
         if payload is not None:
-            headers["content-type"], content = "application/json", _encode(payload)
+            headers["content-type"] = "application/json"
+            content = _encode(payload)
         may_write = payload is not None and not is_query(payload.get("query", ""))
         with telemetry.span("request", attributes={"http.request.method": method}) as span:
             request = httpx.Request(method, url, headers=headers | span.headers(), content=content)
@@ -215,7 +217,7 @@ class Transport:
             async with asyncio.timeout(self._timeout):
                 return await _read_response(await self._http.handle_async_request(request))
         except TimeoutError:
-            ending = Ending.CONNECT_TIMEOUT if tracker.provably_unsent else Ending.TIMED_OUT
+            ending = RequestEnd.CONNECT_TIMEOUT if tracker.provably_unsent else RequestEnd.TIMED_OUT
             return Exchange(ending, detail=f"after {self._timeout:g} s")
         except httpx.RequestError as error:
             return Exchange(_classify_http_error(error), detail=f"{type(error).__name__}: {error}")
@@ -245,22 +247,22 @@ async def _read_response(response: httpx.Response) -> Exchange:
         async for chunk in response.aiter_bytes():
             content += chunk
             if len(content) > MAX_RESPONSE_BYTES:
-                return Exchange(Ending.TOO_LARGE, detail=f"more than {MAX_RESPONSE_BYTES:,} bytes")
+                return Exchange(RequestEnd.TOO_LARGE, detail=f"more than {MAX_RESPONSE_BYTES:,} bytes")
     finally:
         await response.aclose()
-    return Exchange(Ending.RESPONDED, response.status_code, response.headers, parse_body(bytes(content)))
+    return Exchange(RequestEnd.RESPONDED, response.status_code, response.headers, parse_body(bytes(content)))
 
 
-def _classify_http_error(error: httpx.RequestError) -> Ending:
+def _classify_http_error(error: httpx.RequestError) -> RequestEnd:
     if isinstance(error, httpx.ConnectError):
-        return Ending.REFUSED
+        return RequestEnd.REFUSED
     if isinstance(error, httpx.ConnectTimeout | httpx.PoolTimeout):
-        return Ending.CONNECT_TIMEOUT
+        return RequestEnd.CONNECT_TIMEOUT
     if isinstance(error, httpx.TimeoutException):
-        return Ending.TIMED_OUT
+        return RequestEnd.TIMED_OUT
     if isinstance(error, httpx.DecodingError):
-        return Ending.UNDECODABLE
-    return Ending.CONNECTION_LOST
+        return RequestEnd.UNDECODABLE
+    return RequestEnd.CONNECTION_LOST
 
 
 def is_query(document: str) -> bool:
@@ -327,7 +329,7 @@ class InfrahubGateway:
             data = await self._retry(lambda: sdk.execute(mutation, variables), when=lambda failed: failed.never_ran)
         except FailedExchange as failure:
             return failure.exchange
-        return Exchange(Ending.RESPONDED, status=200, body=ResponseBody(Shape.DATA, data))
+        return Exchange(RequestEnd.RESPONDED, status=200, body=ResponseBody(Shape.DATA, data))
 
     async def read(self, query: str, variables: Mapping[str, Any]) -> Mapping[str, Any]:
         """Send a query and return its ``data``, or raise ``FailedExchange``."""
@@ -354,7 +356,7 @@ class InfrahubGateway:
             await self._retry_read(lambda: self.transport.send("POST", url, headers, payload))
         except FailedExchange as failure:  # Also on success, because the transport expects GraphQL data from a POST.
             return failure.exchange
-        return Exchange(Ending.RESPONDED, status=200)
+        return Exchange(RequestEnd.RESPONDED, status=200)
 
     def load_sdk(self) -> SdkClient:
         """Return the SDK client. The first call in a process blocks for about half a second."""

@@ -22,7 +22,7 @@ from ledger.infrahub.errors import IncompleteExtractionError
 from ledger.infrahub.gateway import InfrahubGateway, InfrahubSettings, TransportFactory, open_gateway
 from ledger.infrahub.nodes import FieldSelection, ObservedObject, Protection, iter_batches
 from ledger.infrahub.queries import ProtectionQuery
-from ledger.infrahub.responses import Ending, FailedExchange
+from ledger.infrahub.responses import FailedExchange, RequestEnd
 from ledger.infrahub.revisions import Watch
 from ledger.infrahub.server import SchemaCache, fetch_schema
 from ledger.plan.errors import SchemaMismatchError, SecretValueRefusedError
@@ -222,7 +222,7 @@ class InfrahubReader:
             try:
                 return await self._gateway.read(query, {**variables, "limit": self._page_size * page_factor})
             except FailedExchange as failure:
-                if failure.exchange.ending is not Ending.TOO_LARGE or self._page_size <= _MIN_PAGE_SIZE:
+                if failure.exchange.ending is not RequestEnd.TOO_LARGE or self._page_size <= _MIN_PAGE_SIZE:
                     raise self._gateway.build_read_error(failure.exchange, f"the {kind} objects") from None
             self._page_size = max(self._page_size // 2, _MIN_PAGE_SIZE)
 

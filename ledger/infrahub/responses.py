@@ -30,7 +30,7 @@ _NODE_ID = re.compile(r"[!-~]{1,128}")
 """Printable ASCII without spaces. Other ids could not be stored and sent back reliably."""
 
 
-class Ending(StrEnum):
+class RequestEnd(StrEnum):
     """How a request ended, as seen by the client."""
 
     REFUSED = "connection refused or host not found"
@@ -42,7 +42,7 @@ class Ending(StrEnum):
     RESPONDED = "response received"
 
 
-NEVER_SENT = frozenset({Ending.REFUSED, Ending.CONNECT_TIMEOUT})
+NEVER_SENT = frozenset({RequestEnd.REFUSED, RequestEnd.CONNECT_TIMEOUT})
 """Endings that prove that no part of the request was sent."""
 
 
@@ -94,7 +94,7 @@ class Exchange:
         earlier_sent: Whether an earlier attempt of the same call reached the server.
     """
 
-    ending: Ending
+    ending: RequestEnd
     status: int | None = None
     headers: Mapping[str, str] = field(default_factory=dict)
     body: ResponseBody = ResponseBody(Shape.NOT_JSON)
@@ -114,13 +114,13 @@ class Exchange:
     @property
     def never_ran(self) -> bool:
         """Whether the request was refused or shed. Only then does the gateway send a write again."""
-        return self.ending is Ending.REFUSED or self.shed
+        return self.ending is RequestEnd.REFUSED or self.shed
 
     @property
     def is_transient(self) -> bool:
         """Whether a read is worth retrying: no response, a server error or a rate limit."""
         if self.status is None:
-            return self.ending is not Ending.TOO_LARGE
+            return self.ending is not RequestEnd.TOO_LARGE
         return self.status >= 500 or self.status == 429
 
     @property
@@ -293,10 +293,10 @@ REJECTIONS = frozenset(
 
 _BY_ENDING = {
     **dict.fromkeys(NEVER_SENT, Cause.UNREACHABLE),
-    Ending.TIMED_OUT: Cause.RESPONSE_LOST,
-    Ending.CONNECTION_LOST: Cause.RESPONSE_LOST,
-    Ending.UNDECODABLE: Cause.NOT_INFRAHUB,
-    Ending.TOO_LARGE: Cause.TOO_LARGE,
+    RequestEnd.TIMED_OUT: Cause.RESPONSE_LOST,
+    RequestEnd.CONNECTION_LOST: Cause.RESPONSE_LOST,
+    RequestEnd.UNDECODABLE: Cause.NOT_INFRAHUB,
+    RequestEnd.TOO_LARGE: Cause.TOO_LARGE,
 }
 _BY_STATUS = {
     401: Cause.TOKEN_REJECTED,
@@ -318,7 +318,7 @@ _BY_ERROR_CODE: Mapping[str | None, Cause] = {
 
 def classify(exchange: Exchange, expected: Expectation | None = None) -> Cause:
     """Return the meaning of a response. ``expected`` is the mutation that was sent, or None for a failed read."""
-    if exchange.ending is not Ending.RESPONDED:
+    if exchange.ending is not RequestEnd.RESPONDED:
         return _BY_ENDING[exchange.ending]
     if exchange.status != 200:
         return _classify_status(exchange.status or 0)

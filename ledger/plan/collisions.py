@@ -41,7 +41,7 @@ _ORIGIN_TEXT: Mapping[Origin, str] = {
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class _Entry:
+class _Object:
     kind: str
     identity: Mapping[str, Any]
     origin: Origin
@@ -54,7 +54,7 @@ class _Rule:
     scope: str
     name: str
     parts: tuple[KeyPath, ...]
-    objects: dict[bytes, list[_Entry]] = field(default_factory=dict)
+    objects: dict[bytes, list[_Object]] = field(default_factory=dict)
 
     @property
     def fields(self) -> frozenset[str]:
@@ -66,7 +66,7 @@ class _Rule:
 class _Collision:
     """Objects that have the same key under each of ``rules``."""
 
-    entries: list[_Entry]
+    objects: list[_Object]
     has_null: bool
     rules: list[_Rule] = field(default_factory=list)
 
@@ -78,7 +78,7 @@ class CollisionIndex:
         self._schema = schema
         self._rules_by_kind: dict[str, tuple[_Rule, ...]] = {}
         self._rules: dict[tuple[str, frozenset[str]], _Rule] = {}
-        self._lookalikes: dict[tuple[str, str], list[_Entry]] = defaultdict(list)  # By kind and name, see _fold_text.
+        self._lookalikes: dict[tuple[str, str], list[_Object]] = defaultdict(list)  # By kind and name, see _fold_text.
         self._peers: dict[bytes, bytes] = {}  # The normalised encoding of each peer, by its encoding as given.
         self._created_kinds: set[str] = set()
         self._create_rules: set[_Rule] = set()
@@ -109,13 +109,13 @@ class CollisionIndex:
         if origin == "create" and kind not in self._created_kinds:
             self._created_kinds.add(kind)
             self._create_rules.update(self._get_rules(definition))
-        entry = _Entry(kind, identity, origin)
+        item = _Object(kind, identity, origin)
         for rule, key in self._iter_keys(definition, attributes, peers, origin):
-            rule.objects.setdefault(key, []).append(entry)
+            rule.objects.setdefault(key, []).append(item)
         folded_names = {self._fold_identity(identity), self._fold_hfid(definition, attributes, peers)}
         for name in folded_names:
             if name:
-                self._lookalikes[kind, name].append(entry)
+                self._lookalikes[kind, name].append(item)
 
     def can_collide(self, kind: str) -> bool:
         """Return whether objects of ``kind`` could collide with or resemble a create that was added.
@@ -138,12 +138,12 @@ class CollisionIndex:
     def find_collisions(self) -> list[DestinationIdentityCollisionError]:
         """Return one error per group of colliding objects that includes a create, in a deterministic order."""
         # The same objects can collide under several rules, and are then reported once.
-        collisions: dict[frozenset[_Entry], _Collision] = {}
+        collisions: dict[frozenset[_Object], _Collision] = {}
         for rule in self._rules.values():
-            for key, entries in rule.objects.items():
-                if len(entries) > 1 and any(entry.origin == "create" for entry in entries):
+            for key, objects in rule.objects.items():
+                if len(objects) > 1 and any(item.origin == "create" for item in objects):
                     has_null = b"null" in key.split(b"\x00")  # See _build_key.
-                    collision = collisions.setdefault(frozenset(entries), _Collision(entries, has_null=has_null))
+                    collision = collisions.setdefault(frozenset(objects), _Collision(objects, has_null=has_null))
                     collision.rules.append(rule)
         errors = [self._collision_error(collision) for collision in collisions.values()]
         return sorted(errors, key=lambda error: (error.checked, error.found))
@@ -155,13 +155,13 @@ class CollisionIndex:
         ``identity_bytes`` of objects that will not be created after all.
         """
         groups: dict[str, set[str]] = defaultdict(set)
-        for (kind, _), entries in self._lookalikes.items():
-            if len(entries) < 2:
+        for (kind, _), objects in self._lookalikes.items():
+            if len(objects) < 2:
                 continue
-            distinct = {identity_bytes(entry.kind, entry.identity): entry for entry in entries}
+            distinct = {identity_bytes(item.kind, item.identity): item for item in objects}
             remaining = [distinct[key] for key in sorted(distinct) if key not in ignored]
-            if len(remaining) > 1 and any(entry.origin == "create" for entry in remaining):
-                labels = self._format_entries(remaining)
+            if len(remaining) > 1 and any(item.origin == "create" for item in remaining):
+                labels = self._format_objects(remaining)
                 groups[kind].add(f"{len(remaining)} {kind} objects look alike but will stay separate: {labels}")
         warnings = []
         for _, texts in sorted(groups.items()):
@@ -259,30 +259,30 @@ class CollisionIndex:
         return f"({self._fold_identity(value['identity'])})" if is_reference(value) else canonical_json_text(value)
 
     def _collision_error(self, collision: _Collision) -> DestinationIdentityCollisionError:
-        entries, rules = collision.entries, collision.rules
-        ordered = sorted(entries, key=lambda entry: identity_bytes(entry.kind, entry.identity))
+        objects, rules = collision.objects, collision.rules
+        ordered = sorted(objects, key=lambda item: identity_bytes(item.kind, item.identity))
         key_fields = {path.field for rule in rules for path in rule.parts}
-        ignored = sorted({name for entry in entries for name in entry.identity} - key_fields)
+        ignored = sorted({name for item in objects for name in item.identity} - key_fields)
         reasons = "; ".join(sorted({f"{rule.name} of {rule.scope}" for rule in rules}))
         key = " and ".join(path.field for path in rules[0].parts)
-        labels = self._format_entries(ordered)
+        labels = self._format_objects(ordered)
         note = f"; not part of the key: {', '.join(ignored)}" if ignored else ""
         error = DestinationIdentityCollisionError(
-            f"The destination cannot tell {len(entries)} {rules[0].scope} objects apart by their {key}: {labels}.",
-            checked=f"the keys of {len(entries)} objects of {rules[0].scope}",
+            f"The destination cannot tell {len(objects)} {rules[0].scope} objects apart by their {key}: {labels}.",
+            checked=f"the keys of {len(objects)} objects of {rules[0].scope}",
             expected=f"objects that differ by the {reasons}",
             found=f"the same key{_NULL_NOTE if collision.has_null else ''} for {labels}{note}",
             next_action="make their keys unique in the mapping, filter out all but one, "
             "or extend the key in the destination's schema",
         )
-        error.objects = tuple((entry.kind, entry.identity) for entry in ordered)
+        error.objects = tuple((item.kind, item.identity) for item in ordered)
         return error
 
-    def _format_entries(self, entries: Sequence[_Entry]) -> str:
-        listed = entries[:MAX_LISTED_OBJECTS]
-        names = format_objects([(entry.kind, entry.identity) for entry in listed], secrets=SecretFields(self._schema))
-        labels = [f"{name} [{_ORIGIN_TEXT[entry.origin]}]" for name, entry in zip(names, listed, strict=True)]
-        more = f" and {len(entries) - MAX_LISTED_OBJECTS:,} more" if len(entries) > MAX_LISTED_OBJECTS else ""
+    def _format_objects(self, objects: Sequence[_Object]) -> str:
+        listed = objects[:MAX_LISTED_OBJECTS]
+        names = format_objects([(item.kind, item.identity) for item in listed], secrets=SecretFields(self._schema))
+        labels = [f"{name} [{_ORIGIN_TEXT[item.origin]}]" for name, item in zip(names, listed, strict=True)]
+        more = f" and {len(objects) - MAX_LISTED_OBJECTS:,} more" if len(objects) > MAX_LISTED_OBJECTS else ""
         return " and ".join(labels) + more
 
 

@@ -28,17 +28,14 @@ MAX_FINDINGS = 10_000
 """The maximum number of findings that are listed. Further ones are only counted."""
 
 
-def validate_operations(
-    operations: Collection[PlannedOperation], schema: DestinationSchema, *, planning: bool = False
-) -> list[Finding]:
+def validate_operations(operations: Collection[PlannedOperation], schema: DestinationSchema) -> list[Finding]:
     """Return the findings about a plan's operations in order, followed by collisions (G11).
 
-    If there are too many, the last finding counts those that were omitted. See :func:`validate_operation` for
-    ``planning``.
+    If there are too many, the last finding counts those that were omitted.
     """
     errors: list[RefusalError] = []
     for operation in operations:
-        errors += validate_operation(operation, schema, planning=planning)
+        errors += validate_operation(operation, schema)
     errors += _find_collisions(operations, schema)
     omitted = len(errors) - MAX_FINDINGS
     if omitted > 0:

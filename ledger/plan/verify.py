@@ -102,10 +102,11 @@ def check_contents(artifact: PlanArtifact) -> list[Finding]:
 
 
 def _parse_coverage_and_claims(artifact: PlanArtifact) -> list[Finding]:
+    """Return the findings about these two files. Each property parses its file on first use, and keeps the result."""
     findings: list[Finding] = []
     for name in ("coverage", "claims"):
         try:
-            getattr(artifact, name)  # Each property parses its file on first use.
+            getattr(artifact, name)
         except InvalidPlanError as exc:
             findings += exc.findings
     return findings

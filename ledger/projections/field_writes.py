@@ -28,7 +28,7 @@ from ledger.retries import MIN_REPEATS
 _NULL = "null"
 
 
-class FieldWrite(NamedTuple):
+class _Row(NamedTuple):
     """A row of the table: one write to one field of a node.
 
     Attributes:
@@ -122,8 +122,8 @@ class _Result:
         new: str,
         peer_ids: list[str | None] | None = None,
         repeats: int = 1,
-    ) -> FieldWrite:
-        return FieldWrite(
+    ) -> _Row:
+        return _Row(
             binding_id=self.binding_id,
             node_id=node_id,
             field=field,
@@ -141,9 +141,9 @@ class _Result:
         )
 
 
-async def fold_outcomes(tx: Transaction, entries: Sequence[LoadedEvent], merge: MergeReplay | None) -> None:
+async def fold_outcomes(tx: Transaction, events: Sequence[LoadedEvent], merge: MergeReplay | None) -> None:
     """Record consecutive outcomes, with the nodes and names that they are about."""
-    results = await asyncio.to_thread(_parse_results, tx.binding_id, entries, merge)
+    results = await asyncio.to_thread(_parse_results, tx.binding_id, events, merge)
     batches = groupby(results, lambda result: (result.event.run_id, result.operation.is_executed_delete))
     for (_run_id, are_deletes), batch in batches:
         if are_deletes:
@@ -153,17 +153,17 @@ async def fold_outcomes(tx: Transaction, entries: Sequence[LoadedEvent], merge: 
             await _fold_writes(tx, list(batch))
 
 
-def _parse_results(binding_id: int, entries: Iterable[LoadedEvent], merge: MergeReplay | None) -> list[_Result]:
+def _parse_results(binding_id: int, events: Iterable[LoadedEvent], merge: MergeReplay | None) -> list[_Result]:
     results = []
-    for entry in entries:
-        outcome = entry.outcome
-        if outcome is None:
+    for loaded in events:
+        lines = loaded.lines
+        if lines is None:
             continue
-        applied = entry.body if isinstance(entry.body, OperationApplied) else None
+        applied = loaded.body if isinstance(loaded.body, OperationApplied) else None
         with suppress(ValueError):  # The line was edited, which ``verify`` reports.
-            operation = parse_operation(outcome.operation)
-            source, checksum = outcome.source, outcome.plan_checksum
-            result = _Result(binding_id, entry.event, merge, source, checksum, operation, applied, outcome.coverage)
+            operation = parse_operation(lines.operation)
+            source, checksum = lines.source, lines.plan_checksum
+            result = _Result(binding_id, loaded.event, merge, source, checksum, operation, applied, lines.coverage)
             results.append(result)
     return results
 
@@ -222,7 +222,7 @@ def _list_names(results: Sequence[_Result]) -> list[Name]:
 
 async def _load_last_writes(
     tx: Transaction, results: Sequence[_Result], index: NodeIndex
-) -> dict[tuple[str, str], FieldWrite]:
+) -> dict[tuple[str, str], _Row]:
     node_ids, fields = [], []  # The query reads them as pairs.
     for result in results:
         # A node that has another name now may get this one back earlier in the batch, so former names count.
@@ -232,12 +232,12 @@ async def _load_last_writes(
                 node_ids.append(node_id)
                 fields.append(field)
     rows = await tx.session.fetch_all("fold_read_last_writes", tx.binding_id, node_ids, fields)
-    return {(row["node_id"], row["field"]): FieldWrite(*row) for row in rows}
+    return {(row["node_id"], row["field"]): _Row(*row) for row in rows}
 
 
 async def _has_partial_updates(tx: Transaction, checksum: str) -> bool:
-    plan = await tx.get_plan(checksum)
-    return plan is not None and json.loads(plan.body).get("partial_updates") is True
+    body = await tx.get_plan_body(checksum)
+    return body is not None and json.loads(body).get("partial_updates") is True
 
 
 @dataclass
@@ -254,11 +254,11 @@ class _RowBuilder:
     """
 
     index: NodeIndex
-    last_writes: dict[tuple[str, str], FieldWrite]
+    last_writes: dict[tuple[str, str], _Row]
     has_partial_updates: bool
     previous_run_start: int
 
-    def build_rows(self, results: Iterable[_Result]) -> list[FieldWrite]:
+    def build_rows(self, results: Iterable[_Result]) -> list[_Row]:
         rows = []
         for result in results:
             # A create is an upsert, so an unconfirmed one may have written to the node that has its name.
@@ -279,7 +279,7 @@ class _RowBuilder:
         elif is_new:
             self.index.add_lookup_name(node_id, result.name, position)
 
-    def _build_writes(self, result: _Result, node_id: str) -> list[FieldWrite]:
+    def _build_writes(self, result: _Result, node_id: str) -> list[_Row]:
         observed = observed_values(result.coverage)
         rows = []
         for field, value in result.operation.field_values.items():
@@ -293,8 +293,8 @@ class _RowBuilder:
         return rows
 
     def _build_write(
-        self, result: _Result, node_id: str, field: str, value: Any, observed: dict[str, Any], last: FieldWrite | None
-    ) -> FieldWrite:
+        self, result: _Result, node_id: str, field: str, value: Any, observed: dict[str, Any], last: _Row | None
+    ) -> _Row:
         new = canonical_json_text(value)
         old = _find_old_value(result, field, new, observed, last)
         peer_ids = None
@@ -311,7 +311,7 @@ class _RowBuilder:
         is_partial = self.has_partial_updates and result.operation.action == "update"
         return is_partial and field in result.operation.identity and field not in observed
 
-    def _count_repeats(self, result: _Result, new: str, last: FieldWrite) -> int:
+    def _count_repeats(self, result: _Result, new: str, last: _Row) -> int:
         """Return how many runs in a row have had to write this value. A high count means that it does not last."""
         # From MIN_REPEATS on, passes leave the write out for a while. Their runs must not restart the count.
         is_consecutive = last.position >= self.previous_run_start or last.repeats >= MIN_REPEATS
@@ -321,9 +321,7 @@ class _RowBuilder:
         return last.repeats if last.run_id == str(result.event.run_id) else last.repeats + 1
 
 
-def _find_old_value(
-    result: _Result, field: str, new: str, observed: dict[str, Any], last: FieldWrite | None
-) -> str | None:
+def _find_old_value(result: _Result, field: str, new: str, observed: dict[str, Any], last: _Row | None) -> str | None:
     """Return what a field held before a write, or None if that is not known.
 
     A write by an earlier run proves nothing, because someone may have edited the field since.
@@ -354,7 +352,7 @@ def _is_same_json(left: str, right: str) -> bool:
 # recorded as in doubt unless an earlier write shows a relationship, and is deleted if a later outcome lists the field.
 
 
-def _is_unsent_null(result: _Result, field: str, last: FieldWrite | None) -> bool:
+def _is_unsent_null(result: _Result, field: str, last: _Row | None) -> bool:
     payload = result.operation.payload or {}
     if field in result.peer_names or payload.get(field) is not None:
         return False
@@ -402,22 +400,22 @@ async def _record_removed_nodes(tx: Transaction, result: _Result, cascade: Mappi
     await index.save()
 
 
-async def _build_removals(tx: Transaction, result: _Result, cascade: Mapping[str, RemovedObject]) -> list[FieldWrite]:
-    last_writes: dict[str, list[FieldWrite]] = {node_id: [] for node_id in cascade}
+async def _build_removals(tx: Transaction, result: _Result, cascade: Mapping[str, RemovedObject]) -> list[_Row]:
+    last_writes: dict[str, list[_Row]] = {node_id: [] for node_id in cascade}
     for row in await tx.session.fetch_all("fold_read_fields", tx.binding_id, list(cascade)):
-        last_writes[row["node_id"]].append(FieldWrite(*row))
+        last_writes[row["node_id"]].append(_Row(*row))
     rows = []
     for item in cascade.values():
         rows += _build_removal(result, item, last_writes[item.id])
     return rows
 
 
-async def _build_unlinks(tx: Transaction, result: _Result, removed: Collection[str]) -> list[FieldWrite]:
+async def _build_unlinks(tx: Transaction, result: _Result, removed: Collection[str]) -> list[_Row]:
     links = await tx.session.fetch_all("fold_read_links", tx.binding_id, list(removed))
-    return [_build_unlink(result, FieldWrite(*link), removed) for link in links if link["node_id"] not in removed]
+    return [_build_unlink(result, _Row(*link), removed) for link in links if link["node_id"] not in removed]
 
 
-def _build_removal(result: _Result, item: RemovedObject, last_writes: Iterable[FieldWrite]) -> list[FieldWrite]:
+def _build_removal(result: _Result, item: RemovedObject, last_writes: Iterable[_Row]) -> list[_Row]:
     """Return a row for each field that the plan observed on a deleted object, or that the ledger has written."""
     old_values: dict[str, str | None] = {
         field: canonical_json_text(value) for field, value in get_removed_fields(item).items()
@@ -430,7 +428,7 @@ def _build_removal(result: _Result, item: RemovedObject, last_writes: Iterable[F
     return [result.build_row(item.id, field, old=old, new=_NULL) for field, old in old_values.items()]
 
 
-def _build_unlink(result: _Result, last: FieldWrite, removed: Collection[str]) -> FieldWrite:
+def _build_unlink(result: _Result, last: _Row, removed: Collection[str]) -> _Row:
     """Return the row that drops deleted nodes from a written relationship, as the destination did."""
     value, peer_ids = json.loads(last.new), last.peer_ids or []
     kept = [index for index, peer_id in enumerate(peer_ids) if peer_id not in removed]

@@ -25,7 +25,7 @@ from ledger.store.plans import PlanQueries
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
+class PlanLines:
     """What the stored plan says about the operation of an outcome event.
 
     Attributes:
@@ -50,13 +50,13 @@ class LoadedEvent:
     Attributes:
         event: The stored event.
         body: Its parsed body, or None if it is an invalid commit or from a newer version of apply-ledger.
-        outcome: For ``operation.*``, the operation. It is None if the plan was removed, which ``verify`` reports.
+        lines: For ``operation.*``, the lines of its operation. None if the plan was removed, which ``verify`` reports.
         manifest: For ``run.started``, the decoded manifest of the plan.
     """
 
     event: StoredEvent
     body: Body | None
-    outcome: Outcome | None = None
+    lines: PlanLines | None = None
     manifest: dict[str, Any] | None = None
 
 
@@ -92,7 +92,7 @@ async def read_page(session: Session, binding_id: int, after: int, limit: int) -
     """Return up to ``limit`` events after a position. Raise ``TamperingError`` if one is malformed."""
     rows = await session.fetch_all("projection_page", binding_id, after, limit)
     # Parse in a thread, so that a writer can renew its lease meanwhile.
-    return await asyncio.to_thread(lambda: [_parse_entry(row) for row in rows])
+    return await asyncio.to_thread(lambda: [_load_event(row) for row in rows])
 
 
 def parse_body(event: StoredEvent) -> Body | None:
@@ -107,11 +107,11 @@ def parse_body(event: StoredEvent) -> Body | None:
         raise _malformed_error(event, "body") from exc
 
 
-def _parse_entry(row: Any) -> LoadedEvent:
+def _load_event(row: Any) -> LoadedEvent:
     event = parse_event(row[: len(StoredEvent._fields)])
-    outcome = None
+    lines = None
     if row["line"] is not None:
-        outcome = Outcome(
+        lines = PlanLines(
             source=row["source"],
             plan_checksum=row["plan_checksum"].hex(),
             object_key=row["object_key"],
@@ -119,7 +119,7 @@ def _parse_entry(row: Any) -> LoadedEvent:
             coverage=_decode(event, row["coverage"]) if row["coverage"] else None,
         )
     manifest = _decode(event, row["manifest"]) if row["manifest"] else None
-    return LoadedEvent(event, parse_body(event), outcome, manifest)
+    return LoadedEvent(event, parse_body(event), lines, manifest)
 
 
 def _decode(event: StoredEvent, text: str | bytes) -> dict[str, Any]:
@@ -140,10 +140,10 @@ def follow_chain(binding_id: int, cursor: Cursor, page: Page) -> Cursor:
     """Return the cursor after a page. Raise ``TamperingError`` unless the page continues the chain without a gap."""
     if not page:
         raise build_mismatch_error(binding_id, cursor.position + 1)
-    for entry in page:
-        if entry.event.position != cursor.position + 1 or entry.event.prev_hash != cursor.hash:
+    for loaded in page:
+        if loaded.event.position != cursor.position + 1 or loaded.event.prev_hash != cursor.hash:
             raise build_mismatch_error(binding_id, cursor.position + 1)
-        cursor = Cursor(entry.event.position, entry.event.hash)
+        cursor = Cursor(loaded.event.position, loaded.event.hash)
     return cursor
 
 

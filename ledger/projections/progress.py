@@ -201,19 +201,19 @@ async def read_progress(tx: Transaction, binding_id: int, run_id: str, position:
     if position not in ends:
         return None
     artifact = await tx.get_artifact(binding_id, run_id)
-    plan = await tx.get_plan(artifact.checksum) if artifact else None
-    if artifact is None or plan is None:
+    body = await tx.get_plan_body(artifact.checksum) if artifact else None
+    if artifact is None or body is None:
         return None
 
     rows = await tx.session.fetch_all("fold_read_successes", binding_id, run_id, position)
     progress = RunProgress(
         source=artifact.source,
-        checksum=plan.checksum,
-        has_claims=json.loads(plan.body).get("claims") is not None,
+        checksum=artifact.checksum,
+        has_claims=json.loads(body).get("claims") is not None,
         previous_end=max((end for end in ends if end < position), default=0),
         successes={row["operation_id"]: Success(row["node_id"], row["position"]) for row in rows},
     )
-    async for operations in iter_operations(tx, plan.checksum):
+    async for operations in iter_operations(tx, artifact.checksum):
         for operation in operations:
             progress.add_operation(operation)
     return progress

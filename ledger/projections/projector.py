@@ -210,20 +210,20 @@ _FOLDED_KINDS = OUTCOME_KINDS | OWNERSHIP_KINDS | {"run.started"}
 
 async def fold_nodes(tx: Transaction, page: Page, merge: MergeReplay | None = None) -> None:
     """Update the tables with the next page of events, which are the binding's own or those of a ``merge``."""
-    entries = [entry for entry in page if entry.event.kind in _FOLDED_KINDS and entry.body is not None]
-    for are_outcomes, group in groupby(entries, lambda entry: entry.event.kind in OUTCOME_KINDS):
+    events = [loaded for loaded in page if loaded.event.kind in _FOLDED_KINDS and loaded.body is not None]
+    for are_outcomes, group in groupby(events, lambda loaded: loaded.event.kind in OUTCOME_KINDS):
         if are_outcomes:
             await fold_outcomes(tx, list(group), merge)
         else:
-            for entry in group:
-                await _fold_event(tx, entry, merge)
+            for loaded in group:
+                await _fold_event(tx, loaded, merge)
 
 
-async def _fold_event(tx: Transaction, entry: LoadedEvent, merge: MergeReplay | None) -> None:
-    event, body = entry.event, entry.body
+async def _fold_event(tx: Transaction, loaded: LoadedEvent, merge: MergeReplay | None) -> None:
+    event, body = loaded.event, loaded.body
     position = merge.position if merge else event.position
     if isinstance(body, RunStarted):
-        if entry.manifest is not None:
+        if loaded.manifest is not None:
             await _name_existing_nodes(tx, body.plan_checksum, position)
     elif isinstance(body, OwnershipTransferred):
         await fold_transfer(tx, body, position)

@@ -20,7 +20,7 @@ from ledger.events.catalog import Freshness, Truncation
 from ledger.events.commit import PlanCommit, Policy, format_utc
 from ledger.plan.errors import get_refusal_exit_code
 from ledger.proposals import Proposal
-from ledger.store.inbox import describe_request
+from ledger.store.inbox import describe_command
 
 RunState = Literal[
     "open", "applied", "proposed", "stopped", "failed", "interrupted", "refused", "waiting", "rejected", "superseded"
@@ -120,7 +120,7 @@ class OpenCommand(View):
 
     def describe(self) -> str:
         """Return the time, actor and reason of the command on one line."""
-        return describe_request(self.received_at, self.actor, self.reason)
+        return describe_command(self.received_at, self.actor, self.reason)
 
 
 class ActiveWriter(View):

@@ -41,7 +41,7 @@ from ledger.events.catalog import (
     StoredEvent,
 )
 from ledger.plan.describe import format_name
-from ledger.projections.page import LoadedEvent, Outcome, Page, Transaction
+from ledger.projections.page import LoadedEvent, Page, PlanLines, Transaction
 from ledger.projections.run import Attempt, Ending, Failure, OperationAttempts, Run, RunState, RunStep, format_policy
 from ledger.proposals import advance_proposal
 from ledger.store.database import Session
@@ -66,12 +66,12 @@ _MAX_PLANNED = 2**31 - 1
 """The largest number that the column ``planned`` can hold."""
 
 
-def apply_event(run: Run, entry: LoadedEvent) -> Run:
+def apply_event(run: Run, loaded: LoadedEvent) -> Run:
     """Return a run after its next event. An event that the run already includes has no effect (G9).
 
-    Only ``created``, ``updated``, ``deleted`` and ``reverts`` need the entry's plan.
+    Only ``created``, ``updated``, ``deleted`` and ``reverts`` need the plan.
     """
-    event, body = entry.event, entry.body
+    event, body = loaded.event, loaded.body
     if event.position <= run.position:
         return run
 
@@ -83,13 +83,13 @@ def apply_event(run: Run, entry: LoadedEvent) -> Run:
         changes["unrecognised_events"] = run.unrecognised_events + 1
     elif isinstance(body, OutcomeBody):
         changes["last_outcome_at"] = event.recorded_at
-        changes |= _count_success(run, entry)
+        changes |= _count_success(run, loaded)
         changes |= _add_attempt(run, event, body)
     else:
         changes["timeline"] = [*run.timeline, _build_step(event, body)]
         changes["approval"] = advance_approval(run.approval, event)
         changes["proposal"] = advance_proposal(run.proposal, event, body)
-        changes |= _read_facts(run, entry)
+        changes |= _read_facts(run, loaded)
         changes |= _change_state(run, event, body)
     return run.model_copy(update=changes)
 
@@ -97,22 +97,22 @@ def apply_event(run: Run, entry: LoadedEvent) -> Run:
 # Outcomes
 
 
-def _count_success(run: Run, entry: LoadedEvent) -> Changes:
-    if isinstance(entry.body, OperationSkipped):
+def _count_success(run: Run, loaded: LoadedEvent) -> Changes:
+    if isinstance(loaded.body, OperationSkipped):
         return {"skipped": run.skipped + 1}
-    if not isinstance(entry.body, OperationApplied):
+    if not isinstance(loaded.body, OperationApplied):
         return {}
 
     changes = {"applied": run.applied + 1}
     # A step is a further write to an object that another operation of the run counts.
-    if entry.outcome is not None and "step" not in entry.outcome.operation:
-        match entry.outcome.operation.get("action"):
+    if loaded.lines is not None and "step" not in loaded.lines.operation:
+        match loaded.lines.operation.get("action"):
             case "create":
                 changes["created"] = run.created + 1
             case "update":
                 changes["updated"] = run.updated + 1
             case "delete":
-                changes["deleted"] = run.deleted + entry.body.removed
+                changes["deleted"] = run.deleted + loaded.body.removed
     return changes
 
 
@@ -145,9 +145,9 @@ def _add_attempt(run: Run, event: StoredEvent, body: OutcomeBody) -> Changes:
 # The lifecycle
 
 
-def _read_facts(run: Run, entry: LoadedEvent) -> Changes:
-    event = entry.event
-    match entry.body:
+def _read_facts(run: Run, loaded: LoadedEvent) -> Changes:
+    event = loaded.event
+    match loaded.body:
         case PlanCommitted(commit=commit):
             return {
                 "commit": commit,
@@ -162,7 +162,7 @@ def _read_facts(run: Run, entry: LoadedEvent) -> Changes:
                 "started_at": event.recorded_at,
                 "started_position": event.position,
                 "planned": started.operations_count,
-                "reverts": (entry.manifest or {}).get("reverts"),
+                "reverts": (loaded.manifest or {}).get("reverts"),
                 "freshness": started.freshness or run.freshness,
             }
         case RunResumed() as resumed:
@@ -300,14 +300,14 @@ async def fold_runs(tx: Transaction, page: Page) -> None:
 
 async def advance_runs(session: Session, binding_id: int, runs: dict[str, Run], page: Page) -> None:
     """Apply a page of events to ``runs``, by ID. A run that is not among them yet starts from its stored row."""
-    missing = {entry.event.run_id for entry in page if entry.event.run_id} - runs.keys()
+    missing = {loaded.event.run_id for loaded in page if loaded.event.run_id} - runs.keys()
     if missing:
         runs.update({run_id: Run(binding_id=binding_id, run_id=run_id) for run_id in missing})
         for row in await session.fetch_all("stored_runs", binding_id, list(missing)):
             runs[row["run_id"]] = decode_run(row["run"])
-    for entry in page:
-        if entry.event.run_id:
-            runs[entry.event.run_id] = apply_event(runs[entry.event.run_id], entry)
+    for loaded in page:
+        if loaded.event.run_id:
+            runs[loaded.event.run_id] = apply_event(runs[loaded.event.run_id], loaded)
 
 
 def encode_runs(runs: Iterable[Run]) -> str:
@@ -331,13 +331,13 @@ def decode_run(document: str) -> Run:
 
 
 def _build_operation_rows(binding_id: int, page: Page) -> list[_OperationRow]:
-    return [_build_operation_row(binding_id, entry, entry.outcome) for entry in page if entry.body and entry.outcome]
+    return [_build_operation_row(binding_id, loaded, loaded.lines) for loaded in page if loaded.body and loaded.lines]
 
 
-def _build_operation_row(binding_id: int, entry: LoadedEvent, outcome: Outcome) -> _OperationRow:
-    event, body, operation = entry.event, entry.body, outcome.operation
+def _build_operation_row(binding_id: int, loaded: LoadedEvent, lines: PlanLines) -> _OperationRow:
+    event, body, operation = loaded.event, loaded.body, lines.operation
     failure = body if isinstance(body, OperationFailed | OperationUnknown) else None
-    planned_node_id = operation.get("destination_id") or (outcome.coverage or {}).get("destination_id")
+    planned_node_id = operation.get("destination_id") or (lines.coverage or {}).get("destination_id")
     return _OperationRow(
         binding_id=binding_id,
         position=event.position,
@@ -345,13 +345,13 @@ def _build_operation_row(binding_id: int, entry: LoadedEvent, outcome: Outcome) 
         ordinal=event.ordinal,
         attempt=event.attempt,
         operation_id=event.operation_id,
-        source=outcome.source,
+        source=lines.source,
         recorded_at=event.recorded_at,
         action=operation.get("action", ""),
         is_step="step" in operation,
         kind=operation.get("kind", ""),
         name=format_name(operation.get("identity", {})),
-        object_key=outcome.object_key,
+        object_key=lines.object_key,
         node_id=body.node_id if isinstance(body, OperationApplied) else planned_node_id,
         outcome=event.kind.removeprefix("operation."),
         rejected=isinstance(body, OperationUnknown) and body.rejected,

@@ -1,1 +1,5 @@
-"""PostgreSQL storage for the ledger. No other package runs SQL against it."""
+"""Access to PostgreSQL.
+
+Callers use ``ledger.Ledger``. It inherits its methods from one ``...Queries`` class per module, and gives them all the
+``_session`` on which they run the named queries in ``sql/queries``. Only ``writer.WriterStore`` appends under a lease.
+"""

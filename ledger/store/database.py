@@ -110,19 +110,8 @@ class Timeouts:
         return self.statement + self.grace
 
 
-async def connect(dsn: str, *, application_name: str, timeouts: Timeouts) -> Any:
-    """Open a connection.
-
-    Raises:
-        LedgerUnavailableError: The server is unreachable.
-        LedgerPermissionError: The role or password is wrong.
-    """
-    with translate_errors("connect to the ledger database"):
-        return await open_connection(dsn, application_name=application_name, timeouts=timeouts)
-
-
 async def open_connection(dsn: str, *, application_name: str, timeouts: Timeouts) -> Any:
-    """Open a connection without translating driver errors, so that the caller can retry."""
+    """Open a connection. Driver errors are not translated, so that the caller can retry."""
     settings = build_session_settings(application_name, timeouts)
     return await asyncpg.connect(validate_dsn(dsn), timeout=timeouts.connect, server_settings=settings)
 

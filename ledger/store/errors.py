@@ -1,6 +1,7 @@
 """Errors of the store, and their translation from the driver's.
 
-Errors are classified by SQLSTATE. The functions in ``sql/schema.sql`` raise codes of class ``LG``.
+Errors are classified by SQLSTATE. The functions in ``sql/schema.sql`` raise codes of class ``LG``, each with a message
+that says what happened. The table below adds the error class and the next step.
 """
 
 from __future__ import annotations
@@ -96,37 +97,46 @@ _MIGRATE = "run `apply-ledger migrate`"
 _POOLER = "connect to PostgreSQL directly, use a pooler in session mode, or enable the pooler's prepared statements"
 
 _ERRORS: Mapping[str, tuple[type[StoreError], str]] = {
-    "LG001": (FencedError, "let the new writer continue the run"),
-    EPOCH_MOVED: (LeaseHeldError, "claim the lease again"),
-    "LG003": (LeaseHeldError, "wait for the lease, or let its holder apply the run"),
-    "LG004": (IntegrityError, _INVESTIGATE),
-    HEAD_MOVED: (StoreError, "try again"),
+    "LG001": (FencedError, "let the new writer continue the run"),  # the writer lost its lease
+    EPOCH_MOVED: (LeaseHeldError, "claim the lease again"),  # another claim came first
+    "LG003": (LeaseHeldError, "wait for the lease, or let its holder apply the run"),  # the lease is held
+    "LG004": (IntegrityError, _INVESTIGATE),  # an event id has other content
+    HEAD_MOVED: (StoreError, "try again"),  # the log has grown meanwhile
     "LG006": (SettlePeriodError, "wait for the settle period to end"),
-    "LG007": (CommandRefusedError, "shorten the text"),
-    "LG010": (StoreError, "commit a plan for this destination first"),
-    "LG011": (IntegrityError, "find out who attempted the change"),
-    "LG012": (CommandRefusedError, "let the first commit finish, or commit a new plan"),
-    "LG013": (CommandRefusedError, "create and commit a new plan"),
-    "LG014": (CommandRefusedError, "stop the run, then resume it with the new policy"),
-    "LG015": (CommandRefusedError, "commit the run, or list the runs with `apply-ledger runs`"),
-    "LG016": (CommandRefusedError, "check its result with `apply-ledger runs show RUN`"),
+    "LG007": (CommandRefusedError, "shorten the text"),  # a body is too large
+    "LG010": (StoreError, "commit a plan for this destination first"),  # unknown binding
+    "LG011": (IntegrityError, "find out who attempted the change"),  # a change to an append-only table
+    "LG012": (CommandRefusedError, "let the first commit finish, or commit a new plan"),  # the commit has other fields
+    "LG013": (CommandRefusedError, "create and commit a new plan"),  # the run has another plan
+    "LG014": (
+        CommandRefusedError,
+        "stop the run, then resume it with the new policy",
+    ),  # the open run has another policy
+    "LG015": (CommandRefusedError, "commit the run, or list the runs with `apply-ledger runs`"),  # unknown run
+    "LG016": (CommandRefusedError, "check its result with `apply-ledger runs show RUN`"),  # the run has ended
     "LG017": (
         CommandRefusedError,
         "wait for its writer, or start one with `apply-ledger apply` or `apply-ledger work`",
     ),
     "LG018": (CommandRefusedError, "wait for the command that `apply-ledger runs show RUN` lists, or stop the run"),
-    "LG019": (IntegrityError, _INVESTIGATE),
-    "LG020": (IntegrityError, _INVESTIGATE),
-    "LG025": (LeaseHeldError, "let the other process continue"),
-    "LG026": (FencedError, "let the other process continue"),
-    "LG027": (IntegrityError, _INVESTIGATE),
+    "LG019": (IntegrityError, _INVESTIGATE),  # a plan does not match its checksum
+    "LG020": (IntegrityError, _INVESTIGATE),  # the run has another manifest
+    "LG025": (LeaseHeldError, "let the other process continue"),  # the relay is held
+    "LG026": (FencedError, "let the other process continue"),  # the relay lost its claim
+    "LG027": (IntegrityError, _INVESTIGATE),  # the relay's cursor would move backwards
     "LG030": (
         CommandRefusedError,
         "choose another name, or find the token with `apply-ledger token list` and revoke it",
     ),
-    "LG031": (LedgerPermissionError, "set APPLY_LEDGER_ADMIN_DSN for this command"),
-    "LG032": (DecisionForbiddenError, "check its role and state with `apply-ledger token list`"),
-    "LG033": (DecisionForbiddenError, "ask another approver"),
+    "LG031": (
+        LedgerPermissionError,
+        "set APPLY_LEDGER_ADMIN_DSN for this command",
+    ),  # only the administrator creates approvers
+    "LG032": (
+        DecisionForbiddenError,
+        "check its role and state with `apply-ledger token list`",
+    ),  # not an active approver's token
+    "LG033": (DecisionForbiddenError, "ask another approver"),  # the approver's own commit
     "LG034": (CommandRefusedError, "review the plan that is waiting now, if any; `apply-ledger syncs` links to it"),
     "LG035": (
         DecisionForbiddenError,
@@ -134,7 +144,7 @@ _ERRORS: Mapping[str, tuple[type[StoreError], str]] = {
         "`apply-ledger token create NAME --role approver`",
     ),
     "LG040": (ApprovalMissingError, "ask an approver; `apply-ledger runs show RUN` has the link to the review"),
-    "LG041": (CommandRefusedError, "create a new plan"),
+    "LG041": (CommandRefusedError, "create a new plan"),  # the plan was rejected or superseded
     "08": (LedgerUnavailableError, _RETRY),  # connection exception
     "23505": (IntegrityError, _INVESTIGATE),  # unique violation
     "25006": (LedgerUnavailableError, "connect to the primary, not to a replica"),  # read-only transaction

@@ -164,13 +164,13 @@ class OutcomeRow:
 
 
 @dataclass(frozen=True, slots=True)
-class AttemptWithoutNode:
+class OutcomeWithoutNode:
     """An outcome that has no node id. ``node_id`` is the node that its name points to, if there is one."""
 
     position: int
     object_key: bytes
     action: Action
-    outcome: Outcome
+    result: Outcome
     run_id: str
     source: str
     recorded_at: datetime
@@ -261,15 +261,15 @@ class HistoryQueries:
         rows = await self._session.fetch_all("node_positions", binding_id, node_id, before, limit)
         return [row["position"] for row in rows]
 
-    async def list_attempts(
+    async def list_outcomes(
         self, binding_id: int, positions: Collection[int], *, merged_into: int | None = None
     ) -> list[OutcomeRow]:
         """Return the outcomes at these positions, newest first. A run's approval may be in ``merged_into``."""
-        attempts = []
-        for row in await self._session.fetch_all("attempts", binding_id, list(positions), merged_into):
+        outcomes = []
+        for row in await self._session.fetch_all("outcomes", binding_id, list(positions), merged_into):
             decoded = {name: _decode(row[name]) for name in ("line", "coverage", "approval", "resumption")}
-            attempts.append(build_record(OutcomeRow, row, **decoded))
-        return attempts
+            outcomes.append(build_record(OutcomeRow, row, **decoded))
+        return outcomes
 
     async def list_closed_binding_ids(self) -> set[int]:
         """Return the bindings of the branches that were merged or deleted."""
@@ -285,12 +285,14 @@ class HistoryQueries:
         rows = await self._session.fetch_all("merges", binding_id, None if positions is None else list(positions))
         return [RecordedMerge(**row) for row in rows]
 
-    async def list_attempts_without_node(
+    async def list_outcomes_without_node(
         self, binding_id: int, object_keys: Sequence[bytes] | None = None
-    ) -> list[AttemptWithoutNode]:
+    ) -> list[OutcomeWithoutNode]:
         """Return the outcomes that have no node id, for some object keys or for all, oldest first."""
-        rows = await self._session.fetch_all("attempts_without_node", binding_id, object_keys)
-        return [build_record(AttemptWithoutNode, row, line=json.loads(row["line"])) for row in rows]
+        rows = await self._session.fetch_all("outcomes_without_node", binding_id, object_keys)
+        return [
+            build_record(OutcomeWithoutNode, row, result=row["outcome"], line=json.loads(row["line"])) for row in rows
+        ]
 
     async def list_writes_at(self, binding_id: int, node_id: str, positions: Collection[int]) -> list[FieldWrite]:
         """Return the writes to a node at these positions, by field."""

@@ -56,7 +56,7 @@ class RunCommand:
 
     def describe(self) -> str:
         """Return the time, actor and reason of the command on one line."""
-        return describe_request(self.received_at, self.body.get("actor"), self.body.get("reason"))
+        return describe_command(self.received_at, self.body.get("actor"), self.body.get("reason"))
 
 
 @dataclass(frozen=True, slots=True)
@@ -258,7 +258,7 @@ def _check_position(commit: PlanCommit, head: int) -> None:
         )
 
 
-def describe_request(time: datetime, actor: str | None, reason: str | None) -> str:
+def describe_command(time: datetime, actor: str | None, reason: str | None) -> str:
     """Return when, by whom and why a command was submitted, on one line."""
     explanation = f": {reason}" if reason else ""
     return shorten_text(f"{time.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ} by {actor}{explanation}")
@@ -296,7 +296,6 @@ class CommandListener:
         self._check_interval = check_interval
         self._timeouts = timeouts or Timeouts()
         self._events: dict[str, asyncio.Event] = {}
-        self.is_listening = False
 
     def subscribe(self, binding_id: int) -> asyncio.Event:
         """Return an event that is set when the binding gets a command. Clear it before reading the inbox."""
@@ -309,7 +308,6 @@ class CommandListener:
                 await self._listen(stop)
             except DRIVER_ERRORS as exc:
                 _log.info("cannot listen for commands, relying on polling", error=type(exc).__name__)
-            self.is_listening = False
             await wait_unless_stopped(stop, self._check_interval)
 
     async def _listen(self, stop: asyncio.Event) -> None:
@@ -317,7 +315,6 @@ class CommandListener:
         try:
             async with asyncio.timeout(self._timeouts.command):  # add_listener() has no timeout.
                 await connection.add_listener(CHANNEL, self._handle_notification)
-            self.is_listening = True
             for event in self._events.values():  # Commands may have arrived while disconnected.
                 event.set()
             while not stop.is_set():

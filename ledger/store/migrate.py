@@ -16,7 +16,14 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from ledger.store.database import Timeouts, connect, find_pending_migrations, get_query, load_migrations, transaction
+from ledger.store.database import (
+    Timeouts,
+    find_pending_migrations,
+    get_query,
+    load_migrations,
+    open_connection,
+    transaction,
+)
 from ledger.store.errors import translate_errors
 
 _TIMEOUTS = Timeouts(lock=60.0, statement=600.0)
@@ -77,7 +84,8 @@ async def set_role_passwords(admin_dsn: str, passwords: Mapping[str, str]) -> No
 
 @asynccontextmanager
 async def _connect(dsn: str, action: str) -> AsyncIterator[Any]:
-    connection = await connect(dsn, application_name="apply-ledger migrate", timeouts=_TIMEOUTS)
+    with translate_errors("connect to the ledger database"):
+        connection = await open_connection(dsn, application_name="apply-ledger migrate", timeouts=_TIMEOUTS)
     with translate_errors(action):
         try:
             yield connection

@@ -19,14 +19,6 @@ from ledger.store.errors import StoreError
 
 
 @dataclass(frozen=True, slots=True)
-class StoredPlan:
-    """The header of a stored plan. ``body`` is the checksummed part of its manifest."""
-
-    checksum: str
-    body: bytes
-
-
-@dataclass(frozen=True, slots=True)
 class StoredArtifact:
     """The verified manifest of a run."""
 
@@ -100,10 +92,10 @@ class PlanQueries:
             b"".join(claims or ()).decode(),
         )
 
-    async def get_plan(self, checksum: str) -> StoredPlan | None:
-        """Return the header of a stored plan, or None."""
+    async def get_plan_body(self, checksum: str) -> str | None:
+        """Return the checksummed part of a plan's manifest as JSON, or None if the plan is not stored."""
         body: str | None = await self._session.fetch_value("plan", bytes.fromhex(checksum))
-        return None if body is None else StoredPlan(checksum, body.encode())
+        return body
 
     def iter_plan_lines(self, checksum: str) -> AsyncIterator[bytes]:
         """Yield the operation lines of a plan in order."""
@@ -122,7 +114,7 @@ class PlanQueries:
             yield line
 
     async def _iter_lines(self, query: str, checksum: str) -> AsyncIterator[bytes]:
-        if await self.get_plan(checksum) is None:
+        if await self.get_plan_body(checksum) is None:
             raise _not_stored_error(checksum)
         ordinal = 0
         while True:
@@ -195,11 +187,6 @@ class PlanQueries:
         """Store a list that is too large for an event body and return its SHA-256 in hex."""
         digest: bytes = await self._session.fetch_value("store_detail", data)
         return digest.hex()
-
-    async def get_detail(self, sha256: str) -> bytes | None:
-        """Return the data that :meth:`store_detail` stored under this digest, or None."""
-        data: bytes | None = await self._session.fetch_value("detail", bytes.fromhex(sha256))
-        return data
 
 
 def _not_stored_error(plan: str) -> StoreError:

@@ -25,14 +25,13 @@ class LiveWorker:
 
 @dataclass(frozen=True, slots=True)
 class RelayClaim:
-    """Exclusive access to a relay cursor. ``position`` and ``hash`` are its values when it was claimed."""
+    """Exclusive access to a relay cursor. ``position`` is where the cursor was when it was claimed."""
 
     binding_id: int
     topic: str
     owner: str
     epoch: int
     position: int
-    hash: bytes
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,7 +107,7 @@ class WorkerQueries(BindingQueries):
             StoreError: The binding does not exist.
         """
         row = await self._session.fetch_one("claim_relay", binding_id, topic, owner, ttl)
-        return RelayClaim(binding_id, topic, owner, row["epoch"], row["position"], row["hash"])
+        return RelayClaim(binding_id, topic, owner, row["epoch"], row["position"])
 
     async def advance_relay(self, claim: RelayClaim, *, position: int, hash_: bytes, ttl: float) -> None:
         """Record that events up to ``position`` were delivered, and renew the claim.
@@ -121,8 +120,8 @@ class WorkerQueries(BindingQueries):
             "advance_relay", claim.binding_id, claim.topic, claim.owner, claim.epoch, position, hash_, ttl
         )
 
-    async def set_relay_topic(self, claim: RelayClaim, topic_id: str) -> tuple[int, bytes]:
-        """Record the topic's id and return the cursor's position and hash, which are reset if the id has changed.
+    async def set_relay_topic(self, claim: RelayClaim, topic_id: str) -> int:
+        """Record the topic's id and return the cursor's position, which is reset to 0 if the id has changed.
 
         Raises:
             FencedError: Another process has taken over.
@@ -130,7 +129,7 @@ class WorkerQueries(BindingQueries):
         row = await self._session.fetch_one(
             "set_relay_topic", claim.binding_id, claim.topic, claim.owner, claim.epoch, topic_id
         )
-        return row["position"], row["hash"]
+        return int(row["position"])
 
     async def release_relay(self, claim: RelayClaim) -> None:
         """Release the claim so that another process can take over immediately."""

@@ -16,7 +16,7 @@ from ledger.approvals import (
     HeldChange,
     HeldClaim,
     fingerprint_operation,
-    list_binding_rejections,
+    list_enforced_rejections,
     list_standalone_claims,
 )
 from ledger.plan.canonical import canonical_operation_id
@@ -69,7 +69,7 @@ class EarlierDecisions:
         self._waiting_claims = context.ledger.waiting_claims
         # There are two sorts of rejection. Those in ``_rejected`` forbid a change. Those in ``_rebound`` concern
         # reassigned row ids, and only tell the matcher to go by key (see ``renames``).
-        self._rejected = list_binding_rejections(context.ledger.rejected)
+        self._rejected = list_enforced_rejections(context.ledger.rejected)
         binding = {(change.approval.run_id, change.target) for change in self._rejected}
         self._rebound = [item for item in context.ledger.rejected if (item.approval.run_id, item.target) not in binding]
 
@@ -321,7 +321,7 @@ def drop_rejected_values(context: Context, resolution: Resolution) -> Resolution
     out, if it has only rejected values or one that other objects may depend on, such as a new name.
     """
     rejections: dict[str, list[HeldChange]] = defaultdict(list)
-    for change in list_binding_rejections(context.ledger.rejected):
+    for change in list_enforced_rejections(context.ledger.rejected):
         if change.operation.action == "update" and change.target in resolution.objects:
             rejections[change.target].append(change)
     if not rejections:

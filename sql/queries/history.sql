@@ -90,7 +90,7 @@ select deleted_position from ledger.node where binding_id = $1 and node_id = $2 
 order by position desc
 limit $4;
 
--- name: attempts_without_node
+-- name: outcomes_without_node
 -- The outcomes that have no node id, for the object keys $2 or for all, with the node that each belongs to, if any.
 select o.position, o.object_key, o.action, o.outcome, o.run_id, o.source, o.recorded_at, p.line, holder.node_id
 from ledger.operation o
@@ -113,7 +113,7 @@ left join lateral (
 where o.binding_id = $1 and o.node_id is null and ($2::bytea[] is null or o.object_key = any ($2))
 order by o.position;
 
--- name: attempts
+-- name: outcomes
 -- The outcomes at the positions $2, newest first, each with its run and the decisions that preceded it. An outcome
 -- without rows in field_write comes with the lines of its plan. A proposed run was approved on the default branch $3.
 select o.position, o.recorded_at, o.outcome, o.rejected, o.action, o.run_id, o.operation_id, o.ordinal, o.attempt,

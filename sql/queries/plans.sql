@@ -41,7 +41,3 @@ from ledger.artifact where binding_id = $1 and run_id = $2;
 -- action: store the event details
 -- Store a list that is too long for an event body.
 select ledger.store_detail($1);
-
--- name: detail
--- A stored list by its SHA-256.
-select data from ledger.detail where sha256 = $1;

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ledger.infrahub.responses import Cause, Ending, Exchange, Expectation, classify, parse_body
+from ledger.infrahub.responses import Cause, Exchange, Expectation, RequestEnd, classify, parse_body
 
 FIELD = "LabSiteUpsert"
 UPDATE = Expectation(field=FIELD, action="update", node_id="id-1")
@@ -22,7 +22,7 @@ PROOFS = (Cause.CONFIRMED, Cause.STALE_ID, Cause.ID_OF_OTHER_KIND)
 
 def respond(body: Any, status: int = 200) -> Exchange:
     content = body if isinstance(body, bytes) else json.dumps(body).encode()
-    return Exchange(Ending.RESPONDED, status, body=parse_body(content))
+    return Exchange(RequestEnd.RESPONDED, status, body=parse_body(content))
 
 
 def result(value: Any, status: int = 200) -> Exchange:
@@ -61,12 +61,12 @@ SAMPLES: list[tuple[Cause, Exchange, Expectation | None]] = [
     (Cause.REJECTED, errors(MISSING_PEER), CREATE),
     (Cause.REJECTED, errors({}), UPDATE),
     (Cause.REJECTED, respond({"errors": [STALE]}, 400), UPDATE),
-    (Cause.UNREACHABLE, Exchange(Ending.REFUSED), UPDATE),
-    (Cause.UNREACHABLE, Exchange(Ending.CONNECT_TIMEOUT), UPDATE),
-    (Cause.RESPONSE_LOST, Exchange(Ending.TIMED_OUT), UPDATE),
-    (Cause.RESPONSE_LOST, Exchange(Ending.CONNECTION_LOST), UPDATE),
-    (Cause.TOO_LARGE, Exchange(Ending.TOO_LARGE), UPDATE),
-    (Cause.NOT_INFRAHUB, Exchange(Ending.UNDECODABLE), UPDATE),
+    (Cause.UNREACHABLE, Exchange(RequestEnd.REFUSED), UPDATE),
+    (Cause.UNREACHABLE, Exchange(RequestEnd.CONNECT_TIMEOUT), UPDATE),
+    (Cause.RESPONSE_LOST, Exchange(RequestEnd.TIMED_OUT), UPDATE),
+    (Cause.RESPONSE_LOST, Exchange(RequestEnd.CONNECTION_LOST), UPDATE),
+    (Cause.TOO_LARGE, Exchange(RequestEnd.TOO_LARGE), UPDATE),
+    (Cause.NOT_INFRAHUB, Exchange(RequestEnd.UNDECODABLE), UPDATE),
     (Cause.NOT_INFRAHUB, respond(b"", 302), UPDATE),
     (Cause.NOT_INFRAHUB, result(OK, 201), UPDATE),
     (Cause.NOT_INFRAHUB, respond(b"<html>Sign in</html>"), UPDATE),

@@ -23,7 +23,7 @@ from ledger.infrahub.gateway import (
     create_destination_tls_context,
     open_gateway,
 )
-from ledger.infrahub.responses import Ending, Exchange
+from ledger.infrahub.responses import Exchange, RequestEnd
 from ledger.infrahub.sdk import build_sdk_options
 from tests.support.fakes.scripted_infrahub import (
     TOKEN,
@@ -76,7 +76,7 @@ async def script(
 async def test_refused_connection_is_unsent() -> None:
     async with open_gateway(lab_settings(url="http://127.0.0.1:1")) as gateway:
         exchange = await gateway.write(MUTATION, {})
-    assert (exchange.ending, exchange.sent) == (Ending.REFUSED, False)
+    assert (exchange.ending, exchange.sent) == (RequestEnd.REFUSED, False)
 
 
 @pytest.mark.rules("G5", "P128")
@@ -84,7 +84,7 @@ async def test_refused_connection_is_unsent() -> None:
 async def test_write_whose_connection_is_lost_counts_as_sent_and_is_not_repeated(behaviour: Behaviour) -> None:
     async with connect(behaviour) as (server, gateway):
         exchange = await gateway.write(MUTATION, {})
-    assert (exchange.ending, exchange.sent, len(server.requests)) == (Ending.CONNECTION_LOST, True, 1)
+    assert (exchange.ending, exchange.sent, len(server.requests)) == (RequestEnd.CONNECTION_LOST, True, 1)
 
 
 @pytest.mark.rules("G2", "P128")
@@ -92,7 +92,7 @@ async def test_timeout_limits_the_whole_request() -> None:
     """Each byte arrives in time, so a timeout per read would let the request outlive the lease."""
     async with connect(respond_slowly(asyncio.Event()), request_timeout=0.1) as (_, gateway):
         exchange = await gateway.write(MUTATION, {})
-    assert exchange.ending in (Ending.TIMED_OUT, Ending.CONNECT_TIMEOUT)
+    assert exchange.ending in (RequestEnd.TIMED_OUT, RequestEnd.CONNECT_TIMEOUT)
 
 
 @pytest.mark.rules("G5")
@@ -199,7 +199,7 @@ async def test_compressed_response_is_limited_by_its_decoded_size(monkeypatch: p
     bodies = (gzip.compress(BODY), gzip.compress(BODY + b" " * 1000), BODY)
     async with connect(*(respond(body, headers="content-encoding: gzip\r\n") for body in bodies)) as (_, gateway):
         endings = [(await gateway.write(MUTATION, {})).ending for _ in bodies]
-    assert endings == [Ending.RESPONDED, Ending.TOO_LARGE, Ending.UNDECODABLE]
+    assert endings == [RequestEnd.RESPONDED, RequestEnd.TOO_LARGE, RequestEnd.UNDECODABLE]
 
 
 def test_every_sdk_option_is_set_explicitly() -> None:
@@ -245,7 +245,7 @@ async def test_token_in_a_response_is_redacted(response: ScriptedResponse) -> No
 
 async def test_server_text_is_escaped_and_shortened() -> None:
     async with script() as (_, gateway):
-        reason = gateway.describe(Exchange(Ending.CONNECTION_LOST, detail="\x00\ud800" + "x" * 10_000))
+        reason = gateway.describe(Exchange(RequestEnd.CONNECTION_LOST, detail="\x00\ud800" + "x" * 10_000))
     assert r"\u0000\ud800" in reason
     assert len(reason) <= 400
 

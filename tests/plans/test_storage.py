@@ -119,5 +119,3 @@ async def test_detail_is_stored_once_by_digest(ledger: Ledger) -> None:
     digests = await asyncio.gather(*(ledger.store_detail(data) for _ in range(3)))
 
     assert set(digests) == {hashlib.sha256(data).hexdigest()}
-    assert await ledger.get_detail(digests[0]) == data
-    assert await ledger.get_detail("0" * 64) is None

@@ -19,14 +19,14 @@ import pytest
 
 from ledger.core.binding import DestinationBinding
 from ledger.store.embedded import (
-    Account,
     Cluster,
     EmbeddedPostgres,
-    EmbeddedServerError,
+    SystemAccount,
     find_bundled_binaries,
     get_default_data_dir,
     get_server_account,
 )
+from ledger.store.errors import StoreError
 from ledger.store.ledger import Ledger
 from tests.support.ledgers.store import connection_to, until
 from tests.support.servers.postgres import run_in_thread
@@ -121,7 +121,7 @@ async def test_missing_credentials_are_not_regenerated(created_folder: Path) -> 
     credentials = server.status().credentials
     backup = credentials.rename(credentials.with_suffix(".backup"))
     try:
-        with pytest.raises(EmbeddedServerError, match="missing or invalid"):
+        with pytest.raises(StoreError, match="missing or invalid"):
             await server.ensure_running()
         assert not credentials.exists()
     finally:
@@ -129,7 +129,7 @@ async def test_missing_credentials_are_not_regenerated(created_folder: Path) -> 
 
 
 async def test_wait_for_the_folder_lock_times_out(created_folder: Path) -> None:
-    with filelock.FileLock(created_folder / "owner.lock"), pytest.raises(EmbeddedServerError, match="Another process"):
+    with filelock.FileLock(created_folder / "owner.lock"), pytest.raises(StoreError, match="Another process"):
         await EmbeddedPostgres(created_folder, timeout=0).ensure_running()
 
 
@@ -142,20 +142,20 @@ async def test_status_and_stop_create_nothing(folder: Path) -> None:
 async def test_unrelated_folder_is_left_untouched(folder: Path) -> None:
     (folder / "data").mkdir(parents=True)
     mode = folder.stat().st_mode
-    with pytest.raises(EmbeddedServerError, match="contains other files"):
+    with pytest.raises(StoreError, match="contains other files"):
         await EmbeddedPostgres(folder).ensure_running()
     assert ([path.name for path in folder.iterdir()], folder.stat().st_mode) == (["data"], mode)
 
 
 async def test_file_is_refused_as_data_folder(folder: Path) -> None:
     folder.touch()
-    with pytest.raises(EmbeddedServerError, match="Cannot use"):
+    with pytest.raises(StoreError, match="Cannot use"):
         await EmbeddedPostgres(folder).ensure_running()
 
 
 async def test_folder_of_another_user_is_refused(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(os, "geteuid", lambda: 54321)
-    with pytest.raises(EmbeddedServerError, match="belongs to another user"):
+    with pytest.raises(StoreError, match="belongs to another user"):
         await EmbeddedPostgres(folder).ensure_running()
 
 
@@ -165,7 +165,7 @@ def test_failed_creation_leaves_no_cluster(folder: Path) -> None:
     (binaries / "initdb").write_text('#!/bin/sh\nmkdir "$2"\necho No space left on device\nexit 1\n')
     for path in (folder, binaries, binaries / "initdb"):
         path.chmod(0o755)
-    with pytest.raises(EmbeddedServerError, match="No space left"):
+    with pytest.raises(StoreError, match="No space left"):
         Cluster(folder, binaries=binaries).create("password")
     assert [path.name for path in folder.iterdir()] == ["bin"]
 
@@ -175,16 +175,16 @@ def test_socket_folder_must_be_private_and_no_link(folder: Path) -> None:
     account.make_private_folder(folder)
     link = folder.with_name("link")
     link.symlink_to(folder)
-    with pytest.raises(EmbeddedServerError, match="not private"):
+    with pytest.raises(StoreError, match="not private"):
         account.make_private_folder(link)
     folder.chmod(0o755)
-    with pytest.raises(EmbeddedServerError, match="not private"):
+    with pytest.raises(StoreError, match="not private"):
         account.make_private_folder(folder)
 
 
 def test_binaries_are_copied_if_the_account_cannot_reach_them(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     account = get_server_account()
-    monkeypatch.setattr(Account, "can_execute", lambda *_: False)
+    monkeypatch.setattr(SystemAccount, "can_execute", lambda *_: False)
     binaries = find_bundled_binaries(account, copy_to=folder)
     assert binaries.is_relative_to(folder)
     assert account.run(binaries / "initdb", "--version")[0] == 0

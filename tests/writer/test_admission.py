@@ -197,7 +197,7 @@ async def test_plan_with_a_password_is_refused_and_not_stored(harness: Harness) 
     assert "SecretValueRefusedError" in describe(await refuse(harness))
     assert b"hunter2" not in b"".join(event.body for event in await harness.events())
     checksum = (await harness.last("plan.committed"))["commit"]["plan_checksum"]
-    assert await harness.ledger.get_plan(checksum) is None
+    assert await harness.ledger.get_plan_body(checksum) is None
 
 
 @pytest.mark.rules("G11")
@@ -206,7 +206,12 @@ async def test_findings_that_do_not_fit_into_an_event_are_stored_beside_it(harne
     await harness.drain()
     body = await harness.last("plan.refused")
     assert 0 < len(body["findings"]) < body["truncation"]["total"] == 600
-    assert len(json.loads(await harness.ledger.get_detail(body["truncation"]["sha256"]) or b"")) == 600
+    digest = bytes.fromhex(body["truncation"]["sha256"])
+    stored = await harness.ledger._session.run(
+        lambda connection: connection.fetchval("select data from ledger.detail where sha256 = $1", digest),
+        action="read the detail",
+    )
+    assert len(json.loads(stored)) == 600
 
 
 def fail_opening(harness: Harness, *errors: Exception) -> None:
