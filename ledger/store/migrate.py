@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from ledger.store.database import (
+    BASE_VERSION,
     Timeouts,
     find_pending_migrations,
     get_query,
@@ -54,6 +55,8 @@ async def migrate(admin_dsn: str, *, folder: Path | None = None) -> list[str]:
         pending = await find_pending_migrations(connection, load_migrations(folder))
         for migration in pending:
             with translate_errors(f"apply migration {migration.version}"):
+                if migration.version != BASE_VERSION:  # That one creates the role, and then switches to it.
+                    await connection.execute(get_query("become_owner"))
                 await connection.execute(migration.text)
             await connection.execute(get_query("record_migration"), migration.version, migration.checksum)
         await connection.execute(get_query("set_privileges"))

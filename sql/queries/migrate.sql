@@ -6,6 +6,10 @@ insert into ledger.schema_migration (version, checksum) values ($1, $2);
 -- Block other migrations until this transaction ends.
 select pg_advisory_xact_lock(hashtextextended('ledger.migrations', 0));
 
+-- name: become_owner
+-- Give a migration the same role in an upgrade as in a new installation, so that its objects have the same owner.
+set local role ledger_owner;
+
 -- name: set_privileges
 -- Revoke PUBLIC's privileges to create schemas, temporary tables, objects in public and, if run by a superuser, large
 -- objects. Then grant the service's roles what they need.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import shutil
 import subprocess
 import uuid
 from pathlib import Path
@@ -10,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from ledger.store.database import BASE_VERSION
+from ledger.store.database import BASE_VERSION, get_sql_dir
 from ledger.store.errors import LedgerPermissionError, LedgerSetupError, StoreError
 from ledger.store.ledger import Ledger
 from ledger.store.log import Lease
@@ -18,12 +19,18 @@ from ledger.store.migrate import get_schema_state, migrate, set_role_passwords
 from tests.support.ledgers.store import applied, assert_chain_intact, connection_to, open_writer
 from tests.support.servers.postgres import PASSWORD, PostgresServer, get_binaries
 
-ADD_TABLE = "set local role ledger_owner; create table ledger.label (name text);"
+ADD_TABLE = "create table ledger.label (name text);"
 
 
 async def fetch_value(dsn: str, query: str) -> Any:
     async with connection_to(dsn) as connection:
         return await connection.fetchval(query)
+
+
+@pytest.fixture
+def folder(tmp_path: Path) -> Path:
+    """Return a copy of the bundled migrations, to which a test can add its own."""
+    return Path(shutil.copytree(get_sql_dir() / "migrations", tmp_path / "migrations"))
 
 
 async def test_concurrent_runs_install_the_schema_once(empty_dsn: str) -> None:
@@ -37,27 +44,41 @@ async def test_concurrent_runs_install_the_schema_once(empty_dsn: str) -> None:
     assert (sorted(results), state.missing) == ([[], list(state.applied)], ())
 
 
-async def test_migration_follows_the_schema_and_cannot_be_edited(private_dsns: dict[str, str], tmp_path: Path) -> None:
+async def test_migration_follows_the_schema_and_cannot_be_edited(private_dsns: dict[str, str], folder: Path) -> None:
     admin = private_dsns["admin"]
-    (tmp_path / "0002_labels.sql").write_text(ADD_TABLE)
-    assert await migrate(admin, folder=tmp_path) == ["0002_labels"]
+    (folder / "9002_labels.sql").write_text(ADD_TABLE)
+    assert await migrate(admin, folder=folder) == ["9002_labels"]
     assert await fetch_value(private_dsns["reader"], "select count(*) from ledger.label") == 0
 
-    with pytest.raises(LedgerSetupError, match="newer version of apply-ledger: 0002_labels"):
+    with pytest.raises(LedgerSetupError, match="newer version of apply-ledger: 9002_labels"):
         await Ledger.open(private_dsns["reader"], allow_unsafe_fsync=True)
-    (tmp_path / "0002_labels.sql").write_text(ADD_TABLE + " ")
-    with pytest.raises(LedgerSetupError, match="0002_labels"):
-        await migrate(admin, folder=tmp_path)
-    (tmp_path / "0001_too_late.sql").write_text("select 1")
-    with pytest.raises(LedgerSetupError, match="0001_too_late"):
-        await migrate(admin, folder=tmp_path)
+    (folder / "9002_labels.sql").write_text(ADD_TABLE + " ")
+    with pytest.raises(LedgerSetupError, match="9002_labels"):
+        await migrate(admin, folder=folder)
+    (folder / "9001_too_late.sql").write_text("select 1")
+    with pytest.raises(LedgerSetupError, match="9001_too_late"):
+        await migrate(admin, folder=folder)
 
 
-async def test_failed_migration_changes_nothing(private_dsns: dict[str, str], tmp_path: Path) -> None:
-    (tmp_path / "0001_labels.sql").write_text(ADD_TABLE)
-    (tmp_path / "0002_broken.sql").write_text("select 1 / 0")
-    with pytest.raises(StoreError, match="0002_broken: division by zero"):
-        await migrate(private_dsns["admin"], folder=tmp_path)
+async def test_upgrade_gives_the_schema_of_a_new_installation(
+    postgres: PostgresServer, private_dsns: dict[str, str], empty_dsn: str, folder: Path
+) -> None:
+    (folder / "9001_labels.sql").write_text(ADD_TABLE)
+    schemas = []
+    for dsn in (private_dsns["admin"], empty_dsn):
+        await migrate(dsn, folder=folder)
+        command = [get_binaries(postgres.version) / "pg_dump", "--schema-only", "--restrict-key=same", dsn]
+        schemas.append(subprocess.check_output(command, text=True))
+
+    assert "ALTER TABLE ledger.label OWNER TO ledger_owner" in schemas[0]
+    assert schemas[0] == schemas[1]
+
+
+async def test_failed_migration_changes_nothing(private_dsns: dict[str, str], folder: Path) -> None:
+    (folder / "9001_labels.sql").write_text(ADD_TABLE)
+    (folder / "9002_broken.sql").write_text("select 1 / 0")
+    with pytest.raises(StoreError, match="9002_broken: division by zero"):
+        await migrate(private_dsns["admin"], folder=folder)
     assert await fetch_value(private_dsns["admin"], "select to_regclass('ledger.label')") is None
 
 

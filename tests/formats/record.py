@@ -1,0 +1,205 @@
+"""Record the formats of a release: ``python -m tests.formats.record VERSION``.
+
+The command line works through a scenario with every kind of event, against a sandbox. These files are then saved in
+``tests/data/formats/VERSION``::
+
+    ledger.sql         the rows of the database
+    migrations.json    the SHA-256 of schema.sql and of each migration that the database had
+    summary.json       what its projections said
+    export/            the export of the default branch
+    checkpoint.json    a checkpoint, and public-key.txt to verify it
+    runs/RUN/          a saved plan in format 100
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import json
+import shutil
+import subprocess
+import tempfile
+from pathlib import Path
+from unittest import mock
+
+from ledger.core.exit_codes import ExitCode
+from ledger.store.database import load_migrations
+from scripts.paths import ROOT
+from scripts.servers.sandbox import FaultAnswer, FaultRule
+from tests.support.harness.cli import CONFIGURATION, TOKEN, CommandLine, reviewed
+from tests.support.ledgers.store import connection_to
+from tests.support.plans.sandbox_schema import attribute, kind, relationship
+from tests.support.servers.postgres import PostgresServer, get_binaries
+from tests.support.servers.sandbox import RunningSandbox
+
+RELEASES = ROOT / "tests/data/formats"
+
+_ATTRIBUTES = [attribute("name", id="1", optional=False, unique=True), attribute("description", id="2")]
+_PARENT = relationship("parent", "LabTag", "parent", max_count=1, direction="outbound")
+_TAG = kind("Tag", _ATTRIBUTES, [_PARENT], hfid=["name__value"]) | {"id": "tag"}
+_SCHEMA = {"main": "formats", "nodes": [_TAG], "generics": []}
+_PARENT_MAPPING = "      - {name: parent, mapping: parent, reference: LabTag}\n"
+_CONFIGURATION = CONFIGURATION.replace("BuiltinTag", "LabTag") + _PARENT_MAPPING + "track_renames: true\n"
+
+_SUMMARY_QUERIES = {
+    "runs": """
+        select concat_ws(' ', branch, run_id, state, planned, applied, skipped, failed, unknown, approved_by)
+        from ledger.run order by binding_id, committed_position
+    """,
+    "writes": """
+        select concat_ws(' ', w.binding_id, w.position, w.action, n.name, w.field, w.new, w.confirmed)
+        from ledger.field_write w join ledger.node n using (binding_id, node_id)
+        order by w.binding_id, w.position, w.branch_position, w.node_id, w.field
+    """,
+    "owners": """
+        select concat_ws(' ', binding_id, node_id, field, source, value)
+        from ledger.field_owner order by binding_id, node_id, field collate "C"
+    """,
+}
+
+
+async def summarise_projections(dsn: str) -> dict[str, list[str]]:
+    """Return a line for each run, field write and field owner."""
+    summary = {}
+    async with connection_to(dsn) as connection:
+        for name, query in _SUMMARY_QUERIES.items():
+            summary[name] = [row[0] for row in await connection.fetch(query)]
+    return summary
+
+
+def write_source(cli: CommandLine, names: str, description: str, **parents: str) -> None:
+    """Give the source a tag for each letter. Only the first one has ``description``."""
+    rows = [{"id": name, "name": name, "description": "plain", "parent": parents.get(name)} for name in names]
+    rows[0]["description"] = description
+    cli.source(*rows)
+    (cli.folder / "config.yml").write_text(_CONFIGURATION)
+
+
+def apply_plans(cli: CommandLine) -> Path:
+    """Create tags, record a delete and execute it. Return the directory of a plan with a step, a clear and a delete."""
+    write_source(cli, "abcdefg", "Zürich", c="a")
+    cli.sync("--reason", "first import")
+    write_source(cli, "abcdef", "Genève", c="a")
+    cli.expect(ExitCode.DONE, "apply", *reviewed(cli.plan()))
+    write_source(cli, "abcdefxy", "Genève", x="y", y="x")
+    planned = cli.plan("--prune")
+    cli.expect(ExitCode.DONE, "apply", *reviewed(planned), "--allow-deletes")
+    return Path(planned["run_dir"])
+
+
+def interrupt_runs(cli: CommandLine) -> None:
+    """Stop a run, lose a response, and update a tag that a person has deleted."""
+    write_source(cli, "abcdef", "stopped")
+    planned = cli.plan()
+    cli.expect(ExitCode.DONE, "commit", *reviewed(planned))
+    cli.expect(ExitCode.DONE, "stop", planned["run"], "--reason", "change freeze")
+    cli.expect(ExitCode.INTERRUPTED, "apply", *reviewed(planned))
+    cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.DROP, write=True))
+    cli.expect(ExitCode.STOPPED_MAYBE_WRITTEN, "resume", planned["run"])
+    cli.expect(ExitCode.DONE, "resume", planned["run"])
+
+    write_source(cli, "abcdef", "too late")
+    planned = cli.plan()
+    nodes = cli.sandbox.store.default_branch.nodes
+    cli.sandbox.store.delete(next(node.id for node in nodes.values() if node.values["name"] == "a"))
+    cli.expect(ExitCode.STALE, "apply", *reviewed(planned))
+    cli.expect(ExitCode.STOPPED_UNWRITTEN, "resume", planned["run"], "--freshness", "none")
+
+
+def decide_on_deletes(cli: CommandLine) -> None:
+    """Narrow, approve, withdraw and reject requests, and end their rejections in both ways."""
+    cli.declare("require_approval = { deletes = true }")
+    token = cli.run("token", "create", "grace", "--role", "approver").stdout.strip()
+    cli.variables["APPLY_LEDGER_APPROVER_TOKEN"] = token
+
+    def sync(names: str, code: int) -> None:
+        write_source(cli, names, "plain")
+        cli.sync("--prune", code=code)
+
+    def find_waiting_run() -> str:
+        return next(str(run["run_id"]) for run in cli.read(ExitCode.DONE, "runs") if run["state"] == "waiting")
+
+    sync("abcdxy", ExitCode.APPROVAL_MISSING)
+    cli.expect(ExitCode.DONE, "reject", find_waiting_run(), "--only", "e", "--reason", "still in use")
+    cli.expect(ExitCode.DONE, "approve", find_waiting_run(), "--reason", "retired")
+    sync("abcdexy", ExitCode.DONE)
+
+    sync("abcdxy", ExitCode.APPROVAL_MISSING)
+    sync("abcdexy", ExitCode.DONE)
+
+    sync("abcdxy", ExitCode.APPROVAL_MISSING)
+    run_id = find_waiting_run()
+    cli.expect(ExitCode.DONE, "reject", run_id, "--reason", "still in use")
+    cli.expect(ExitCode.DONE, "approve", run_id, "--reason", "rejected by mistake")
+
+
+def deliver_proposals(cli: CommandLine) -> None:
+    """Fail a delivery, replace a proposal, merge another, and remove their branches."""
+    write_source(cli, "abcdexy", "proposed")
+    planned = cli.plan()
+    cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.INVALID_VALUE, kind="LabTag"))
+    cli.expect(ExitCode.STOPPED_UNWRITTEN, "apply", *reviewed(planned), "--propose")
+    cli.expect(ExitCode.DONE, "resume", planned["run"])
+
+    write_source(cli, "abcdexy", "merged")
+    cli.sync("--propose")
+    proposals = cli.sandbox.store.proposed_changes
+    proposals.merge(proposals.items[-1].id, by="grace")
+    cli.variables["APPLY_LEDGER_RETENTION_DAYS"] = "0"
+    cli.sync("--propose")
+
+
+def save_evidence(cli: CommandLine, folder: Path) -> None:
+    """Save a checkpoint, its public key and an export. The private key is discarded."""
+    [key] = cli.read(ExitCode.DONE, "checkpoint", "key", "new", "audit")
+    (folder / "public-key.txt").write_text(f"{key['key']}\n")
+    [published] = cli.read(ExitCode.DONE, "checkpoint", "publish", "--branch", "main")
+    shutil.copy(cli.folder / published["file"], folder / "checkpoint.json")
+    cli.expect(ExitCode.DONE, "export", str(folder / "export"), "--branch", "main")
+
+
+def save_database(server: PostgresServer, dsn: str, folder: Path) -> None:
+    """Save the rows of the ledger, the checksums of its migrations and the summary of its projections."""
+    filled_by_migrations = ["--exclude-table=ledger.event_kind", "--exclude-table=ledger.schema_migration"]
+    command = [get_binaries(server.version) / "pg_dump", "--data-only", "--inserts", *filled_by_migrations, dsn]
+    dump = subprocess.check_output(command, encoding="utf-8")
+    # Session settings and psql's own commands would tie the dump to one client and one version of PostgreSQL.
+    statements = [line for line in dump.split("\n") if line and not line.startswith(("--", "\\", "SET "))]
+    (folder / "ledger.sql").write_text("\n".join(statements) + "\n", encoding="utf-8")
+
+    checksums = {migration.version: migration.checksum.hex() for migration in load_migrations()}
+    (folder / "migrations.json").write_text(json.dumps(checksums, indent=2) + "\n")
+    summary = asyncio.run(summarise_projections(dsn))
+    (folder / "summary.json").write_text(json.dumps(summary, indent=2) + "\n")
+
+
+def record(folder: Path) -> None:
+    """Play the scenario, and save its files in a new folder."""
+    server = PostgresServer.start(durable=True)
+    dsns = server.get_dsns(server.create_ledger())
+    variables = {"APPLY_LEDGER_DSN": dsns["writer"], "APPLY_LEDGER_ADMIN_DSN": dsns["admin"], "LOGNAME": "ada"}
+    with (
+        tempfile.TemporaryDirectory() as temporary,
+        RunningSandbox(_SCHEMA, token=TOKEN) as sandbox,
+        mock.patch("socket.gethostname", return_value="worker.example"),
+    ):
+        cli = CommandLine(Path(temporary), sandbox, "main", Path(temporary), variables)
+        run_dir = apply_plans(cli)
+        for name in ("plan", "A"):  # The checksum covers nothing else, and run.json has paths of this machine.
+            shutil.copytree(run_dir / name, folder / "runs" / run_dir.name / name)
+        interrupt_runs(cli)
+        decide_on_deletes(cli)
+        deliver_proposals(cli)
+        cli.expect(ExitCode.DONE, "ownership", "transfer", "tags", "labels", "--yes", "--branch", "main")
+        save_evidence(cli, folder)
+        cli.expect(ExitCode.DONE, "rebuild")
+    save_database(server, dsns["admin"], folder)
+
+
+if __name__ == "__main__":
+    parser = argparse.ArgumentParser(description="Record a ledger, an export, a checkpoint and a plan of a release.")
+    parser.add_argument("version", help="the version that is about to be released")
+    release = RELEASES / parser.parse_args().version
+    if release.exists():
+        parser.error(f"{release} exists. If that version is not released yet, delete the folder first.")
+    record(release)

@@ -1,0 +1,103 @@
+"""What each release has recorded can still be read, migrated and verified."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from pathlib import Path
+
+import pytest
+
+from ledger.audit.checkpoint import load_public_key, read_checkpoint
+from ledger.audit.export import EVENTS_FILE, verify_export
+from ledger.audit.verify import verify_binding
+from ledger.events.catalog import BODIES
+from ledger.plan.manifest import EXTENDED_FORMAT_VERSION
+from ledger.plan.read import load_plan_artifact, require_applicable
+from ledger.plan.verify import verify_plan
+from ledger.store.database import BASE_VERSION, get_sql_dir, load_migrations
+from ledger.store.ledger import Ledger
+from ledger.store.migrate import migrate
+from tests.formats.record import RELEASES, summarise_projections
+from tests.support.ledgers.store import connection_to
+
+each_release = pytest.mark.parametrize("release", sorted(RELEASES.iterdir()), ids=lambda folder: folder.name)
+
+
+def read_checksums(release: Path) -> dict[str, str]:
+    checksums: dict[str, str] = json.loads((release / "migrations.json").read_text())
+    return checksums
+
+
+async def restore_ledger(release: Path, admin_dsn: str, scratch: Path) -> None:
+    """Give an empty database the schema and the rows that it had in a release."""
+    for version in read_checksums(release).keys() - {BASE_VERSION}:
+        shutil.copy(get_sql_dir() / "migrations" / f"{version}.sql", scratch)
+    await migrate(admin_dsn, folder=scratch)
+    async with connection_to(admin_dsn) as connection:
+        await connection.execute((release / "ledger.sql").read_text(encoding="utf-8"))
+
+
+def test_every_kind_of_event_is_recorded() -> None:
+    recorded = set()
+    for path in RELEASES.rglob(EVENTS_FILE):
+        recorded.update(json.loads(line)["kind"] for line in path.read_bytes().splitlines())
+    assert recorded == BODIES.keys(), (
+        "Never remove a kind. Add a new one to the scenario in tests/formats/record.py, "
+        "and run `python -m tests.formats.record NEXT_VERSION`."
+    )
+
+
+@each_release
+def test_released_schema_is_unchanged(release: Path) -> None:
+    present = {migration.version: migration.checksum.hex() for migration in load_migrations()}
+    for version, checksum in read_checksums(release).items():
+        file = "sql/schema.sql" if version == BASE_VERSION else f"sql/migrations/{version}.sql"
+        assert present.get(version) == checksum, (
+            f"{file} has changed since {release.name}, so every existing database would be refused. "
+            "Restore it, and put the change into a new file in sql/migrations."
+        )
+
+
+@each_release
+@pytest.mark.rules("G8")
+async def test_export_verifies_against_its_checkpoint(release: Path) -> None:
+    checkpoint = read_checkpoint(release / "checkpoint.json")
+    key = load_public_key(str(release / "public-key.txt"))
+
+    report = await verify_export(release / "export", checkpoints=[checkpoint], keys=[key])
+
+    assert (report.problems, report.signed_position) == ([], checkpoint.position)
+
+
+@each_release
+@pytest.mark.rules("G8", "G9")
+async def test_ledger_migrates_verifies_and_rebuilds(release: Path, empty_dsn: str, tmp_path: Path) -> None:
+    checkpoint = read_checkpoint(release / "checkpoint.json")
+    key = load_public_key(str(release / "public-key.txt"))
+    await restore_ledger(release, empty_dsn, tmp_path)
+
+    await migrate(empty_dsn)
+
+    async with await Ledger.open(empty_dsn, allow_unsafe_fsync=True) as ledger:
+        report = await verify_binding(ledger, checkpoint.binding, checkpoints=[checkpoint], keys=[key])
+        assert (report.problems, report.signed_position) == ([], checkpoint.position)
+        for row in await ledger.list_bindings():
+            assert (await verify_binding(ledger, row.binding)).problems == []
+            rebuild = await ledger.rebuild(row.id)
+            assert rebuild.changed_tables == [], (
+                "Add a migration that updates these tables, or empties all projections."
+            )
+    assert await summarise_projections(empty_dsn) == json.loads((release / "summary.json").read_text())
+
+
+@each_release
+def test_saved_plan_can_be_applied(release: Path) -> None:
+    [run_dir] = (release / "runs").iterdir()
+
+    plan = load_plan_artifact(run_dir)
+
+    require_applicable(plan)
+    assert verify_plan(artifact=plan.raw, run_id=run_dir.name, config_version=None) == []
+    assert plan.manifest.format_version == EXTENDED_FORMAT_VERSION
+    assert len(plan.operations) == plan.manifest.operations_count
