@@ -2,7 +2,7 @@
 .DEFAULT_GOAL := help
 SHELL := /bin/bash
 .SHELLFLAGS := -eu -o pipefail -c
-.PHONY: help demo demo-kafka dashboard sandbox test test-full lint docs live faults mutants bench lock clean
+.PHONY: help demo demo-kafka dashboard sandbox test test-full lint docs live faults soak mutants bench lock clean
 
 BIN := .venv/bin
 PRODUCT := $(BIN)/.installed-product
@@ -71,6 +71,11 @@ faults: N = 100
 faults: SEED = 1
 faults: $(TOOLS) ## kill writers and the database in N episodes (N=100 SEED=1)
 	@$(RUN) -m tests.faults.campaign --count $(N) --seed $(SEED)
+
+soak: MINUTES = 10
+soak: SEED = 1
+soak: $(TOOLS) ## run scheduled syncs under edits and kills, and then idle (MINUTES=10 SEED=1)
+	@$(RUN) -m tests.faults.soak --minutes $(MINUTES) --seed $(SEED)
 
 mutants: $(TOOLS) ## disable each critical line, and check that a test fails
 	@bash scripts/require.sh kafka
