@@ -18,7 +18,7 @@
 #   export INFRAHUB_TEST_TOKEN=$(uuidgen) INFRAHUB_TEST_PASSWORD=$(uuidgen)
 #   docker compose --profile infrahub up --detach --wait infrahub
 x-ledger: &ledger
-  image: apply-ledger:local
+  image: apply-ledger:0.3.0
   build: .
   environment:
     # There is no default password: the "postgres" and "role" services reject an empty one.

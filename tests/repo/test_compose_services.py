@@ -70,7 +70,7 @@ class Stack:
 
     def _start(self, name: str, arguments: Sequence[str]) -> subprocess.Popen[str]:
         service = self.services[name]
-        entrypoint = PROGRAM if service["image"] == "apply-ledger:local" else ()
+        entrypoint = PROGRAM if service["image"].startswith("apply-ledger:") else ()
         environment = {key: self._localize(value) for key, value in service["environment"].items()}
         if "PGHOST" in environment:
             environment["PGHOST"] = self.replacements["PGHOST"]
