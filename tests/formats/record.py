@@ -161,8 +161,8 @@ def save_evidence(cli: CommandLine, folder: Path) -> None:
 def save_database(server: PostgresServer, dsn: str, folder: Path) -> None:
     """Save the rows of the ledger, the checksums of its migrations and the summary of its projections."""
     filled_by_migrations = ["--exclude-table=ledger.event_kind", "--exclude-table=ledger.schema_migration"]
-    command = [get_binaries(server.version) / "pg_dump", "--data-only", "--inserts", *filled_by_migrations, dsn]
-    dump = subprocess.check_output(command, encoding="utf-8")
+    pg_dump = get_binaries(server.version) / "pg_dump"
+    dump = subprocess.check_output([pg_dump, "--data-only", "--inserts", *filled_by_migrations, dsn], encoding="utf-8")
     # Session settings and psql's own commands would tie the dump to one client and one version of PostgreSQL.
     statements = [line for line in dump.split("\n") if line and not line.startswith(("--", "\\", "SET "))]
     (folder / "ledger.sql").write_text("\n".join(statements) + "\n", encoding="utf-8")

@@ -64,11 +64,11 @@ async def test_upgrade_gives_the_schema_of_a_new_installation(
     postgres: PostgresServer, private_dsns: dict[str, str], empty_dsn: str, folder: Path
 ) -> None:
     (folder / "9001_labels.sql").write_text(ADD_TABLE)
+    pg_dump = get_binaries(postgres.version) / "pg_dump"
     schemas = []
     for dsn in (private_dsns["admin"], empty_dsn):
         await migrate(dsn, folder=folder)
-        command = [get_binaries(postgres.version) / "pg_dump", "--schema-only", "--restrict-key=same", dsn]
-        schemas.append(subprocess.check_output(command, text=True))
+        schemas.append(subprocess.check_output([pg_dump, "--schema-only", "--restrict-key=same", dsn], text=True))
 
     assert "ALTER TABLE ledger.label OWNER TO ledger_owner" in schemas[0]
     assert schemas[0] == schemas[1]
