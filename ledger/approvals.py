@@ -325,6 +325,7 @@ class HeldChange:
         forced: The nodes and fields that it takes from their owners. A link can be owned at its far end, so a change
             of links has all those of its request.
         is_dependant: Whether it needs another change of its request.
+        row_ids: The ids of the object's rows by endpoint, if the request changes the claim on it.
     """
 
     approval: Approval
@@ -333,6 +334,7 @@ class HeldChange:
     hold: Hold | None
     forced: Set[tuple[str, str]]
     is_dependant: bool
+    row_ids: Mapping[str, str]
 
     @property
     def target(self) -> str:
@@ -444,6 +446,7 @@ def list_held_changes(approval: Approval, artifact: PlanArtifact) -> list[HeldCh
     dependants = {line.target for line in artifact.coverage or () if line.needs}
     forced_by_node = {claim.node: {(claim.node, name) for name in claim.forced} for claim in artifact.claims or ()}
     all_forced = set(chain.from_iterable(forced_by_node.values()))
+    row_ids_by_node = {change.node: change.claim.rows for change in artifact.claims or () if change.claim}
     changes = []
     for operation, observed in iter_changes(artifact.operations, artifact.raw.coverage_lines):
         # A plan without holds of its own waits as a whole, because of a rule.
@@ -451,7 +454,8 @@ def list_held_changes(approval: Approval, artifact: PlanArtifact) -> list[HeldCh
         hold = holds_by_cause.get(cause) if cause else None
         changes_links = any(link.field in (observed or ()) for link in operation.relationships or ())
         forced = all_forced if changes_links else forced_by_node.get(operation.target, set())
-        changes.append(HeldChange(approval, operation, observed, hold, forced, operation.target in dependants))
+        row_ids = row_ids_by_node.get(operation.target, {})
+        changes.append(HeldChange(approval, operation, observed, hold, forced, operation.target in dependants, row_ids))
     return changes
 
 

@@ -335,6 +335,13 @@ MUTANTS = (
         "tests/ownership/test_renames.py::test_ids_of_another_system_rename_nothing",
     ),
     Mutant(
+        "a reassigned row id is not trusted until it is replaced",
+        "producers/planner/decisions.py",
+        "find_rebound_nodes(self._context) & unsettled",
+        "set()",
+        "tests/schedules/test_held_changes.py::test_reassigned_id_is_not_trusted_until_it_is_replaced",
+    ),
+    Mutant(
         "a key is handed over only if its holder's row is gone",
         "producers/planner/match.py",
         "if survivor is None:",

@@ -90,9 +90,9 @@ class ClaimIndex:
             return None
         return state.dropped_rows[self.source]
 
-    def find_by_row_id(self, record: SourceRecord) -> Sequence[str]:
-        """Return the existing nodes that are claimed with the id of a record, or else the dropped ones that were."""
-        node_ids = self._by_row_id.get((record.kind, record.entry.endpoint, record.row_id or ""), ())
+    def find_by_row_id(self, kind: str, endpoint: str, row_id: str) -> Sequence[str]:
+        """Return the existing nodes that are claimed with a row id, or else the dropped ones that were."""
+        node_ids = self._by_row_id.get((kind, endpoint, row_id), ())
         if len(node_ids) < 2:  # As for nearly every row.
             return node_ids
         return [node_id for node_id in node_ids if node_id not in self.dropped] or node_ids

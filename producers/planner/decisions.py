@@ -29,6 +29,7 @@ from producers.planner.dependencies import list_constraints
 from producers.planner.diff import build_operation, list_changed_fields
 from producers.planner.extract.records import ObjectRef
 from producers.planner.model import ComputedPlan, Context, DesiredObject, End, Matches
+from producers.planner.renames import find_rebound_nodes
 from producers.planner.ownership import Resolution
 from producers.planner.skipped import find_skipped_nodes
 
@@ -135,13 +136,27 @@ class EarlierDecisions:
         ended += [claim for claim in judged_claims if claim.target not in held_targets]
         replaced += [claim for claim in judged_claims if claim.target in held_targets]
 
-        # A rebound row must be matched by key until a plan has recorded its new row id.
-        postponed = self._wanted.targets - safe_targets
-        ended += [change for change in self._rebound if change.target not in postponed and self._could_ask_for(change)]
+        ended += self._list_ended_rebindings(safe_targets)
 
         if duplicate_of := self._find_duplicate(held, ended):
             return Withdrawals(ended, duplicate_of=duplicate_of)
         return _keep_holds_on_record(ended, replaced)
+
+    def _list_ended_rebindings(self, safe_targets: Set[str]) -> list[HeldChange]:
+        """Return the rejections of reassigned row ids that no longer protect a node.
+
+        It is not enough that this pass plans to replace a wrong id, because its run may fail.
+        """
+        if not self._rebound:
+            return []
+        matches, wanted_targets = self._computed.matches, self._wanted.targets
+        unsettled = set(wanted_targets)  # The nodes that are about to change, or to which another row's id leads.
+        for row in matches.rows:
+            tracked_ids = self._context.get_tracked_ids(row.record)
+            unsettled.update(node_id for node_id in tracked_ids if matches.get_row(node_id) is not row)
+        protected = find_rebound_nodes(self._context) & unsettled
+        kept = protected | (wanted_targets - safe_targets)
+        return [change for change in self._rebound if change.target not in kept and self._could_ask_for(change)]
 
     def _find_duplicate(self, held: PlanContent, ended: Iterable[Earlier]) -> str | None:
         """Return the newest run with changes of the held plan, if all of them already wait exactly as they are."""

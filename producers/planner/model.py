@@ -123,9 +123,9 @@ class Context:
 
     def get_tracked_ids(self, record: SourceRecord) -> Sequence[str]:
         """Return the nodes that a row's id stood for so far. There are several if several entries selected the row."""
-        if not self.track_renames:
+        if not self.track_renames or record.row_id is None:
             return ()
-        return self.claims.find_by_row_id(record)
+        return self.claims.find_by_row_id(record.kind, record.entry.endpoint, record.row_id)
 
 
 @dataclass(frozen=True, slots=True, eq=False)

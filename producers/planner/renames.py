@@ -112,13 +112,29 @@ def _is_in_chain(matches: Matches, rename: Rename) -> bool:
     return takes_from_renamed or gives_to_renamed or takes_and_gives
 
 
+def find_rebound_nodes(context: Context) -> set[str]:
+    """Return the nodes whose rename was rejected as a reassigned row id, and for which that id still stands.
+
+    A new id is recorded with the row's claim, which can take many passes if its write fails or waits for a merge.
+    """
+    node_ids = set()
+    for change in context.ledger.rejected:
+        if not change.is_doubted_rename:
+            continue
+        kind, row_ids = change.operation.kind, change.row_ids.items()
+        if all(change.target in context.claims.find_by_row_id(kind, endpoint, row_id) for endpoint, row_id in row_ids):
+            node_ids.add(change.target)
+    return node_ids
+
+
 def find_rebound_rows(context: Context, rows: Sequence[Row]) -> set[Row]:
     """Return the rows whose ids no longer count, because a person has rejected a rename that followed from one.
 
     Half of a swap cannot be matched by key, so this includes every row whose id or key leads to the same nodes. It also
     includes their children. ``rows`` must have parents before children.
     """
-    if not context.ledger.rebound_nodes:
+    pending = list(find_rebound_nodes(context))
+    if not pending:
         return set()
     nodes_by_row = {row: _list_indicated_nodes(context, row) for row in rows}
     rows_by_node: dict[str, list[Row]] = defaultdict(list)
@@ -127,7 +143,6 @@ def find_rebound_rows(context: Context, rows: Sequence[Row]) -> set[Row]:
             rows_by_node[node_id].append(row)
 
     refs: set[ObjectRef] = set()  # The names of the rebound rows.
-    pending = list(context.ledger.rebound_nodes)
     while pending:
         node_id = pending.pop()
         for row in rows_by_node.pop(node_id, ()):  # Each node is visited once.

@@ -106,11 +106,6 @@ class LedgerState:
     approval: ApprovalPolicy = "never"
     max_deletes: int | None = None
 
-    @property
-    def rebound_nodes(self) -> Set[str]:
-        """The nodes whose rename was rejected as a reassigned row id. Their row ids no longer count."""
-        return {change.target for change in self.rejected if change.is_doubted_rename}
-
 
 Explainer = Callable[[IncompleteExtractionError], Awaitable[IncompleteExtractionError]]
 """A callback that adds context to an incomplete read, such as the run that was writing at the time."""

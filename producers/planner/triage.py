@@ -7,11 +7,12 @@ fate (ADR 0035).
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
 
 from ledger.approvals import match_approval_rules
 from ledger.core.errors import Finding
+from ledger.plan.claims import ClaimChange
 from ledger.plan.describe import format_object
 from ledger.plan.manifest import Hold, HoldCause
 from ledger.plan.model import collect_removed, list_deletes
@@ -84,6 +85,7 @@ def triage_changes(
     holds = [*find_holds(context, content), *_collect_stage_holds(computed), *_find_rule_holds(context, content)]
     holds += queue.find_holds(content)
     holds += decisions.find_lasting_holds(holds)
+    content = _keep_new_row_ids(context, content, attempted, held={target for target, _ in holds})
 
     if selection is not None:  # Guards and rules have judged the full plan, so narrowing gets nothing past them.
         content = selection.narrow_changes(content)
@@ -122,6 +124,27 @@ def _leave_out(content: PlanContent, reasons: Mapping[str, str]) -> PlanContent:
 def _leave_out_problems(content: PlanContent, problems: Mapping[str, Occurrence]) -> PlanContent:
     content = _mark_lines(content, "problem", {target: problem.key for target, problem in problems.items()})
     return _leave_out(content, {target: problem.finding.message for target, problem in problems.items()})
+
+
+def _keep_new_row_ids(context: Context, content: PlanContent, attempted: PlanContent, held: Set[str]) -> PlanContent:
+    """Return a plan that records the new row ids of the ``attempted`` changes that it leaves out.
+
+    Which row describes a node does not depend on a write. The old id would lead another row to the node.
+    """
+    if content.claims is None or content is attempted:
+        return content
+    excluded = content.targets | held
+    claims = list(content.claims)
+    for change in attempted.claims or ():
+        if change.node in excluded or change.claim is None or not change.claim.rows:
+            continue
+        state, previous = context.claims.get(change.node), context.claims.get_own_claim(change.node)
+        if state is None or previous is None or not previous.rows or previous.rows == change.claim.rows:
+            continue
+        claim = previous.model_copy(update={"rows": change.claim.rows, "issuer": change.claim.issuer})
+        contested = state.find_contested(context.source, claim)
+        claims.append(ClaimChange(kind=change.kind, node=change.node, claim=claim, contested=contested))
+    return replace(content, claims=claims)
 
 
 def _count_held_back(content: PlanContent, problems: Mapping[str, Occurrence]) -> Counter[str]:

@@ -244,6 +244,35 @@ async def test_hold_survives_a_failed_run_that_withdraws_what_it_needed(site: In
     assert (await describe_waiting(site)).get("e") == "reassigned_ids"
 
 
+async def reject_swapped_ids_while_a_write_fails(site: Installation) -> None:
+    """Let the rows a and b exchange their ids, and reject that. Infrahub turns down the new description of b."""
+    write_tracked(site, *make_tags("ab"))
+    await site.sync()
+    site.cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.INVALID_VALUE, contains="poison", count=None))
+    write_tracked(site, *make_tags("ba"))
+    await site.sync()
+    await decide(site, approve=False)
+    write_tracked(site, *make_tags("b", "poison"), *make_tags("a"))
+
+
+async def test_reassigned_id_is_not_trusted_until_it_is_replaced(site: Installation) -> None:
+    await reject_swapped_ids_while_a_write_fails(site)
+    await site.app.sync("config.yml")  # The run fails, so b keeps the id that a now has.
+    node_of_b = site.find("b")
+    site.cli.sandbox.store.delete(site.find("a"), branch=site.cli.branch)
+    await site.app.sync("config.yml")
+    assert site.find("b") == node_of_b != site.find("a")
+
+
+async def test_row_whose_write_keeps_failing_gets_its_new_id(site: Installation) -> None:
+    await reject_swapped_ids_while_a_write_fails(site)
+    node_of_b = site.find("b")
+    await site.sync()
+    write_tracked(site, *make_tags("za"))
+    await site.sync()
+    assert (site.find("z"), await list_rejected(site)) == (node_of_b, [])
+
+
 async def test_rejection_ends_only_when_a_pass_sees_the_row_again(site: Installation) -> None:
     await site.sync()
     site.write("ab")

@@ -191,8 +191,6 @@ def rebuild_source(scene: Scene) -> Event | None:
         item not in exported or item.typos or names.get(item.identity) != item.name for item in devices
     ):
         return None
-    if any(device.description.startswith("forbidden") for device in devices):
-        return None  # A new row id is recorded with its row's write. Until then, the product has only the key.
     row_ids = [device.row_id for device in devices]
     for device, row_id in zip(devices, [*row_ids[1:], row_ids[0]], strict=True):
         device.row_id = row_id
