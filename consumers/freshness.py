@@ -1,8 +1,8 @@
 """Freshness: the check that the destination is still as the plan observed it (ADR 0028).
 
-A field that the plan writes must have its observed or its desired value. A delete must remove what was reviewed, and
-unlink nothing else. The whole plan is checked before the first write, and each batch and each delete again just before
-it is sent.
+A field that the plan writes must have its observed or its desired value, and a new key must still be free. A delete
+must remove what was reviewed, and unlink nothing else. The whole plan is checked before the first write, and each batch
+and each delete again just before it is sent.
 
 A *step* is a further write to an object that the plan has already written. An operation is *in doubt* if its outcome is
 unknown. An *executed* delete is sent to the destination, whereas a *recorded* one is only listed in the plan.
@@ -332,7 +332,9 @@ class ObjectCheck:
                 for operation in chunk
                 if operation.action == "update" or (operation.action == "create" and operation.kind not in skipped)
             ]
-            findings += await self._compare(lookup, await self._read_targets(lookup, writes))
+            targets = await self._read_targets(lookup, writes)
+            findings += await self._compare(lookup, targets)
+            findings += await self._check_new_keys(lookup, targets)
         return list(dict.fromkeys(findings))  # An operation and its step report the same field.
 
     async def find_misnamed(self) -> list[str]:
@@ -564,6 +566,36 @@ class ObjectCheck:
                 label = self._get_label(target)
                 message = f"{label} has been created since planning."
                 yield _report_stale(message, checked=label, expected="no object", found=f"node {target.node_id}")
+
+    async def _check_new_keys(self, lookup: NodeLookup, targets: Sequence[_Target]) -> list[Finding]:
+        """Report the updates whose new key another node has taken. The lookup ignores nodes that the plan frees."""
+        keys: list[tuple[_Target, Mapping[str, Any]]] = []
+        for target in targets:
+            keys += [(target, key) for key in self._list_new_keys(target)]
+        found = await lookup.find([(target.operation.kind, key) for target, key in keys])
+        findings = []
+        for (target, key), node_ids in zip(keys, found, strict=True):
+            if node_ids:
+                subject = f"{' and '.join(sorted(key))} of {self._get_label(target)}"
+                message = f"Another object has taken the new {subject} since planning."
+                findings.append(
+                    _report_stale(message, checked=subject, expected="no other object", found=f"node {node_ids[0]}")
+                )
+        return findings
+
+    def _list_new_keys(self, target: _Target) -> list[Mapping[str, Any]]:
+        """Return the unique keys that an update changes, if the plan gives all their values."""
+        changed = self._observed.get(target.operation.target)
+        if not changed:
+            return []
+        kind = self._get_kind(target)
+        values = {**target.operation.identity, **target.desired}
+        keys: list[Mapping[str, Any]] = []
+        for paths in (kind.human_friendly_id, *kind.uniqueness_constraints):
+            key = {path.field: values.get(path.field) for path in paths}
+            if key.keys() & changed.keys() and None not in key.values() and key not in keys:
+                keys.append(key)
+        return keys
 
     def _report_field(self, target: _Target, name: str, current: Any) -> Finding:
         label = self._get_label(target)

@@ -91,6 +91,13 @@ async def test_deleted_node_is_stale(lab: Pipeline) -> None:
     assert get_stale(await lab.apply(run)) == [(f"node {node_id}", "no such node")]
 
 
+async def test_update_is_stale_if_its_new_key_was_taken(lab: Pipeline) -> None:
+    await sync(lab, {"Asset": {"a": {"number": 1}}})
+    run = await plan(lab, {"Asset": {"a": {"number": 2}}})
+    lab.add("LabAsset", name="b", number=2)
+    assert get_stale(await lab.apply(run)) == [("no other object", f"node {get_id(lab, 'b')}")]
+
+
 @pytest.mark.parametrize(("note", "count"), [("new", 0), (None, 0), ("by hand", 1)])
 async def test_create_is_stale_if_its_key_has_other_values(lab: Pipeline, note: str | None, count: int) -> None:
     run = await plan(lab, host(note="new", mtu=9000))
