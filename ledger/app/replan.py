@@ -22,7 +22,7 @@ from ledger.core.exit_codes import ExitCode
 from ledger.plan.canonical import object_key, same_bytes
 from ledger.plan.describe import SecretFields, format_object, format_values
 from ledger.plan.errors import StalePlanError
-from ledger.plan.model import PlannedOperation, group_steps, merge_steps
+from ledger.plan.model import PlannedOperation, collect_removed, group_steps, merge_steps
 from ledger.plan.read import PlanArtifact, load_plan_artifact
 from producers.config.loader import load_configuration
 from producers.planner.request import PlanOptions, PlanRequest
@@ -65,7 +65,7 @@ async def require_equivalent_plan(context: Context, run: str, target: Target = T
             fresh = load_plan_artifact(planned.run_dir)
         secrets = SecretFields(await reader.schema())
 
-    findings = list(_compare_plans(reviewed.operations, fresh.operations, secrets))
+    findings = list(compare_plans(reviewed.operations, fresh.operations, secrets))
     if findings:
         raise PlanNotEquivalentError(
             f"A fresh plan differs from run {run_dir.name}, so nothing was committed.",
@@ -109,9 +109,10 @@ def _get_options(run_dir: Path, reviewed: PlanArtifact) -> PlanOptions:
     )
 
 
-def _compare_plans(
+def compare_plans(
     reviewed: Sequence[PlannedOperation], fresh: Sequence[PlannedOperation], secrets: SecretFields
 ) -> Iterator[Finding]:
+    """Yield a finding for each action, value or member of a cascade in which two plans differ."""
     old_changes, new_changes = _merge_by_object(reviewed), _merge_by_object(fresh)
     for key, operation in (old_changes | new_changes).items():
         old, new = old_changes.get(key), new_changes.get(key)
@@ -119,11 +120,24 @@ def _compare_plans(
         if old is None or new is None or _describe_action(old) != _describe_action(new):
             yield _report(label, _describe_action(old), _describe_action(new))
             continue
+        yield from _compare_cascades(old, new, label, secrets)
         old_values, new_values = old.field_values, new.field_values
         for name in sorted(old_values.keys() | new_values.keys()):
             in_both = name in old_values and name in new_values
             if not (in_both and same_bytes(old_values[name], new_values[name])):
                 yield _report(f"{name} of {label}", *_describe_values(old, new, name, secrets))
+
+
+def _compare_cascades(
+    reviewed: PlannedOperation, fresh: PlannedOperation, label: str, secrets: SecretFields
+) -> Iterator[Finding]:
+    old_members, new_members = collect_removed([reviewed]), collect_removed([fresh])
+    for node_id, member in (old_members | new_members).items():
+        delete = f"delete of {format_object(member.kind, member.identity, secrets=secrets)}"
+        if node_id not in old_members:
+            yield _report(f"the cascade of {label}", _NO_CHANGE, delete)
+        elif node_id not in new_members:
+            yield _report(f"the cascade of {label}", delete, _NO_CHANGE)
 
 
 def _merge_by_object(operations: Sequence[PlannedOperation]) -> dict[tuple[bool, bytes], PlannedOperation]:

@@ -10,8 +10,12 @@ import pytest
 from consumers.writer.lease import LeaseLostError
 from consumers.writer.settings import Failpoint
 from ledger.app.apply import RunWaiter
+from ledger.app.replan import compare_plans
+from ledger.plan.describe import SecretFields
+from ledger.plan.model import RemovedObject
 from tests.support.harness.cli import CommandLine
 from tests.support.plans.committed import tag
+from tests.support.plans.operations import executed_delete
 from tests.support.waiting import until
 from tests.writer.harness import RUN, Harness
 
@@ -43,6 +47,18 @@ def test_replan_commits_only_a_plan_that_equals_a_fresh_one(cli: CommandLine) ->
 
     cli.source(ROW)
     assert (cli.apply(planned, "--replan").returncode, cli.mutations()) == (0, 1)
+
+
+def test_replan_notices_a_changed_cascade() -> None:
+    root, old, new = (
+        RemovedObject(id=name, kind="BuiltinTag", identity={"name": name}, values={}, links={}, secrets=[])
+        for name in ("root", "old", "new")
+    )
+    findings = compare_plans([executed_delete(root, old)], [executed_delete(root, new)], SecretFields(None))
+    assert [(finding.expected, finding.found) for finding in findings] == [
+        ("delete of BuiltinTag 'old' (reviewed plan)", "no change (fresh plan)"),
+        ("no change (reviewed plan)", "delete of BuiltinTag 'new' (fresh plan)"),
+    ]
 
 
 class Notices(list[str]):
