@@ -405,9 +405,9 @@ def load_settings(*, config: Path | None = None) -> Settings:
     _reject_unknown_variables()
     path = _find_file(config)
     try:
-        values = tomllib.loads(path.read_text(encoding="utf-8")) if path else {}
+        values = _read_file(path) if path else {}
         arguments = _read_default_destination() | values | _read_secret_files()  # A later one overrides an earlier one.
-        settings = _LoadedSettings(**arguments)
+        return _LoadedSettings(**arguments)
     except ValidationError as exc:
         # Pydantic's own text includes the input, which may be a secret.
         problems = "; ".join(_describe_problem(error["type"], error["loc"], error["msg"]) for error in exc.errors())
@@ -416,17 +416,25 @@ def load_settings(*, config: Path | None = None) -> Settings:
         raise _build_settings_error(path, exc.strerror or str(exc)) from exc
     except (UnicodeDecodeError, tomllib.TOMLDecodeError, SettingsError) as exc:
         raise _build_settings_error(path, str(exc)) from exc
-    folder = path.absolute().parent if path else Path.cwd()
-    tables = {}
-    for name in _REPEATED_TABLES:
-        tables[name] = tuple(_resolve_paths(entry, folder) for entry in getattr(settings, name))
-    return settings.model_copy(update=tables)
 
 
-def _resolve_paths(entry: BaseModel, folder: Path) -> BaseModel:
-    """Return a copy of an entry whose relative paths start at ``folder``."""
-    paths = {key: folder / value.expanduser() for key, value in entry if isinstance(value, Path)}
-    return entry.model_copy(update=paths)
+def _read_file(path: Path) -> dict[str, Any]:
+    """Return the values of a settings file. Its relative paths start at its folder."""
+    values = tomllib.loads(path.read_text(encoding="utf-8"))
+    folder = path.parent.resolve()
+    _resolve_paths(values, Settings, folder)
+    for name, model in _TABLES.items():
+        tables = values.get(name)
+        for table in tables if isinstance(tables, list) else [tables]:
+            if isinstance(table, dict):  # Validation reports anything else.
+                _resolve_paths(table, model, folder)
+    return values
+
+
+def _resolve_paths(table: dict[str, Any], model: type[BaseModel], folder: Path) -> None:
+    for key, field in model.model_fields.items():
+        if field.annotation in (Path, Path | None) and isinstance(table.get(key), str):
+            table[key] = folder / os.path.expanduser(os.path.expandvars(table[key]))
 
 
 def _read_default_destination() -> dict[str, Any]:

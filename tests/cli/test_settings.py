@@ -39,6 +39,19 @@ def test_paths_of_a_destination_start_at_the_settings_file(tmp_path: Path) -> No
     assert (destination.read_token({}), destination.ca_file) == (SecretStr("secret"), tmp_path / "ca.pem")
 
 
+def test_only_paths_in_the_file_start_at_its_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "other").mkdir()
+    (tmp_path / "settings.toml").write_text(
+        'cache_dir = "runs"\ndata_dir = "data"\n[kafka]\nsecurity_protocol = "SSL"\nca_file = "ca.pem"'
+    )
+    monkeypatch.chdir(tmp_path / "other")
+    monkeypatch.delenv("INFRAHUB_SYNC_CACHE_DIR", raising=False)
+    monkeypatch.setenv("APPLY_LEDGER_DATA_DIR", "here")
+    settings = load_settings(config=Path("../settings.toml"))
+    assert (settings.cache_dir, settings.kafka.ca_file) == (tmp_path / "runs", tmp_path / "ca.pem")
+    assert settings.data_dir == Path("here")
+
+
 def test_undeclared_binding_is_only_normalised(tmp_path: Path) -> None:
     settings = _load_settings(tmp_path, 'url = "http://one.example:8000"\naliases = ["http://proxy.example"]')
     other = DestinationBinding(url="http://ELSEWHERE.example", branch="other")
