@@ -1052,8 +1052,8 @@ create table ledger.artifact (
     manifest bytea not null,
     artifact_digest bytea not null check (length(artifact_digest) = 32),
     stored_at timestamptz not null default clock_timestamp(),
-    -- Whether the plan was made with --only. A manifest is canonical JSON, so this text can only be that key.
-    is_partial boolean not null generated always as (position('"only":['::bytea in manifest) > 0) stored,
+    -- Whether the plan was made with --only.
+    is_partial boolean not null,
     primary key (binding_id, run_id)
 );
 create index artifact_by_source on ledger.artifact (binding_id, source, plan_checksum);
@@ -1086,7 +1086,8 @@ $$;
 
 -- Store the manifest of a run. Storing the same one again changes nothing.
 create function ledger.store_artifact(
-    p_binding_id bigint, p_run_id text, p_plan_checksum bytea, p_source text, p_manifest bytea, p_artifact_digest bytea)
+    p_binding_id bigint, p_run_id text, p_plan_checksum bytea, p_source text, p_manifest bytea, p_artifact_digest bytea,
+    p_is_partial boolean)
 returns void
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 declare
@@ -1095,8 +1096,8 @@ begin
     perform ledger.lock_binding(p_binding_id);
     select * into v_stored from ledger.artifact where binding_id = p_binding_id and run_id = p_run_id;
     if not found then
-        insert into ledger.artifact (binding_id, run_id, plan_checksum, source, manifest, artifact_digest)
-        values (p_binding_id, p_run_id, p_plan_checksum, p_source, p_manifest, p_artifact_digest);
+        insert into ledger.artifact (binding_id, run_id, plan_checksum, source, manifest, artifact_digest, is_partial)
+        values (p_binding_id, p_run_id, p_plan_checksum, p_source, p_manifest, p_artifact_digest, p_is_partial);
     elsif (v_stored.plan_checksum, v_stored.source, v_stored.manifest, v_stored.artifact_digest)
           is distinct from (p_plan_checksum, p_source, p_manifest, p_artifact_digest) then
         raise exception 'another artifact is stored for this run' using errcode = 'LG020';

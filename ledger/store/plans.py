@@ -140,14 +140,22 @@ class PlanQueries:
     async def store_artifact(
         self, *, binding_id: int, run_id: str, checksum: str, source: str, manifest: bytes, digest: str
     ) -> None:
-        """Store the raw manifest of a run. Retrying with the same content is safe.
+        """Store the raw manifest of a run, which is a JSON object. Retrying with the same content is safe.
 
         Raises:
             IntegrityError: The run already has a different artifact.
             StoreError: The plan has not been stored.
         """
+        is_partial = json.loads(manifest).get("only") is not None
         await self._session.fetch_value(
-            "store_artifact", binding_id, run_id, bytes.fromhex(checksum), source, manifest, bytes.fromhex(digest)
+            "store_artifact",
+            binding_id,
+            run_id,
+            bytes.fromhex(checksum),
+            source,
+            manifest,
+            bytes.fromhex(digest),
+            is_partial,
         )
 
     async def get_artifact(self, binding_id: int, run_id: str) -> StoredArtifact | None:

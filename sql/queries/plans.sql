@@ -30,7 +30,7 @@ order by ordinal limit 1;
 
 -- name: store_artifact
 -- action: store the manifest
-select ledger.store_artifact($1, $2, $3, $4, $5, $6);
+select ledger.store_artifact($1, $2, $3, $4, $5, $6, $7);
 
 -- name: artifact
 -- The manifest of a run, as it was verified.

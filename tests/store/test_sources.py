@@ -35,7 +35,7 @@ class Recorder:
     lease: Lease
     binding: DestinationBinding
 
-    async def run(self, run_id: str, source: str = "one", *, ended: bool = True, **manifest: str) -> int:
+    async def run(self, run_id: str, source: str = "one", *, ended: bool = True, **manifest: object) -> int:
         """Record a run and return the position of its write."""
         plan, binding_id = TinyPlan.of([run_id.removesuffix(".again")]), self.lease.binding_id
         await plan.store(self.ledger)
@@ -98,6 +98,12 @@ async def test_revision_does_not_depend_on_how_far_the_tables_are(
     assert (await get_revision(), await get_revision(without_run="c")) == (c, b)
     await ledger.update_projections(lease.binding_id)
     assert (await get_revision(), await get_revision(without_run="c")) == (c, b)
+
+
+async def test_partial_run_is_no_baseline(recorder: Recorder) -> None:
+    await recorder.run("full", withdraws={"only": ["a change of a run with that name"]})
+    await recorder.run("partial", only=["BuiltinTag"])
+    assert await recorder.get_baseline() == "full"
 
 
 async def test_baseline_is_the_last_complete_run_that_was_not_reverted(recorder: Recorder) -> None:
