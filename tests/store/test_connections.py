@@ -61,6 +61,21 @@ async def test_server_without_fsync_is_refused(dsns: dict[str, str]) -> None:
         await Ledger.open(dsns["writer"])
 
 
+async def test_ledger_closes_although_its_server_has_gone_away(
+    dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    connections: list[Any] = []
+
+    async def close(connection: Any, **_options: Any) -> None:
+        connections.append(connection)
+        raise BrokenPipeError  # The loss is noticed only when the client says goodbye.
+
+    ledger = await Ledger.open(dsns["writer"], allow_unsafe_fsync=True)
+    monkeypatch.setattr(asyncpg.Connection, "close", close)
+    await ledger.close()
+    assert {connection.is_closed() for connection in connections} == {True}
+
+
 async def test_database_must_use_utf8(postgres: PostgresServer, admin: Any) -> None:
     await admin.execute("create database latin encoding 'LATIN1' template template0")
     with pytest.raises(LedgerSetupError, match="encoding is LATIN1"):
