@@ -19,7 +19,7 @@ from ledger.plan.canonical import Identity
 from ledger.plan.claims import Claim
 from producers.planner.extract.destination import DestinationSide
 from producers.planner.extract.mapping import CompiledMapping
-from producers.planner.extract.records import Node, ObjectRef, SourceRecord
+from producers.planner.extract.records import Node, ObjectRef
 
 _CACHED_OBJECTS = 1_024
 
