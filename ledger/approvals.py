@@ -513,6 +513,8 @@ def _get_updates(approval: Approval, event: StoredEvent) -> dict[str, object]:
             withdrawal = RejectionWithdrawn.model_validate_json(event.body)
             state = "rejected" if withdrawal.remaining else "withdrawn"
             return {"state": state, "withdrawn_by": [*approval.withdrawn_by, withdrawal.withdrawn_by]}
+        case "rejected", "proposal.ended":  # A person has merged the branch of the closed proposal after all.
+            return {"state": "withdrawn"}
         case _, "plan.narrowed":
             return {"is_narrowed": True, "remainder": PlanNarrowed.model_validate_json(event.body).remainder}
         case "waiting" | "approved", "plan.superseded":

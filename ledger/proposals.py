@@ -24,6 +24,7 @@ from ledger.events.catalog import (
     StoredEvent,
 )
 from ledger.plan.model import PlannedOperation
+from ledger.plan.read import PlanArtifact
 
 BRANCH_PREFIX = "apply-ledger-"
 
@@ -46,6 +47,15 @@ def must_be_proposed(operations: Iterable[PlannedOperation], approved: ApprovalR
     if approved is not None and any(hold.cause == "branch_agnostic" for hold in approved.holds):
         return False
     return any(not operation.is_recorded_delete for operation in operations)
+
+
+def collect_claimed_nodes(plan: PlanArtifact) -> set[str]:
+    """Return the targets that a plan updates, claims or links to. No other source may delete these afterwards."""
+    targets = {operation.target for operation in plan.operations if operation.action == "update"}
+    for change in plan.claims or ():
+        if change.claim is not None:
+            targets.update([change.node, *change.claim.list_peers()])
+    return targets
 
 
 class Proposal(View):

@@ -55,6 +55,13 @@ MUTANTS = (
         "tests/writer/test_delivery.py::test_source_has_one_open_proposal",
     ),
     Mutant(
+        "a proposal deletes what another source has claimed since",
+        "consumers/writer/proposals.py",
+        "if contested:",
+        "if False:",
+        "tests/schedules/test_proposals.py::test_claim_of_another_source_closes_the_proposal_that_deletes_its_object",
+    ),
+    Mutant(
         "a delivery uses somebody else's branch",
         "consumers/writer/delivery.py",
         "if branch.description != describe_branch(self._commit.run_id):",
@@ -85,16 +92,23 @@ MUTANTS = (
     Mutant(
         "a delivery that has ended still covers its branch",
         "consumers/writer/run.py",
-        "delivery is not None and delivery.is_running:",
-        "delivery is not None:",
+        "origin is not None and origin.is_running:",
+        "origin is not None:",
         "tests/writer/test_delivery.py::test_delivery_covers_only_its_own_plan_and_only_while_it_lasts",
     ),
     Mutant(
         "our own closing counts as a rejection",
-        "consumers/writer/proposal_endings.py",
+        "consumers/writer/branches.py",
         "elif run.proposal.withdrawal is not None:",
         "elif False:",
         "tests/writer/test_delivery.py::test_withdrawal_is_no_rejection_even_after_a_crash",
+    ),
+    Mutant(
+        "the shortcut hides a deferred run",
+        "ledger/app/shortcut.py",
+        "if plan.backlog.approved_run and plan.backlog.proposal is None:",
+        "if False:",
+        "tests/schedules/test_proposals.py::test_shortcut_does_not_hide_an_approved_run_that_is_due",
     ),
     Mutant(
         "the shortcut ignores the source",
@@ -147,9 +161,9 @@ MUTANTS = (
     ),
     Mutant(
         "the shortcut ignores a closed proposal",
-        "ledger/app/shortcut.py",
-        "if await find_proposal_endings(ledger, reader.branches) or ",
-        "if ",
+        "consumers/writer/branches.py",
+        "bool(await _find_proposal_endings(ledger, branches) or ",
+        "bool(",
         "tests/schedules/test_shortcut_proposals.py::test_open_proposal_is_repeated_until_it_ends",
     ),
     Mutant(

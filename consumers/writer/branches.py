@@ -1,6 +1,6 @@
-"""The lives of branches: ``branch.opened`` before the first run, and ``branch.closed`` after a merge or deletion.
+"""The lives of branches: ``branch.opened`` before the first run, and the end of the branch and of its proposal.
 
-Infrahub does not tell us when a branch ends, so planners and writers ask before they rely on the ledger. The end is
+Infrahub does not tell us when these end, so planners and writers ask before they rely on the ledger. The end is
 recorded in the default branch's log, under its lease. Whoever notices it takes that lease for a moment, or waits for
 the process that holds it. A writer that only closes lives records no policy, so its settings do not matter.
 """
@@ -12,28 +12,34 @@ from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from consumers.writer.history import RunHistory
 from consumers.writer.lease import LeaseGuard, read_clock, run_to_completion
-from consumers.writer.log import RunLog
-from consumers.writer.proposal_endings import find_proposal_endings, record_proposal_ending
+from consumers.writer.session import BranchClaimer, WriterSession
+from ledger.approvals import describe_as_request
 from ledger.core.errors import RefusalError, Remedy, UnavailableError
-from ledger.events.catalog import WRITER_ACTOR, BranchClosed, BranchOpened, PlanDecided, new_event
+from ledger.events.catalog import (
+    WRITER_ACTOR,
+    BranchClosed,
+    BranchOpened,
+    PlanDecided,
+    PlanSuperseded,
+    ProposalEnded,
+    new_event,
+)
 from ledger.infrahub.branches import Branch, BranchClient, Merge
 from ledger.infrahub.destination import OpenDestination
 from ledger.infrahub.nodes import FieldSelection, ObservedObject
 from ledger.plan.canonical import same_bytes
-from ledger.proposals import BRANCH_PREFIX
+from ledger.proposals import BRANCH_PREFIX, Proposal
 from ledger.store.branches import BranchLife
 from ledger.store.errors import LeaseHeldError
 from ledger.store.ledger import Ledger
 from ledger.store.runs import RunFilter
 
-if TYPE_CHECKING:
-    from consumers.writer.run import BranchClaimer, WriterSession
-
 _BRANCH_ENDED = "the branch was merged or deleted"
+_UNKNOWN_ACTOR = "somebody in Infrahub"
 _POLL_SECONDS = 1.0
 _MAX_WAIT_SECONDS = 900.0
 _MAX_SOLE_WRITES = 1000
@@ -53,7 +59,46 @@ class BranchEnding:
         return self.branch is not None and self.branch.status == "MERGING"
 
 
-async def find_endings(ledger: Ledger, branches: BranchClient) -> list[BranchEnding]:
+@dataclass(frozen=True, slots=True)
+class ProposalEnding:
+    """The unrecorded end of a proposal. ``actor`` is the account that changed it last, as far as Infrahub tells."""
+
+    proposal: Proposal
+    is_merged: bool
+    actor: str
+
+
+async def has_unrecorded_endings(ledger: Ledger, branches: BranchClient) -> bool:
+    """Return whether :func:`record_endings` has work. Without an open branch in the ledger, this sends no request."""
+    return bool(await _find_proposal_endings(ledger, branches) or await _find_branch_endings(ledger, branches))
+
+
+async def _find_proposal_endings(ledger: Ledger, branches: BranchClient) -> list[ProposalEnding]:
+    """Return the proposals of a server that are open only in the ledger. Without an open one, this sends no request.
+
+    Infrahub cancels the Proposed Change of a branch that is merged without it. So the result holds only if the ends of
+    all branches turn out to be recorded *after* this call.
+    """
+    proposals = await ledger.list_open_proposals(branches.binding.url)
+    if not proposals:
+        return []
+    changes = {
+        change.id: change for change in await branches.list_proposed_changes([item.branch for item in proposals])
+    }
+    endings = []
+    for proposal in proposals:
+        change = changes.get(str(proposal.id))
+        was_branch_merged = await ledger.was_branch_merged(proposal)
+        if change is None:  # It was deleted.
+            endings.append(ProposalEnding(proposal, bool(was_branch_merged), _UNKNOWN_ACTOR))
+        elif change.has_ended or was_branch_merged is not None:
+            is_merged = change.state == "merged" or bool(was_branch_merged)
+            closed_by = change.updated_by if change.state == "closed" else None
+            endings.append(ProposalEnding(proposal, is_merged, closed_by or _UNKNOWN_ACTOR))
+    return endings
+
+
+async def _find_branch_endings(ledger: Ledger, branches: BranchClient) -> list[BranchEnding]:
     """Return the ends that a server's default branch has not recorded. Without an open life, this sends no request."""
     lives = await ledger.list_open_lives(branches.binding.url)
     if not lives:
@@ -86,8 +131,8 @@ async def record_endings(
     deadline = read_clock() + _MAX_WAIT_SECONDS
     while True:
         # The order matters: a proposal's ending is known only if no branch has an unrecorded one afterwards.
-        proposals = await find_proposal_endings(ledger, branches) if ignored_id is None else []
-        endings = [item for item in await find_endings(ledger, branches) if item.life.branch_id != ignored_id]
+        proposals = await _find_proposal_endings(ledger, branches) if ignored_id is None else []
+        endings = [item for item in await _find_branch_endings(ledger, branches) if item.life.branch_id != ignored_id]
         if not endings and not proposals:
             return
         first = endings[0].life if endings else proposals[0].proposal
@@ -98,7 +143,7 @@ async def record_endings(
                     if endings:
                         await _close_lives(session, branches, endings)
                     else:
-                        await record_proposal_ending(session, proposals[0])
+                        await _record_proposal_ending(session, proposals[0])
                 continue
         if read_clock() > deadline:
             raise UnavailableError(
@@ -109,6 +154,9 @@ async def record_endings(
             on_wait(first.branch)
             on_wait = None
         await asyncio.sleep(_POLL_SECONDS)
+
+
+# Starting a run
 
 
 def require_writable(branch: Branch) -> None:
@@ -123,9 +171,6 @@ def require_writable(branch: Branch) -> None:
             next_action=f"plan again for a new branch, or for '{branch.base}'",
             remedy=Remedy.REPLAN,
         )
-
-
-# The writer's side
 
 
 async def prepare_branch(session: WriterSession, branches: BranchClient, history: RunHistory) -> int | None:
@@ -171,6 +216,9 @@ def _require_same_life(history: RunHistory, branch: Branch, life: BranchLife | N
         )
 
 
+# Recording an end
+
+
 async def record_deletion(session: WriterSession, branches: BranchClient, branch: Branch) -> None:
     """Close the life of a branch that the default branch's writer has just deleted. ``branch`` is as it was before."""
     lives = await session.ledger.list_open_lives(session.binding.url)
@@ -194,9 +242,46 @@ async def _close_lives(session: WriterSession, branches: BranchClient, endings: 
 
     # Infrahub forgets the oldest merges first, so those without a time come first.
     for body in sorted(closings, key=lambda closing: closing.merged_at or ""):
+        if body.merged:  # This comes first, because nothing looks at a closed life again after a crash.
+            await _record_late_merge(session, body.branch)
         event = new_event("branch.closed", body, url=binding.url, branch=binding.branch, key=body.branch_id)
         await run_to_completion(session.keeper.append([event]))
     await session.update_projections()
+
+
+async def _record_proposal_ending(session: WriterSession, ending: ProposalEnding) -> None:
+    """Record a merge, our own withdrawal, or a person's closing as a rejection. ``session`` is the default branch's."""
+    log = await session.open_log(ending.proposal.run_id)
+    run = log.history.run
+    if run.proposal is None or not run.proposal.is_open:
+        return  # The previous holder of the lease was first.
+
+    if ending.is_merged:
+        log.add_event("proposal.ended", ProposalEnded(state="merged"))
+    elif run.proposal.withdrawal is not None:
+        successor = run.proposal.withdrawal.withdrawn_by
+        log.add_event("proposal.ended", ProposalEnded(state="withdrawn"))
+        log.add_event("plan.superseded", PlanSuperseded(plan_checksum=run.plan_checksum, superseded_by=successor))
+    else:
+        reason = f"closed {run.proposal.url}"
+        decision = PlanDecided(plan_checksum=run.plan_checksum, actor=ending.actor, token_id=None, reason=reason)
+        plan = await session.ledger.read_plan(session.binding_id, run.run_id)
+        request = await asyncio.to_thread(describe_as_request, plan, run.source, run.policy)
+        log.add_event("proposal.ended", ProposalEnded(state="rejected", request=request))
+        log.add_event("plan.rejected", decision)
+    await log.flush()
+    await session.update_projections()
+
+
+async def _record_late_merge(session: WriterSession, branch: str) -> None:
+    """Record a proposal as merged if a person has merged its branch after it was closed."""
+    for proposal in await session.ledger.list_proposals(session.binding_id):
+        if proposal.branch == branch and proposal.state in ("rejected", "withdrawn"):
+            log = await session.open_log(proposal.run_id)
+            approval = log.history.run.approval
+            rejected = approval.request if approval and approval.rejection else None
+            log.add_event("proposal.ended", ProposalEnded(state="merged", request=rejected))
+            await log.flush()
 
 
 async def _stop_abandoned_run(session: WriterSession, life: BranchLife) -> None:
@@ -212,7 +297,7 @@ async def _stop_abandoned_run(session: WriterSession, life: BranchLife) -> None:
         return
     async with session.claim_branch(life.branch) as branch_session:  # The claim records an operation in flight.
         for command in await ledger.list_open_commands(life.binding_id):
-            log = RunLog(branch_session.keeper, await branch_session.read_history(command.run_id))
+            log = await branch_session.open_log(command.run_id)
             if log.history.run.running:
                 log.add_stop(WRITER_ACTOR, _BRANCH_ENDED)
             if log.history.started:
@@ -228,10 +313,13 @@ async def _reject_waiting_plans(session: WriterSession, life: BranchLife) -> Non
         for approval in waiting:
             checksum = approval.request.plan_checksum
             decision = PlanDecided(plan_checksum=checksum, actor=WRITER_ACTOR, token_id=None, reason=_BRANCH_ENDED)
-            log = RunLog(branch_session.keeper, await branch_session.read_history(approval.run_id))
+            log = await branch_session.open_log(approval.run_id)
             log.add_event("plan.rejected", decision)
             await log.flush()
         await branch_session.update_projections()
+
+
+# Whether a branch was merged
 
 
 async def _build_closing(

@@ -10,19 +10,22 @@ import asyncio
 import uuid
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TYPE_CHECKING, TypeVar
+from typing import TypeVar
 
 from consumers.writer.admission import Admission
 from consumers.writer.commands import prepare_queue
 from consumers.writer.control import RunControl, ShutdownRequested, Signals
 from consumers.writer.lease import read_clock
+from consumers.writer.log import RunLog
+from consumers.writer.session import WriterSession
 from consumers.writer.settings import Failpoint
-from ledger.core.errors import ApplyLedgerError, RefusalError, Remedy
-from ledger.events.catalog import WRITER_ACTOR
+from ledger.core.errors import ApplyLedgerError, ErrorGroup, RefusalError, Remedy
+from ledger.events.catalog import WRITER_ACTOR, DeliveryFailed, RunProposed
 from ledger.events.commit import NAMESPACE, Delivery, PlanCommit
 from ledger.infrahub.branches import Branch, BranchClient, ProposedChange
 from ledger.infrahub.errors import DestinationUnavailableError
 from ledger.plan.errors import ProposalOpenError
+from ledger.plan.model import collect_removed
 from ledger.plan.read import PlanArtifact
 from ledger.plan.saved import verify_stored_plan
 from ledger.projections.run import Run
@@ -30,13 +33,10 @@ from ledger.proposals import describe_branch, get_branch_name, must_be_proposed
 from ledger.store.errors import LeaseHeldError
 from ledger.store.inbox import RunCommand
 
-if TYPE_CHECKING:
-    from consumers.writer.run import WriterSession
-
 _T = TypeVar("_T")
 _MAX_SENDS = 3
 
-CommandExecutor = Callable[["WriterSession", RunCommand, Signals], Awaitable[object]]
+CommandExecutor = Callable[[WriterSession, RunCommand, Signals], Awaitable[object]]
 
 
 async def check_delivery(admission: Admission, artifact: PlanArtifact, required: Delivery) -> bool:
@@ -70,7 +70,25 @@ async def check_delivery(admission: Admission, artifact: PlanArtifact, required:
             found=f"that of run {blocker.run_id}",
             next_action="merge or close it, then sync again or resume this run",
         )
+    await _require_unclaimed_deletes(admission, artifact)
     return True
+
+
+async def _require_unclaimed_deletes(admission: Admission, artifact: PlanArtifact) -> None:
+    """Refuse a delete that could be merged after the proposal in which another source claims its object."""
+    removed = collect_removed(artifact.operations)
+    if not removed:
+        return
+    claimed = await admission.ledger.find_proposed_claims(admission.binding_id, admission.commit.source)
+    for node_id, proposal in claimed.items():
+        if node_id in removed:
+            raise ProposalOpenError(
+                f"The plan deletes an object that source '{proposal.source}' claims in {proposal.url}",
+                checked=f"the delete of node {node_id}",
+                expected="no claim in an open proposal",
+                found=f"one in that of run {proposal.run_id}",
+                next_action="merge or close that proposal, then sync again",
+            )
 
 
 def _build_refusal(commit: PlanCommit, cause: str, next_action: str = "create a new plan") -> RefusalError:
@@ -84,16 +102,15 @@ def _build_refusal(commit: PlanCommit, cause: str, next_action: str = "create a 
     )
 
 
-class DeliverySteps:
-    """The steps of a delivery, after ``delivery.started`` is recorded. ``session`` is the default branch's.
+class BranchDelivery:
+    """One attempt at a delivery, after ``delivery.started`` is recorded in ``log``, which is the default branch's."""
 
-    Each raises ``StopRequested`` or ``ShutdownRequested``, ``DestinationUnavailableError`` if a later attempt may
-    succeed, and another ``ApplyLedgerError`` if Infrahub refuses.
-    """
-
-    def __init__(self, session: WriterSession, commit: PlanCommit, control: RunControl, signals: Signals) -> None:
+    def __init__(
+        self, session: WriterSession, commit: PlanCommit, log: RunLog, control: RunControl, signals: Signals
+    ) -> None:
         self._session = session
         self._commit = commit
+        self._log = log
         self._control = control
         self._signals = signals
         self._ledger = session.ledger
@@ -102,11 +119,34 @@ class DeliverySteps:
         self._branch = get_branch_name(commit.run_id)
         self._settled_at = 0.0
 
-    def start_settle_period(self) -> None:
+    async def run(self, execute: CommandExecutor, *, is_takeover: bool) -> None:
+        """Deliver the plan, and queue the run's ending in the log. ``execute`` runs a command of the new branch.
+
+        Raises:
+            StopRequested, ShutdownRequested: The delivery was abandoned between two steps.
+            DestinationUnavailableError: A later attempt may succeed.
+            ApplyLedgerError: Infrahub or the branch's writer has refused.
+        """
+        if is_takeover:
+            self._start_settle_period()
+        await self._create_branch()
+        run = await self._apply_on_branch(execute)
+        if run.state == "refused":
+            raise ErrorGroup("The plan was refused on its branch.", findings=run.findings, next_action="plan again")
+        if run.state == "applied":
+            change = await self._open_proposal()
+            self._log.add_event("run.proposed", RunProposed(proposal_id=change.id))
+        elif run.state != "stopped" and run.failure is not None:
+            self._log.add_event("delivery.failed", DeliveryFailed(**run.failure.model_dump(exclude={"sent"})))
+        else:
+            stop = run.timeline[-1]
+            self._log.add_stop(stop.actor or WRITER_ACTOR, stop.reason or "")
+
+    def _start_settle_period(self) -> None:
         """Allow for a request whose response was lost, and which Infrahub may still be working on."""
         self._settled_at = read_clock() + self._settings.settle_seconds
 
-    async def create_branch(self) -> None:
+    async def _create_branch(self) -> None:
         """Create the branch, unless the plan has been committed to it. A branch that is gone by then stays gone."""
         row = await self._ledger.get_binding(self._session.binding.with_branch(self._branch))
         if row is not None and await self._ledger.get_run_commit(row.id, self._commit.run_id) is not None:
@@ -118,26 +158,25 @@ class DeliverySteps:
             self._require_own(await self._create_once(partial(branches.find, self._branch), create))
             self._reach(Failpoint.AFTER_BRANCH_CREATED)
 
-    async def apply_on_branch(self, execute: CommandExecutor, attempt: int) -> Run:
-        """Have the plan applied on the branch, and return the run there. ``attempt`` counts from 1."""
+    async def _apply_on_branch(self, execute: CommandExecutor) -> Run:
+        """Have the plan applied on the branch, and return the run there."""
         while True:
             try:
                 async with self._session.claim_branch(self._branch) as branch:
-                    await self._queue(branch, attempt)
+                    await self._queue(branch)
                     self._reach(Failpoint.AFTER_BRANCH_COMMIT)
                     return await self._execute_queued(branch, execute)
             except LeaseHeldError:  # By a dead writer, or by a worker that has found the command.
                 await self._wait()
 
-    async def open_proposal(self) -> ProposedChange:
-        """Open the Proposed Change of the branch."""
+    async def _open_proposal(self) -> ProposedChange:
         async with self._session.open_branches() as branches:
             self._reach(Failpoint.BEFORE_PROPOSAL_OPENED)
             change = await self._create_once(partial(self._find_proposal, branches), partial(self._propose, branches))
             self._reach(Failpoint.AFTER_PROPOSAL_OPENED)
         return change
 
-    async def _queue(self, branch: WriterSession, attempt: int) -> None:
+    async def _queue(self, branch: WriterSession) -> None:
         """Commit the plan to the branch or, in a later attempt, resume it there. A repeat has no effect."""
         commit, run_id = self._commit, self._commit.run_id
         policy = commit.policy.model_copy(update={"deliver": "direct"})
@@ -151,6 +190,7 @@ class DeliverySteps:
 
         run = (await branch.read_history(run_id)).run
         is_queued = await _find_command(branch, run_id) is not None
+        attempt = sum(step.kind == "delivery.started" for step in self._log.history.run.timeline)
         if attempt > 1 and run.is_resumable and not is_queued:
             command_id = uuid.uuid5(NAMESPACE, f"{run_id} {attempt}")
             reason = f"resumed on {commit.binding.branch}"
@@ -224,7 +264,7 @@ class DeliverySteps:
             except ApplyLedgerError:
                 if await find() is None:  # Otherwise Infrahub refused because an earlier request has worked.
                     raise
-            self.start_settle_period()
+            self._start_settle_period()
             found = await self._find_settled(find)
         if found is None:
             raise failure

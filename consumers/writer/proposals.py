@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime, timedelta
-from typing import TYPE_CHECKING
 
 import structlog
 
 from consumers.writer.branches import record_deletion, record_endings
 from consumers.writer.lease import LeaseLostError
-from consumers.writer.log import RunLog
+from consumers.writer.session import WriterSession
 from consumers.writer.settings import Failpoint
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.text import format_count
@@ -18,17 +17,16 @@ from ledger.infrahub.branches import BranchClient
 from ledger.infrahub.errors import DestinationUnavailableError
 from ledger.plan.errors import StalePlanError
 from ledger.plan.manifest import PlanManifest
-from ledger.proposals import Proposal, describe_branch
+from ledger.plan.model import collect_removed
+from ledger.plan.read import PlanArtifact
+from ledger.proposals import Proposal, collect_claimed_nodes, describe_branch
 from ledger.store.errors import StoreError
 from ledger.store.ledger import Ledger
-
-if TYPE_CHECKING:
-    from consumers.writer.run import WriterSession
 
 _log = structlog.get_logger(__name__)
 
 
-async def withdraw_proposal(session: WriterSession, manifest: PlanManifest, source: str) -> None:
+async def withdraw_own_proposal(session: WriterSession, manifest: PlanManifest, source: str) -> None:
     """Close the source's open proposal if ``manifest.withdraws`` names it. Retrying is safe.
 
     Raises:
@@ -40,20 +38,38 @@ async def withdraw_proposal(session: WriterSession, manifest: PlanManifest, sour
     proposal = await session.ledger.get_open_proposal(session.binding_id, source)
     if proposal is None or proposal.run_id not in manifest.withdraws:
         return
-    log = RunLog(session.keeper, await session.read_history(proposal.run_id))
-    if log.history.run.reverts is not None:
+    if (await session.read_history(proposal.run_id)).run.reverts is not None:
         return  # A pass says nothing about a revert.
 
     changes = format_count(len(manifest.withdraws[proposal.run_id]), "change")
     reason = (
         f"Source {source} no longer asks for {changes} of this proposal, or has moved them to run {manifest.run_id}."
     )
+    await _withdraw(session, proposal, ProposalWithdrawn(withdrawn_by=manifest.run_id, reason=reason))
+
+
+async def withdraw_rival_proposals(session: WriterSession, artifact: PlanArtifact, source: str) -> None:
+    """Close the proposals of other sources that delete an object which a plan claims, because a merge asks nobody.
+
+    Their sources propose the other changes again. This raises the errors of :func:`withdraw_own_proposal`.
+    """
+    for proposal in await session.ledger.list_rival_proposals(session.binding_id, source):
+        rival = await session.ledger.read_plan(session.binding_id, proposal.run_id)
+        contested = collect_claimed_nodes(artifact).intersection(collect_removed(rival.operations))
+        if contested:
+            run_id, objects = artifact.manifest.run_id, format_count(len(contested), "object")
+            reason = f"Run {run_id} of source {source} claims {objects} that this proposal would delete."
+            await _withdraw(session, proposal, ProposalWithdrawn(withdrawn_by=run_id, reason=reason))
+
+
+async def _withdraw(session: WriterSession, proposal: Proposal, withdrawal: ProposalWithdrawn) -> None:
     if proposal.withdrawal is None:  # This comes first, or a crash would make our closing look like a person's.
-        log.add_event("proposal.withdrawn", ProposalWithdrawn(withdrawn_by=manifest.run_id, reason=reason))
+        log = await session.open_log(proposal.run_id)
+        log.add_event("proposal.withdrawn", withdrawal)
         await log.flush()
     async with session.open_branches() as branches:
         session.keeper.hooks.on_failpoint(Failpoint.BEFORE_PROPOSAL_CLOSED)
-        await branches.close_proposed_change(str(proposal.id), f"**Closed by apply-ledger.** {reason}")
+        await branches.close_proposed_change(str(proposal.id), f"**Closed by apply-ledger.** {withdrawal.reason}")
         session.keeper.hooks.on_failpoint(Failpoint.AFTER_PROPOSAL_CLOSED)
         await record_endings(session.ledger, branches, session.claim_branch)
 
@@ -62,7 +78,7 @@ async def withdraw_proposal(session: WriterSession, manifest: PlanManifest, sour
         raise DestinationUnavailableError(f"{proposal.url} is being merged.", next_action="try again afterwards")
     if after.state == "merged":
         raise StalePlanError(
-            f"The proposal of source '{source}' was merged after this plan was created.",
+            f"The proposal of source '{proposal.source}' was merged after this plan was created.",
             checked=f"the proposal of run {proposal.run_id}",
             expected="open",
             found="merged",
@@ -114,6 +130,6 @@ async def _remove_branch(session: WriterSession, branches: BranchClient, proposa
         await branches.delete(branch.name)
         session.keeper.hooks.on_failpoint(Failpoint.AFTER_BRANCH_DELETED)
         await record_deletion(session, branches, branch)
-    log = RunLog(session.keeper, await session.read_history(proposal.run_id))
+    log = await session.open_log(proposal.run_id)
     log.add_event("branch.removed", BranchRemoved(branch=proposal.branch))
     await log.flush()

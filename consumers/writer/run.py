@@ -1,17 +1,19 @@
-"""Execution of one commit or resume command: admit the plan, store it, start the run and apply its operations."""
+"""Execution of one commit or resume command: admit the plan, store it, and apply it.
+
+A run that asks for a Proposed Change passes through here twice. The default branch's writer admits it and hands it to
+``delivery``. The writer of the run's own branch then applies it, and does not ask for an approval again.
+"""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
+from collections.abc import Sequence
+from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Literal, cast
-
-import structlog
 
 from consumers.freshness import FreshnessMonitor
 from consumers.writer.admission import (
@@ -26,15 +28,15 @@ from consumers.writer.approval import GateResult, check_approval
 from consumers.writer.branches import prepare_branch
 from consumers.writer.commands import build_command_error, is_executed, load_commit, parse_policy
 from consumers.writer.control import ControlledReader, RunControl, ShutdownRequested, Signals, StopRequested
-from consumers.writer.delivery import DeliverySteps, check_delivery
-from consumers.writer.history import RunHistory, read_history
-from consumers.writer.lease import LeaseExpiringError, LeaseGuard, LeaseKeeper, LeaseLostError
+from consumers.writer.delivery import BranchDelivery, check_delivery
+from consumers.writer.history import RunHistory
+from consumers.writer.lease import LeaseExpiringError, LeaseGuard, LeaseLostError
 from consumers.writer.log import RunLog
 from consumers.writer.narrowing import narrow_rejected, record_withdrawals
 from consumers.writer.policy import record_policy, record_schema
-from consumers.writer.proposals import remove_expired_branches, withdraw_proposal
+from consumers.writer.proposals import remove_expired_branches, withdraw_own_proposal, withdraw_rival_proposals
+from consumers.writer.session import WriterSession
 from consumers.writer.settings import Failpoint
-from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding, RefusalError, UnavailableError
 from ledger.core.exit_codes import ExitCode
 from ledger.core.telemetry import Attributes, span
@@ -43,22 +45,18 @@ from ledger.events.catalog import (
     MAX_DETAIL_BYTES,
     WRITER_ACTOR,
     ApprovalRequested,
-    DeliveryFailed,
     DeliveryStarted,
     PlanRefused,
     PlanSuperseded,
-    RunProposed,
     RunResumed,
     RunStarted,
     Truncation,
 )
 from ledger.events.commit import PlanCommit, Policy
-from ledger.infrahub.branches import BranchClient
-from ledger.infrahub.destination import DestinationOpener, OpenDestination
+from ledger.infrahub.destination import OpenDestination
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.errors import StoppedBeforeStartError, get_refusal_exit_code
 from ledger.plan.read import RawPlanArtifact
-from ledger.projections.run import Run
 from ledger.proposals import get_branch_name
 from ledger.store.errors import StoreError
 from ledger.store.inbox import RunCommand
@@ -66,16 +64,12 @@ from ledger.store.ledger import Ledger
 from ledger.store.log import BindingRow
 from ledger.store.proposals import RecordedDelivery
 
-_log = structlog.get_logger(__name__)
-
 POSTPONING_ERRORS = (ConfigurationError, UnavailableError)
 """Problems of the writer or its surroundings, not of the plan. The command stays open and is tried again."""
 
 CommandEnding = Literal[
     Ending, "plan.refused", "approval.requested", "plan.rejected", "plan.superseded", "run.proposed", "delivery.failed"
 ]
-
-BranchClaimer = Callable[[str], AbstractAsyncContextManager["WriterSession"]]
 
 _EXIT_CODES = {
     "run.applied": ExitCode.DONE,
@@ -108,46 +102,6 @@ class RunOutcome:
     def exit_code(self) -> ExitCode:
         """The exit code of a CLI command that waited for this run."""
         return get_refusal_exit_code(self.findings) if self.ending == "plan.refused" else _EXIT_CODES[self.ending]
-
-
-@dataclass(frozen=True, slots=True)
-class WriterSession:
-    """What a writer has while it holds the lease on ``binding``.
-
-    ``claim_branch`` returns a session for any branch of the same server, or raises ``LeaseHeldError``. If this writer
-    already holds that lease, it returns the session that it has.
-    """
-
-    binding: DestinationBinding
-    ledger: Ledger
-    keeper: LeaseKeeper
-    opener: DestinationOpener
-    claim_branch: BranchClaimer
-
-    @property
-    def binding_id(self) -> int:
-        """The binding's id in the ledger."""
-        return self.keeper.lease.binding_id
-
-    async def read_history(self, run_id: str) -> RunHistory:
-        """Return the recorded state of a run."""
-        return await read_history(run_id, self.ledger.iter_events(self.binding_id, run_id=run_id))
-
-    @asynccontextmanager
-    async def open_branches(self) -> AsyncIterator[BranchClient]:
-        """Connect to a server that is known to have branches. Every request is checked against the lease."""
-        await self.keeper.renew_if_needed()
-        async with self.opener(self.binding, run_id="", guard=LeaseGuard(self.keeper)) as destination:
-            if destination.branches is None:
-                raise TypeError(f"{self.binding} has no branches.")
-            yield destination.branches
-
-    async def update_projections(self) -> None:
-        """Update the tables for readers who cannot. This happens between runs, so that it slows no write."""
-        try:
-            await self.ledger.catch_up(self.binding_id)
-        except ApplyLedgerError as error:  # Everything is in the log, and the next admission tries again.
-            _log.warning("projections not updated", error=str(error))
 
 
 async def execute_command(session: WriterSession, command: RunCommand, signals: Signals) -> RunOutcome:
@@ -210,56 +164,58 @@ class _Run:
         self._freshness = FreshnessMonitor(history, batch_size=session.keeper.settings.freshness_batch_size)
         self._base: BindingRow | None = None  # On a branch: the default branch's binding, as admission found it.
         self._signals = signals
-        self._delivery: RecordedDelivery | None = None  # On a run's own branch: the delivery that has sent it here.
+        self._origin: RecordedDelivery | None = None  # On a run's own branch: the delivery that has sent it here.
 
     async def execute(self, commit: PlanCommit, policy: Policy) -> RunOutcome:
         if self._history.run.running and self._history.run.proposal is not None:
-            # A refusal now could leave a Proposed Change behind that the ledger does not know.
+            # The last writer died while delivering. A refusal now could leave an unrecorded Proposed Change behind.
             return await self._deliver(commit, is_takeover=True)
-        delivery = await self._ledger.find_delivery(commit)
-        if delivery is not None and delivery.is_running:
-            self._delivery, policy = delivery, delivery.policy
-            self._control.base_id = delivery.binding_id
-        return await self._admit_and_apply(commit, policy)
+        origin = await self._ledger.find_delivery(commit)
+        if origin is not None and origin.is_running:
+            self._origin, policy = origin, origin.policy
+            self._control.base_id = origin.binding_id
 
-    async def _admit_and_apply(self, commit: PlanCommit, policy: Policy) -> RunOutcome:
         async with AsyncExitStack() as resources:
             try:
                 plan, gate, needs_delivery = await self._admit(commit, policy, resources)
-            except ShutdownRequested:
-                return RunOutcome(commit.run_id, "left_open")
-            except (StoreError, LeaseLostError, LeaseExpiringError, *POSTPONING_ERRORS):
-                raise  # The plan is not at fault, so its command stays open.
             except Exception as exception:  # noqa: BLE001 - unexpected ones are raised again
-                return await self._refuse_after(exception)
+                return await self._end_after(exception)
 
             self._keeper.hooks.on_failpoint(Failpoint.BEFORE_PLAN_STORED)
             if gate.duplicate is not None:
                 return await self._end_at_gate("plan.superseded", gate.duplicate)
-            await self._store_plan(plan, commit)
-            is_new = self._history.run.approval is None and not self._history.started
-            if is_new and self._delivery is None:
-                await record_withdrawals(self._ledger, self._keeper, plan.artifact.manifest, commit.source)
+            await self._accept_plan(plan, commit)
             if gate.request is not None:
                 return await self._end_at_gate("approval.requested", gate.request)
             if needs_delivery:
                 await self._start_delivery(plan, commit, policy)
                 return await self._deliver(commit, is_takeover=False)
+            return await self._apply(plan, commit, policy)
 
-            await record_schema(self._ledger, self._keeper, plan.schema, plan.artifact)
-            await self._start(commit, policy)
-            loop = ApplyLoop(plan, self._log, self._control, self._guard, policy, self._command.inbox_id)
-            try:
-                return RunOutcome(commit.run_id, await loop.run())
-            except RefusedMidway as refusal:
-                return await self.refuse(refusal.findings)
+    async def _apply(self, plan: AdmittedPlan, commit: PlanCommit, policy: Policy) -> RunOutcome:
+        await record_schema(self._ledger, self._keeper, plan.schema, plan.artifact)
+        await self._start(commit, policy)
+        loop = ApplyLoop(plan, self._log, self._control, self._guard, policy, self._command.inbox_id)
+        try:
+            return RunOutcome(commit.run_id, await loop.run())
+        except RefusedMidway as refusal:
+            return await self.refuse(refusal.findings)
+
+    async def _deliver(self, commit: PlanCommit, *, is_takeover: bool) -> RunOutcome:
+        delivery = BranchDelivery(self._session, commit, self._log, self._control, self._signals)
+        try:
+            await delivery.run(execute_command, is_takeover=is_takeover)
+        except Exception as exception:  # noqa: BLE001 - unexpected ones are raised again
+            return await self._end_after(exception)
+        await self._finish()
+        return RunOutcome.from_history(self._history)
 
     # Admission
 
     def _find_deciding_binding(self) -> int | None:
         """Return the binding whose log has the run's request for approval, or None if it cannot have made one."""
-        if self._delivery is not None:
-            return self._delivery.binding_id
+        if self._origin is not None:
+            return self._origin.binding_id
         return self._session.binding_id if self._history.endings else None  # A request is one of the endings.
 
     async def _read_plan(self, commit: PlanCommit, resources: AsyncExitStack) -> RawPlanArtifact:
@@ -297,19 +253,23 @@ class _Run:
             freshness=self._freshness,
             max_deletes=recorded_policy.max_deletes,
             approved=approval,
-            is_delivered=self._delivery is not None,
+            is_delivered=self._origin is not None,
         )
         plan = await admission.admit(raw)
         if admission.is_delivered:
             return plan, GateResult(), False
 
         gate = await check_approval(admission, plan.artifact, recorded_policy)
-        may_start = gate.request is None and gate.duplicate is None
-        if not may_start:
+        must_wait = gate.request is not None or gate.duplicate is not None
+        if must_wait:
             await self._control.raise_if_stopped()  # Otherwise an approval would undo the stop.
         if gate.duplicate is None:
-            await withdraw_proposal(self._session, plan.artifact.manifest, commit.source)
-        return plan, gate, may_start and await check_delivery(admission, plan.artifact, recorded_policy.deliver)
+            await withdraw_own_proposal(self._session, plan.artifact.manifest, commit.source)
+        if must_wait:
+            return plan, gate, False
+        needs_delivery = await check_delivery(admission, plan.artifact, recorded_policy.deliver)
+        await withdraw_rival_proposals(self._session, plan.artifact, commit.source)
+        return plan, gate, needs_delivery
 
     async def _open_destination(self, resources: AsyncExitStack) -> OpenDestination:
         opening = self._session.opener(self._session.binding, run_id=self._command.run_id, guard=self._guard)
@@ -356,30 +316,40 @@ class _Run:
         await self._log.finish([self._command.inbox_id], "refused")
         return RunOutcome(self._command.run_id, "plan.refused", tuple(findings))
 
-    async def _refuse_after(self, exception: Exception) -> RunOutcome:
-        """Refuse the run after its admission has raised, so that its command does not block the inbox (G10)."""
+    async def _end_after(self, exception: Exception) -> RunOutcome:
+        """End a run whose admission or delivery has raised, so that its command does not block the inbox (G10).
+
+        If the plan is not at fault, the command stays open instead.
+        """
+        run_id = self._command.run_id
+        if isinstance(exception, ShutdownRequested):
+            return RunOutcome(run_id, "left_open")
+        if isinstance(exception, (StoreError, LeaseLostError, LeaseExpiringError, *POSTPONING_ERRORS)):
+            raise exception
         exhausted = find_exhausted_resource(exception)
-        if exhausted is not None:  # The plan is not at fault.
+        if exhausted is not None:
             raise UnavailableError(
-                f"Run {self._command.run_id} cannot be checked now: {exhausted}.",
+                f"Run {run_id} cannot be checked now: {exhausted}.",
                 next_action="free that resource or raise its limit; the run stays queued",
             ) from exception
         if isinstance(exception, StopRequested):
-            return await self._stop_during_admission(exception)
+            return await self._stop(exception)
         if isinstance(exception, ApplyLedgerError):
             return await self.refuse([_complete_finding(finding) for finding in exception.findings])
         await self.refuse(_describe_internal_error(exception))
         raise exception
 
-    async def _stop_during_admission(self, stop: StopRequested) -> RunOutcome:
-        if not self._history.run.running:  # Otherwise the last writer has left the run open.
+    async def _stop(self, stop: StopRequested) -> RunOutcome:
+        if not self._history.run.running:  # Otherwise it is being delivered, or the last writer has left it open.
             return await self.refuse(_describe_stop(self._command.run_id, stop))
         ending = self._log.add_stop(stop.actor, stop.reason)
-        inbox_ids = [self._command.inbox_id]
-        if stop.inbox_id is not None:
-            inbox_ids.append(stop.inbox_id)
-        await self._log.finish(inbox_ids)
+        await self._finish()
         return RunOutcome(self._command.run_id, ending)
+
+    async def _finish(self) -> None:
+        """Append the queued ending, and close the command together with any request to stop it."""
+        stop = await self._ledger.get_pending_stop(self._session.binding_id, self._command.run_id)
+        await self._log.finish([command.inbox_id for command in (self._command, stop) if command is not None])
 
     async def _end_at_gate(self, kind: CommandEnding, body: ApprovalRequested | PlanSuperseded) -> RunOutcome:
         """Close the command without starting the run, so that it blocks nobody."""
@@ -389,7 +359,18 @@ class _Run:
         await self._log.finish([self._command.inbox_id])
         return RunOutcome(self._command.run_id, kind)
 
-    # Delivery through a branch
+    # The start of the run
+
+    async def _accept_plan(self, plan: AdmittedPlan, commit: PlanCommit) -> None:
+        """Store the plan, so that an audit needs only the database, and record what it withdraws."""
+        await self._ledger.store_plan(self._session.binding_id, plan.artifact, source=commit.source)
+        reverted = plan.artifact.manifest.reverts
+        if reverted is not None:  # The next scheduled pass would undo the revert.
+            reason = f"Run {commit.run_id} reverts {reverted}."
+            await self._ledger.pause_source(self._session.binding_id, commit.run_id, actor=commit.actor, reason=reason)
+        is_new = self._history.run.approval is None and not self._history.started
+        if is_new and self._origin is None:
+            await record_withdrawals(self._ledger, self._keeper, plan.artifact.manifest, commit.source)
 
     async def _start_delivery(self, plan: AdmittedPlan, commit: PlanCommit, policy: Policy) -> None:
         actor, reason = self._get_requester()
@@ -405,52 +386,6 @@ class _Run:
         )
         self._log.add_event("delivery.started", body)
         await self._log.flush()
-
-    async def _deliver(self, commit: PlanCommit, *, is_takeover: bool) -> RunOutcome:
-        steps = DeliverySteps(self._session, commit, self._control, self._signals)
-        if is_takeover:
-            steps.start_settle_period()
-        attempt = sum(step.kind == "delivery.started" for step in self._history.run.timeline)
-        try:
-            await steps.create_branch()
-            branch_run = await steps.apply_on_branch(execute_command, attempt)
-            if branch_run.state == "refused":
-                return await self.refuse(branch_run.findings)
-            if branch_run.state == "applied":
-                change = await steps.open_proposal()
-                self._log.add_event("run.proposed", RunProposed(proposal_id=change.id))
-            else:
-                self._copy_ending(branch_run)
-        except StopRequested as stop:
-            self._log.add_stop(stop.actor, stop.reason)
-        except ShutdownRequested:
-            return RunOutcome(commit.run_id, "left_open")
-        except (StoreError, LeaseLostError, LeaseExpiringError, *POSTPONING_ERRORS):
-            raise
-        except Exception as exception:  # noqa: BLE001 - unexpected ones are raised again
-            return await self._refuse_after(exception)
-
-        stop_command = await self._ledger.get_pending_stop(self._session.binding_id, commit.run_id)
-        await self._log.finish([command.inbox_id for command in (self._command, stop_command) if command is not None])
-        return RunOutcome.from_history(self._history)
-
-    def _copy_ending(self, branch_run: Run) -> None:
-        """Queue the ending of a delivery whose run has failed or was stopped on its branch."""
-        if branch_run.state != "stopped" and branch_run.failure is not None:
-            self._log.add_event("delivery.failed", DeliveryFailed(**branch_run.failure.model_dump(exclude={"sent"})))
-        else:
-            stop = branch_run.timeline[-1]
-            self._log.add_stop(stop.actor or WRITER_ACTOR, stop.reason or "")
-
-    # The start of the run
-
-    async def _store_plan(self, plan: AdmittedPlan, commit: PlanCommit) -> None:
-        """Store the plan before the run starts, so that an audit needs only the database."""
-        await self._ledger.store_plan(self._session.binding_id, plan.artifact, source=commit.source)
-        reverted = plan.artifact.manifest.reverts
-        if reverted is not None:  # The next scheduled pass would undo the revert.
-            reason = f"Run {commit.run_id} reverts {reverted}."
-            await self._ledger.pause_source(self._session.binding_id, commit.run_id, actor=commit.actor, reason=reason)
 
     async def _start(self, commit: PlanCommit, policy: Policy) -> None:
         """Record ``run.started`` or ``run.resumed``, unless the last writer left the run open."""

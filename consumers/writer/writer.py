@@ -18,9 +18,10 @@ from consumers.writer.apply import classify_crash
 from consumers.writer.commands import load_commit, parse_policy, prepare_queue
 from consumers.writer.control import Signals
 from consumers.writer.lease import LeaseGuard, LeaseKeeper, read_clock
-from consumers.writer.log import AttemptKey, RunLog
+from consumers.writer.log import AttemptKey
 from consumers.writer.policy import needs_schema, record_policy
-from consumers.writer.run import RunOutcome, WriterSession, execute_command
+from consumers.writer.run import RunOutcome, execute_command
+from consumers.writer.session import WriterSession
 from consumers.writer.settings import Failpoint, WriterHooks, WriterSettings
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError, RefusalError, UnavailableError
@@ -208,7 +209,7 @@ async def _take_over(session: WriterSession, marker: InFlight) -> None:
     """
     session.keeper.hooks.on_failpoint(Failpoint.AT_TAKEOVER)
     commit, operation_id = await _find_operation(session, marker)
-    log = RunLog(session.keeper, await session.read_history(marker.run_id))
+    log = await session.open_log(marker.run_id)
     log.add_outcome(AttemptKey(operation_id, marker.ordinal, marker.attempt), classify_crash())
     log.add_ending("run.interrupted", operation_id)
 

@@ -101,7 +101,9 @@ async def verify(
                 ledger, row.binding, checkpoints=own_checkpoints, keys=trusted_keys, progress=partial(show, "verifying")
             )
         reports.append(report)
-    return Verification(describe_ledger(context.settings), reports)
+    # A sync to a branch also registers the default branch, whose log can stay empty.
+    relevant = [report for report in reports if report.head_position or not report.is_intact]
+    return Verification(describe_ledger(context.settings), relevant or reports)
 
 
 async def verify_exported(

@@ -182,6 +182,7 @@ async def _add_earlier_runs(state: LedgerState, ledger: Ledger, row: BindingRow,
         position=row.head_position,
         proposal=proposal,
         proposed=await ledger.list_proposed_changes(proposed_run) if proposed_run and not proposed_run.reverts else (),
+        proposed_claims=await ledger.find_proposed_claims(row.id, source.name),
         failed_writes=await ledger.list_failed_writes(row.id, source.name),
         unstable_writes=await ledger.list_unstable_writes(row.id, get_sync_target(source)),
         # A revert waits under the name of the source, whose passes say nothing about it.

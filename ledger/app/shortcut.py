@@ -19,8 +19,7 @@ from typing import Any, Self
 
 from pydantic import AwareDatetime, BaseModel, SecretStr, TypeAdapter
 
-from consumers.writer.branches import find_endings
-from consumers.writer.proposal_endings import find_proposal_endings
+from consumers.writer.branches import has_unrecorded_endings
 from ledger.app.branches import explaining_unknown_branch
 from ledger.app.context import Context
 from ledger.app.destinations import get_schema_cache, has_unrecorded_policy, open_infrahub_connector
@@ -205,8 +204,7 @@ class Shortcut:
         if await self._has_ledger_changed(saved, revisions):
             return "the ledger has changed"
         ledger = await self.context.get_ledger()
-        # Planning records these. Without an open proposal or branch in the ledger, they send no request.
-        if await find_proposal_endings(ledger, reader.branches) or await find_endings(ledger, reader.branches):
+        if await has_unrecorded_endings(ledger, reader.branches):  # Planning records them.
             return "a proposal or a branch has ended"
         # A write that is left out is always a problem, so a plan without problems saves these queries.
         if saved.plan.findings and saved.postponed != await self._list_postponed():

@@ -93,6 +93,9 @@ class FieldBlame(View):
     in_doubt: list[HistoryEntry] = Field(description="The later attempts with an unknown outcome, newest first.")
     former_name: str | None = Field(None, description="The name under which it was last written, if renamed since.")
     is_removed: bool = Field(False, description="Whether a later run found that the schema no longer has the field.")
+    inherited_from: int | None = Field(
+        default=None, description="On a branch: the default branch's binding, if `last_change` is from there."
+    )
 
 
 class Blame(View):
@@ -153,10 +156,15 @@ async def get_blame(ledger: Ledger, node: Node, *, at: int | None = None) -> Bla
     writes = sorted(state.writes.values(), key=lambda write: write.order)
     last_writes = {current_names.get(write.field) or write.field: write for write in writes}
 
+    inherited = await _find_inherited_fields(ledger, node, at)
+
     fields = []
-    for name in sorted({*last_writes, *ownership.owners, *(write.field for write in state.in_doubt)}):
+    for name in sorted({*last_writes, *inherited, *ownership.owners, *(write.field for write in state.in_doubt)}):
         last = last_writes.get(name)
         doubts = [entries[write.order] for write in reversed(state.in_doubt) if write.field == name]
+        if last is None and name in inherited:
+            fields.append(inherited[name].model_copy(update={"owner": ownership.owners.get(name), "in_doubt": doubts}))
+            continue
         fields.append(
             FieldBlame(
                 field=name,
@@ -176,6 +184,19 @@ async def get_blame(ledger: Ledger, node: Node, *, at: int | None = None) -> Bla
         deletion=entries.get(deletion),
         recorded_delete=entries.get((recorded_delete, 0)),
     )
+
+
+async def _find_inherited_fields(ledger: Ledger, node: Node, at: int) -> dict[str, FieldBlame]:
+    """Return the fields that the default branch had written when the last run on a branch started, by name."""
+    base = await ledger.read_base(node.binding_id, at)
+    if base is None or base.binding_id is None:
+        return {}
+    originals = await ledger.list_nodes([base.binding_id], [node.key])
+    if not originals:
+        return {}
+    blame = await get_blame(ledger, originals[0], at=base.position)
+    written = [item for item in blame.fields if item.last_change is not None]
+    return {item.field: item.model_copy(update={"inherited_from": base.binding_id}) for item in written}
 
 
 async def _load_entries(ledger: Ledger, node: Node, positions: Collection[int]) -> dict[tuple[int, int], HistoryEntry]:

@@ -66,7 +66,7 @@ _REQUIRED_RUN_STATES = {
     "delivery.failed": {"being delivered"},
     "run.proposed": {"being delivered"},
     "proposal.withdrawn": {"proposed"},
-    "proposal.ended": {"proposed"},
+    "proposal.ended": {"proposed", "merged or closed"},  # The branch of a closed proposal can still be merged.
     "branch.removed": {"not started", "merged or closed"},
 }
 """The state that a run must be in for an event. Refusals and approvals can occur at any time after the commit."""

@@ -172,6 +172,9 @@ def _print_history(item: History) -> None:
 def _print_blame(item: Blame) -> None:
     _print_heading(item.node)
     _print_table([_describe_field(field) for field in item.fields], BLAME_COLUMNS)
+    inherited = [field.field for field in item.fields if field.inherited_from is not None]
+    if inherited:
+        print_line(f"Inherited from the default branch: {', '.join(inherited)}")
     if item.deletion:
         _print_deletion(item.deletion)
     elif delete := item.recorded_delete:

@@ -469,8 +469,10 @@ class ProposalWithdrawn(Body):
 class ProposalEnded(Body):
     """A Proposed Change is no longer open. Unless it was merged, ``plan.rejected`` or ``plan.superseded`` follows.
 
+    It is recorded a second time, as ``merged``, if a person merges the branch of a closed proposal.
+
     Attributes:
-        request: For a rejection, what was rejected. From here on, it is the run's request.
+        request: What was rejected, if a person has closed it. From here on, it is the run's request.
     """
 
     state: Literal["merged", "rejected", "withdrawn"]

@@ -38,6 +38,13 @@ class PlanContent:
         """The targets of the changes that write to the destination."""
         return {operation.target for operation in self.operations if not operation.is_recorded_delete}
 
+    @property
+    def needs(self) -> dict[str, list[str]]:
+        """The changes that each change needs directly, if it needs any. All are given by their targets."""
+        needs = {line.target or "": line.needs for line in self.coverage if line.needs}
+        needs.update((claim.node, claim.needs) for claim in self.claims or () if claim.needs)
+        return needs
+
 
 def find_dependants(content: PlanContent, targets: Iterable[str]) -> dict[str, str]:
     """Return the other changes that need any of ``targets``, directly or not, each with the target that it needs."""
@@ -45,12 +52,9 @@ def find_dependants(content: PlanContent, targets: Iterable[str]) -> dict[str, s
     if not origins:
         return {}
     needed_by: dict[str, list[str]] = defaultdict(list)
-    for line in content.coverage:
-        for needed in line.needs:
-            needed_by[needed].append(line.target or "")
-    for claim in content.claims or ():
-        for needed in claim.needs:
-            needed_by[needed].append(claim.node)
+    for target, needs in content.needs.items():
+        for needed in needs:
+            needed_by[needed].append(target)
 
     pending = deque(origins)
     while pending:
@@ -64,8 +68,7 @@ def find_dependants(content: PlanContent, targets: Iterable[str]) -> dict[str, s
 
 def find_needed(content: PlanContent, targets: Iterable[str]) -> set[str]:
     """Return ``targets`` with the changes that they need, directly or not."""
-    needs = {line.target: line.needs for line in content.coverage if line.needs}
-    needs.update((claim.node, claim.needs) for claim in content.claims or () if claim.needs)
+    needs = content.needs
     found = set(targets)
     pending = list(found)
     while pending:

@@ -262,8 +262,10 @@ class Run(View):
             return "running" if self.writer else "stalled"
         if self.state == "refused" and self.approval is not None and self.approval.is_deferred:
             return "deferred"
-        if self.state == "proposed" and self.proposal is not None and self.proposal.state in ("merged", "withdrawn"):
-            return self.proposal.state
+        if self.proposal is not None and self.proposal.state == "merged":  # Even if it had been closed before.
+            return "merged"
+        if self.state == "proposed" and self.proposal is not None and self.proposal.state == "withdrawn":
+            return "withdrawn"
         return self.state
 
     @property

@@ -104,6 +104,10 @@ class OwnershipQueries(Projector, BindingQueries):
         base = await read_base(self._session, binding_id, position)
         return await read_nodes(self._session, binding_id, node_ids, position, base)
 
+    async def read_base(self, binding_id: int, position: int) -> Base | None:
+        """Return what a branch built on at a position of its log, or None for a default branch."""
+        return await read_base(self._session, binding_id, position)
+
     async def read_run_ownership(self, binding_id: int, run_id: str, node_ids: Collection[str] = ()) -> RunOwnership:
         """Return the ownership around a run, of the nodes whose ownership changed and of ``node_ids``.
 

@@ -7,9 +7,9 @@ from dataclasses import dataclass
 from ledger.events.catalog import DeliveryStarted
 from ledger.events.commit import PlanCommit, Policy
 from ledger.projections.page import parse_body
-from ledger.proposals import Proposal, advance_proposal, get_branch_name
-from ledger.store.database import Session
+from ledger.proposals import Proposal, advance_proposal, collect_claimed_nodes, get_branch_name
 from ledger.store.log import parse_event
+from ledger.store.plans import PlanQueries
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,10 +21,8 @@ class RecordedDelivery:
     is_running: bool
 
 
-class ProposalQueries:
+class ProposalQueries(PlanQueries):
     """The proposal methods of ``Ledger``. ``binding_id`` is always that of a default branch."""
-
-    _session: Session
 
     async def list_proposals(self, binding_id: int, source: str | None = None) -> list[Proposal]:
         """Return the proposals whose branches have not been removed, oldest first."""
@@ -40,6 +38,18 @@ class ProposalQueries:
         """Return the open proposal of a source, or None. A source has at most one."""
         proposals = await self.list_proposals(binding_id, source)
         return next((proposal for proposal in proposals if proposal.is_open), None)
+
+    async def list_rival_proposals(self, binding_id: int, source: str) -> list[Proposal]:
+        """Return the open proposals of all sources but one."""
+        return [item for item in await self.list_proposals(binding_id) if item.is_open and item.source != source]
+
+    async def find_proposed_claims(self, binding_id: int, source: str) -> dict[str, Proposal]:
+        """Return the nodes that the other sources will claim after a merge, each with such a proposal."""
+        proposals = {}
+        for proposal in await self.list_rival_proposals(binding_id, source):
+            plan = await self.read_plan(binding_id, proposal.run_id)
+            proposals.update(dict.fromkeys(collect_claimed_nodes(plan), proposal))
+        return proposals
 
     async def list_open_proposals(self, url: str) -> list[Proposal]:
         """Return the open proposals of all sources of a server."""

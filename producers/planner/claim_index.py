@@ -33,6 +33,7 @@ class ClaimIndex:
         shared: The nodes on which another source has a claim.
         dropped: The nodes that this source no longer maps, but whose row ids are remembered.
         inherited: On a branch, the nodes whose claims are those of the default branch.
+        missing: Those of them that the branch lacks, by kind, if this source maps the kind.
         issuers: The issuer of the row id, for each existing node that has one from this source, even if dropped.
     """
 
@@ -50,6 +51,7 @@ class ClaimIndex:
         self.issuers: dict[str, str] = {}
         self.dropped: set[str] = set()
         self.inherited = ownership.inherited
+        self.missing: dict[str, list[str]] = defaultdict(list)
         self._mapping = mapping
         self._destination = destination
         # Claims are decoded on each look-up, because together they would take as much memory as the inventory.
@@ -68,6 +70,8 @@ class ClaimIndex:
                     self._add_own_claim(node_id, claim)
                 else:
                     self._add_other_claim(claimant, node_id, claim)
+            if node_id in self.inherited and node_id not in destination.nodes and state.kind in mapping.kinds:
+                self.missing[state.kind].append(node_id)
             if source in state.dropped_rows:
                 self.dropped.add(node_id)
                 self._add_row_ids(node_id, state.dropped_rows[source])

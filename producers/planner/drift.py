@@ -72,6 +72,8 @@ def block_default_only_rows(context: Context, matches: Matches, problems: Proble
     if not context.default_only:
         return
     missing = _index_by_name_and_row(context, context.default_only)
+    for node_id in context.default_only:
+        missing.update(dict.fromkeys(_list_recorded_names(context, node_id), node_id))
     for row in matches.rows:
         if matches.get_node(row) is None and _find_former_node(missing, row) is not None:
             error = PlanningError(
@@ -79,6 +81,20 @@ def block_default_only_rows(context: Context, matches: Matches, problems: Proble
                 next_action="rebase the branch in Infrahub or, if the object was deleted on it, sync to a new branch",
             )
             problems.block(row.record, error, "missing from the branch")
+
+
+def _list_recorded_names(context: Context, node_id: str) -> list[ObjectRef]:
+    """Return the names that this source would give a node, going by what any source has claimed for it."""
+    state = context.claims.get(node_id)
+    if state is None:
+        return []
+    identifiers = context.mapping.kinds[state.kind].identifiers
+    names = []
+    for claim in (*state.claims.values(), *state.dropped_rows.values()):
+        values = {**claim.values, **(claim.identity or {})}  # Another source may have other identifiers.
+        if all(name in values for name in identifiers):
+            names.append(ObjectRef.build(state.kind, {name: values[name] for name in identifiers}))
+    return names
 
 
 def keep_edits(context: Context, matches: Matches, drafts: Sequence[Draft]) -> dict[ObjectId, DesiredObject]:

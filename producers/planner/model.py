@@ -67,7 +67,7 @@ class Context:
         incomplete_read: Why rows may be missing although the source was read without an error.
         on_drift: What to do about manual edits of the fields that have no policy of their own.
         excluded_rows: The rows that filters have excluded.
-        default_only: The nodes of this source that the default branch has and the destination, another branch, lacks.
+        default_only: The nodes of any source that the default branch has and the destination, another branch, lacks.
         read_cascades: Set only for a sync. Documents and reverts plan their deletes themselves.
     """
 

@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from ledger.approvals import AGNOSTIC_HOLD, HeldChange, find_agnostic_targets
 from ledger.core.text import format_count
 from ledger.plan.manifest import Hold
+from ledger.plan.model import list_deletes
 from ledger.plan.split import PlanContent, find_dependants
 from ledger.proposals import Backlog
 from producers.planner.decisions import EarlierDecisions
@@ -46,13 +47,14 @@ class ProposalQueue:
 
     def find_postponed(self, content: PlanContent, held: set[str]) -> dict[str, str]:
         """Return why each change that has to wait for a later pass does, by target. ``held`` have a hold."""
+        reasons = self._find_contested_deletes(content)
         if not self._is_proposing:
-            return {}
+            return reasons
         held = held.union(find_dependants(content, held))
         safe = content.targets - held
-        reasons = _separate_agnostic(content, self._find_agnostic(content), held)
-        if self._proposal is not None or self._approved:
-            reasons |= dict.fromkeys(safe, "it waits for the next proposal")
+        reasons |= _separate_agnostic(content, self._find_agnostic(content), held)
+        if self._proposal is not None or self._approved:  # Claims need no proposal, so only writes wait.
+            reasons |= dict.fromkeys(safe & content.written_targets, "it waits for the next proposal")
         elif safe & content.written_targets:
             # A held plan starts from the default branch, which lacks the safe changes until they are merged.
             dependants = find_dependants(content, safe)
@@ -82,6 +84,15 @@ class ProposalQueue:
             postponed=len(content.written_targets - ready.written_targets) if self._is_proposing else 0,
         )
 
+    def _find_contested_deletes(self, content: PlanContent) -> dict[str, str]:
+        """Return why each delete waits whose object will belong to another source if a proposal is merged."""
+        reasons = {}
+        for delete in list_deletes(content.operations):
+            for member in delete.cascade or ():
+                if rival := self._ledger.proposed_claims.get(member.id):
+                    reasons[delete.target] = f"{rival.source} claims it in the open proposal of run {rival.run_id}"
+        return reasons
+
     def _find_agnostic(self, content: PlanContent) -> set[str]:
         if not self._is_proposing:
             return set()
@@ -106,9 +117,30 @@ def _separate_agnostic(content: PlanContent, agnostic: set[str], held: set[str])
 
     The first sort is applied directly and the second is proposed, but a pass has only one held plan.
     """
+    if not agnostic:
+        return {}
+    agnostic = agnostic | _find_inseparable(content, agnostic)
     ordinary = content.written_targets - agnostic
     blocked = agnostic & find_dependants(content, ordinary).keys()
     reasons = dict.fromkeys(blocked, "it is branch-agnostic, and needs a change that must be merged first")
     if blocked != agnostic:
         reasons |= dict.fromkeys(held & ordinary, "it waits until the branch-agnostic changes are decided")
     return reasons
+
+
+def _find_inseparable(content: PlanContent, agnostic: set[str]) -> set[str]:
+    """Return the changes that need a branch-agnostic one which needs them in turn.
+
+    Neither could ever go first, so they are held and applied together. If the destination requires proposals, that
+    takes an approver.
+    """
+    import networkx as nx  # It is slow to import, and few plans have branch-agnostic writes.
+
+    graph = nx.DiGraph()
+    for target, needs in content.needs.items():
+        graph.add_edges_from((target, needed) for needed in needs)
+    inseparable: set[str] = set()
+    for component in nx.strongly_connected_components(graph):
+        if component & agnostic:
+            inseparable |= component
+    return inseparable

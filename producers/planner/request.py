@@ -85,6 +85,7 @@ class LedgerState:
         rejected: Its changes that a person has rejected.
         proposal: Its open Proposed Change.
         proposed: The changes of that proposal, unless it is a revert.
+        proposed_claims: The nodes that other sources claim in their open proposals, each with its proposal.
         deliver: How the plans of this pass will reach the destination.
         approval: The changes of this source for which the writer will require an approval.
         max_deletes: The number of objects that the writer lets one plan delete.
@@ -102,6 +103,7 @@ class LedgerState:
     rejected: Sequence[HeldChange] = ()
     proposal: Proposal | None = None
     proposed: Sequence[HeldChange] = ()
+    proposed_claims: Mapping[str, Proposal] = field(default_factory=dict)
     deliver: Delivery = "direct"
     approval: ApprovalPolicy = "never"
     max_deletes: int | None = None

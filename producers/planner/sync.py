@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import partial
@@ -158,15 +157,8 @@ async def _find_default_only_nodes(context: Context, default_reader: InfrahubRea
     """Return the inherited nodes that a branch lacks, without those that the default branch has lost as well."""
     if default_reader is None:
         return frozenset()
-    claims = context.claims
-    missing: dict[str, list[str]] = defaultdict(list)
-    for node_id in claims.own.difference(context.destination.nodes):
-        state = claims.get(node_id)
-        if node_id in claims.inherited and state is not None and state.kind in context.mapping.kinds:
-            missing[state.kind].append(node_id)
-
     found: set[str] = set()
-    for kind, node_ids in missing.items():
+    for kind, node_ids in context.claims.missing.items():
         if (await default_reader.schema()).node(kind) is None:
             continue
         for batch in iter_batches(sorted(node_ids), _ID_BATCH_SIZE):

@@ -101,6 +101,37 @@ def test_rows_whose_objects_are_newer_than_a_branch_wait_for_a_rebase(cli: Comma
     assert read_tags(store) == dict.fromkeys("axc", "old")
 
 
+def test_row_whose_object_another_source_created_after_the_fork_is_a_problem(
+    cli: CommandLine, store: SandboxStore
+) -> None:
+    store.create_branch("early")
+    sync(cli, "main", make_tags("a"), source="second")
+
+    sync(cli, "early", make_tags("ab"))
+
+    assert "rebase the branch" in cli.expect(0, *PLAN, "--branch", "early").lower()
+    assert read_tags(store, "early") == {"b": "old"}
+
+
+def test_blame_on_a_branch_shows_what_it_inherits(cli: CommandLine, store: SandboxStore) -> None:
+    first = sync(cli, "main", make_tags("a"))
+    store.create_branch("work")
+    second = sync(cli, "work", make_tags("a", "new"))
+    sync(cli, "main", make_tags("x"))  # The branch does not see this rename.
+
+    [blame] = query(cli, "blame", "a", "--branch", "work")
+    origins = {item["field"]: (item["value"], item["last_change"]["run_id"]) for item in blame["fields"]}
+    assert origins == {"name": ("a", first), "description": ("new", second)}
+    printed = cli.expect(0, "blame", "a", "--url", cli.sandbox.url, "--branch", "work")
+    assert "Inherited from the default branch: name" in printed
+
+
+def test_verify_leaves_out_the_empty_log_of_the_default_branch(cli: CommandLine, store: SandboxStore) -> None:
+    store.create_branch("work")
+    sync(cli, "work", make_tags("a"))
+    assert [report["branch"] for report in query(cli, "verify")] == ["work"]
+
+
 def test_branch_creates_an_object_that_the_default_branch_has_lost_too(cli: CommandLine, store: SandboxStore) -> None:
     sync(cli, "main", make_tags("a"))
     store.delete(find_id(store, "a"))

@@ -6,14 +6,17 @@ import asyncio
 import json
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
 from ledger.app import PlanOptions, Policy
+from ledger.app.inputs import resolve_source
 from ledger.app.notifications import Notifier
+from ledger.app.runs import WaitOptions
 from ledger.app.schedules import list_syncs
 from ledger.app.settings import NotificationSettings
-from ledger.app.sync import SyncResult
+from ledger.app.sync import Pass, SyncResult
 from ledger.core.errors import ConfigurationError
 from ledger.core.exit_codes import ExitCode
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
@@ -28,6 +31,10 @@ pytestmark = pytest.mark.slow
 
 FIELDS = [attribute("name", optional=False, unique=True), attribute("description")]
 PARENT = relationship("parent", "LabTag", "parent", max_count=1, direction="outbound")
+CHAIN = [
+    relationship("next", "LabTag", "chain", max_count=1, direction="outbound"),
+    relationship("previous", "LabTag", "chain", max_count=1, direction="inbound"),
+]
 PROPOSED_CHANGE = kind("ProposedChange", FIELDS) | {"kind": "CoreProposedChange", "namespace": "Core"}
 """A real server's schema has this kind, which must not hide the sandbox's own Proposed Changes."""
 MAPPING = """      - {name: serial, mapping: serial}
@@ -44,7 +51,9 @@ def serial_branch() -> str:
 @pytest.fixture
 def cli(tmp_path: Path, cli_database: Path, serial_branch: str) -> Iterator[CommandLine]:
     """Yield a command line for the default branch of a sandbox of its own."""
-    tag = kind("Tag", [*FIELDS, attribute("serial") | {"branch": serial_branch}], [PARENT], hfid=["name__value"])
+    tag = kind(
+        "Tag", [*FIELDS, attribute("serial") | {"branch": serial_branch}], [PARENT, *CHAIN], hfid=["name__value"]
+    )
     schema = {"main": "proposals", "nodes": [tag, PROPOSED_CHANGE], "generics": []}
     with RunningSandbox(schema, token=TOKEN) as sandbox:
         yield CommandLine(tmp_path, sandbox, "main", cli_database)
@@ -158,6 +167,48 @@ async def test_proposal_is_replaced_if_the_source_no_longer_asks_for_a_change(
     assert site.read() == {name: fields.get(name, {}).get("description", "old") for name in names}
 
 
+async def propose_as_other(site: Installation, names: str) -> SyncResult:
+    write(site, names)
+    path = site.cli.folder / "config.yml"
+    path.write_text(path.read_text().replace("name: tags", "name: other"))
+    return await site.app.sync("config.yml", policy=Policy(deliver="proposed_change"))
+
+
+@pytest.mark.parametrize("rows", ["c", "cx"], ids=["claimed directly", "claimed in a proposal"])
+async def test_claim_of_another_source_closes_the_proposal_that_deletes_its_object(
+    site: Installation, rows: str
+) -> None:
+    await sync(site, "abc")
+    await propose(site, "ab", a=NEW)
+    await propose_as_other(site, rows)
+    assert list_states(site)[0] == "closed"
+    assert "source other claims 1 object" in list_changes(site)[0].description
+
+    await propose(site, "ab", a=NEW)
+    merge(site)
+    assert site.read() == {"a": "new", "b": "old", "c": "old"}
+
+
+async def test_approved_delete_is_deferred_while_another_proposal_claims_its_object(site: Installation) -> None:
+    await sync(site, "abc")
+    held = (await propose(site, "a")).held_run
+    assert held is not None
+    await propose_as_other(site, "cx")
+    await site.app.approve(held.run_id, reason="retired")
+    assert ((await site.app.wait(held.run_id)).status, list_states(site)) == ("deferred", ["open"])
+
+
+async def test_claims_do_not_wait_for_the_open_proposal_of_their_source(site: Installation) -> None:
+    await propose_as_other(site, "c")
+    merge(site)
+    await propose(site, "a")
+    result = await propose(site, "abc")
+    assert result.run is not None
+    assert (result.run.state, result.plan.claims_count, result.plan.backlog.postponed) == ("applied", 1, 1)
+    assert (await propose(site, "abc")).outcome == "duplicate"
+    assert list_states(site) == ["merged", "open"]
+
+
 async def test_pass_that_could_not_ask_for_a_delete_leaves_its_proposal_open(site: Installation) -> None:
     await sync(site, "abc")
     await propose(site, "ab")
@@ -241,6 +292,22 @@ async def test_approved_run_replaces_an_outdated_proposal_although_other_changes
     assert result.held_run is not None
 
 
+async def test_shortcut_does_not_hide_an_approved_run_that_is_due(site: Installation) -> None:
+    approved = await defer_deletes(site)
+    merge(site)
+    app, source = site.app, resolve_source(site.app.settings, "config.yml")
+    options, policy = PlanOptions(prune=True), Policy(deliver="proposed_change")
+    is_active = AsyncMock(return_value=False)  # As for a schedule that is paused during its pass.
+    for _ in range(2):  # The first pass records the merge, which alone keeps the next from the shortcut.
+        await Pass(
+            app, source, options, committer=app, reason="", policy=policy, wait=WaitOptions(), may_commit=is_active
+        ).run()
+
+    result = await app.sync("config.yml", options, policy=policy)
+    assert result.run is not None
+    assert (result.run.run_id, result.run.state) == (approved, "proposed")
+
+
 async def test_pass_plans_again_if_the_approved_run_cannot_be_proposed(site: Installation) -> None:
     await defer_deletes(site)
     merge(site)
@@ -294,6 +361,21 @@ async def test_plan_that_mixes_in_agnostic_writes_needs_an_approver(site: Instal
     request = site.cli.summary(site.cli.apply(planned), 7)["approval"]["request"]
     assert request["needs_approver"]
     assert [hold["cause"] for hold in request["holds"]] == ["approval_rule", "branch_agnostic"]
+
+
+@pytest.mark.parametrize("serial_branch", ["agnostic"])
+async def test_agnostic_and_ordinary_change_that_need_each_other_wait_for_an_approver(site: Installation) -> None:
+    await sync(site, "abc")
+    unlinked = {"next": "", "previous": ""}
+    write(site, "abc", a=unlinked | {"serial": "1", "next": "b"}, b=unlinked | {"previous": "a"}, c=unlinked | NEW)
+    with (site.cli.folder / "config.yml").open("a") as file:
+        file.writelines(f"      - {{name: {end}, mapping: {end}, reference: LabTag}}\n" for end in unlinked)
+    site.cli.declare('deliver = "proposed_change"')
+
+    result = site.cli.read(ExitCode.APPROVAL_MISSING, *SYNC)
+
+    assert (result["run"]["state"], result["run"]["planned"], result["held_run"]["planned"]) == ("proposed", 1, 2)
+    assert result["held_run"]["approval"]["request"]["needs_approver"]
 
 
 async def test_plain_sync_proposes_if_the_destination_says_so(site: Installation) -> None:

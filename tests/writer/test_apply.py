@@ -10,7 +10,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from consumers.writer.history import RunHistory
-from consumers.writer.run import WriterSession
+from consumers.writer.session import WriterSession
 from consumers.writer.settings import Failpoint, WriterHooks
 from ledger.core.errors import Remedy
 from ledger.core.exit_codes import ExitCode

@@ -221,6 +221,24 @@ async def test_merge_of_the_branch_alone_is_no_rejection(lab: DeliveryLab) -> No
     assert (lab.changes[0].state, await lab.get_proposal_state(run_id)) == ("canceled", ("proposed", "merged"))
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("closer", ["person", "writer"])
+async def test_closed_proposal_counts_as_merged_once_its_branch_is(lab: DeliveryLab, closer: str) -> None:
+    run_id = (await lab.propose(hosts(a="1"))).run_id
+    if closer == "person":
+        lab.close()
+        await lab.admit_anything()
+    else:
+        await lab.pipeline.apply(await lab.plan_withdrawal(run_id, hosts(b="1")))
+    lab.pipeline.sandbox.store.merge_branch(get_branch_name(run_id))
+    await lab.admit_anything()
+
+    assert (await lab.get_run(run_id)).status == "merged"
+    async with lab.pipeline.open_ledger() as ledger:
+        assert await ledger.list_rejections(lab.pipeline.binding_id) == []
+    await lab.verify()
+
+
 @pytest.mark.parametrize("death", [Failpoint.BEFORE_PROPOSAL_CLOSED, Failpoint.AFTER_PROPOSAL_CLOSED])
 @pytest.mark.slow
 async def test_withdrawal_is_no_rejection_even_after_a_crash(lab: DeliveryLab, death: Failpoint) -> None:

@@ -1,0 +1,66 @@
+"""What a writer works with while it holds the lease of a binding."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from dataclasses import dataclass
+
+import structlog
+
+from consumers.writer.history import RunHistory, read_history
+from consumers.writer.lease import LeaseGuard, LeaseKeeper
+from consumers.writer.log import RunLog
+from ledger.core.binding import DestinationBinding
+from ledger.core.errors import ApplyLedgerError
+from ledger.infrahub.branches import BranchClient
+from ledger.infrahub.destination import DestinationOpener
+from ledger.store.ledger import Ledger
+
+_log = structlog.get_logger(__name__)
+
+BranchClaimer = Callable[[str], AbstractAsyncContextManager["WriterSession"]]
+
+
+@dataclass(frozen=True, slots=True)
+class WriterSession:
+    """What a writer has while it holds the lease on ``binding``.
+
+    ``claim_branch`` returns a session for any branch of the same server, or raises ``LeaseHeldError``. If this writer
+    already holds that lease, it returns the session that it has.
+    """
+
+    binding: DestinationBinding
+    ledger: Ledger
+    keeper: LeaseKeeper
+    opener: DestinationOpener
+    claim_branch: BranchClaimer
+
+    @property
+    def binding_id(self) -> int:
+        """The binding's id in the ledger."""
+        return self.keeper.lease.binding_id
+
+    async def read_history(self, run_id: str) -> RunHistory:
+        """Return the recorded state of a run."""
+        return await read_history(run_id, self.ledger.iter_events(self.binding_id, run_id=run_id))
+
+    async def open_log(self, run_id: str) -> RunLog:
+        """Return the log of a run, to append to it."""
+        return RunLog(self.keeper, await self.read_history(run_id))
+
+    @asynccontextmanager
+    async def open_branches(self) -> AsyncIterator[BranchClient]:
+        """Connect to a server that is known to have branches. Every request is checked against the lease."""
+        await self.keeper.renew_if_needed()
+        async with self.opener(self.binding, run_id="", guard=LeaseGuard(self.keeper)) as destination:
+            if destination.branches is None:
+                raise TypeError(f"{self.binding} has no branches.")
+            yield destination.branches
+
+    async def update_projections(self) -> None:
+        """Update the tables for readers who cannot. This happens between runs, so that it slows no write."""
+        try:
+            await self.ledger.catch_up(self.binding_id)
+        except ApplyLedgerError as error:  # Everything is in the log, and the next admission tries again.
+            _log.warning("projections not updated", error=str(error))
