@@ -198,8 +198,15 @@ def operation_id(action: str, kind: str, identity: Mapping[str, Any], step: int 
 
 def canonical_operation_id(action: str, kind: str, identity: Identity, step: int | None = None) -> str:
     """Return the operation id for an identity that is already canonical."""
-    parts: list[Any] = [action, kind, identity] if step is None else [action, kind, identity, step]
-    digest = hashlib.sha256(canonical_json_bytes(parts)).hexdigest()
+    return derive_operation_id(action, kind, canonical_json_text(identity), step)
+
+
+def derive_operation_id(action: str, kind: str, identity_text: str, step: int | None = None) -> str:
+    """Return the operation id for an identity that is already encoded. It hashes a canonical list of the arguments."""
+    parts = [canonical_json_text(action), canonical_json_text(kind), identity_text]
+    if step is not None:
+        parts.append(canonical_json_text(step))
+    digest = hashlib.sha256(f"[{','.join(parts)}]".encode()).hexdigest()
     return f"op_{digest[:16]}"
 
 

@@ -159,11 +159,14 @@ class PlanArtifact:
     @cached_property
     def unchanged_counts(self) -> Counter[tuple[str, int]]:
         """The number of unchanged lines by kind and tier. This is much faster than :attr:`unchanged`."""
+        # Keys are sorted, so from "kind" on, most lines of a kind are the same. Each such ending is parsed once.
+        lines = filterfalse(is_changed, self.raw.iter_coverage())
+        endings = Counter(line.rpartition(b',"kind":')[2] for line in lines)
         counts: Counter[tuple[str, int]] = Counter()
-        for line in filterfalse(is_changed, self.raw.iter_coverage()):
+        for ending, count in endings.items():
             with suppress(ValidationError):
-                place = _Place.model_validate_json(line)
-                counts[place.kind, place.tier] += 1
+                place = _Place.model_validate_json(b'{"kind":' + ending)
+                counts[place.kind, place.tier] += count
         return counts
 
     @cached_property

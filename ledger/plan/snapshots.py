@@ -83,8 +83,8 @@ class _RowDigest:
         self.count += 1
 
 
-class SnapshotWriter:
-    """A batching writer for the snapshot of one kind. The file appears only when :meth:`close` succeeds.
+class TableWriter:
+    """A batching writer for the snapshot of one kind. The file appears only when :meth:`finish` succeeds.
 
     Args:
         path: The path of the file. Its directory must exist.
@@ -106,7 +106,6 @@ class SnapshotWriter:
         self._extracted_at = extracted_at or datetime.now(UTC)
         self._schema = _build_schema(columns)
         self._rows: list[dict[str, Any]] = []
-        self._digest = _RowDigest()
         self._durable = DurableFile(path)
         self._parquet = pq.ParquetWriter(self._durable.file, self._schema)
 
@@ -114,7 +113,7 @@ class SnapshotWriter:
         return self
 
     def __exit__(self, *_: object) -> None:
-        """Discard an unfinished file. A closed file is kept."""
+        """Discard an unfinished file. A finished file is kept."""
         with contextlib.suppress(OSError, ValueError):  # Do not hide the original error.
             self._parquet.close()
         self._durable.discard()
@@ -135,7 +134,6 @@ class SnapshotWriter:
         for name in self._json_columns:
             if stored[name] is not None:
                 stored[name] = canonical_json_text(stored[name])
-        self._digest.add(stored)
         self._rows.append(stored)
         if len(self._rows) >= BATCH_ROWS:
             self._flush()
@@ -151,8 +149,8 @@ class SnapshotWriter:
             self._parquet.write_batch(pa.record_batch(columns, schema=self._schema))
         self._rows.clear()
 
-    def close(self) -> SourceSnapshotRecord:
-        """Finish the file and return its record for the manifest.
+    def finish(self) -> None:
+        """Write the remaining rows and close the file.
 
         Raises:
             ApplyLedgerError: The write fails.
@@ -163,6 +161,23 @@ class SnapshotWriter:
             self._parquet.close()
         self._durable.commit()
         self._durable.discard()  # Closes the file, and keeps what was committed.
+
+
+class SnapshotWriter(TableWriter):
+    """A :class:`TableWriter` that also digests its rows, which binds a snapshot of the source to its plan."""
+
+    def __init__(self, path: Path, *, columns: Mapping[str, ColumnType], extracted_at: datetime | None = None) -> None:
+        super().__init__(path, columns=columns, extracted_at=extracted_at)
+        self._digest = _RowDigest()
+
+    def _flush(self) -> None:
+        for row in self._rows:
+            self._digest.add(row)
+        super()._flush()
+
+    def close(self) -> SourceSnapshotRecord:
+        """Call :meth:`finish`, and return the file's record for the manifest."""
+        self.finish()
         relative = f"{self._path.parent.name}/{self._path.name}"
         return SourceSnapshotRecord(path=relative, digest=self._digest.sha256.hexdigest(), row_count=self._digest.count)
 

@@ -14,7 +14,7 @@ from typing import Any
 
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.claims import ClaimChange, check_claims, summarise_claims
-from ledger.plan.coverage import CoverageLine, check_unique_resources, summarise_coverage
+from ledger.plan.coverage import CoverageLine, UnchangedLine, check_unique_resources, summarise_coverage
 from ledger.plan.errors import PlanArtifactError
 from ledger.plan.files import (
     CLAIMS_FILE,
@@ -49,7 +49,7 @@ def write_plan_artifact(
     operations: Iterable[PlannedOperation],
     *,
     created_at: datetime,
-    coverage: Iterable[CoverageLine] | None = None,
+    coverage: Iterable[CoverageLine | UnchangedLine] | None = None,
     claims: Iterable[ClaimChange] | None = None,
 ) -> PlanManifest:
     """Write the ``plan/`` directory of a run and return its manifest.
@@ -80,7 +80,7 @@ def encode_plan(
     operations: Iterable[PlannedOperation],
     *,
     created_at: datetime,
-    coverage: Iterable[CoverageLine] | None = None,
+    coverage: Iterable[CoverageLine | UnchangedLine] | None = None,
     claims: Iterable[ClaimChange] | None = None,
 ) -> dict[str, bytes]:
     """Return the files of a plan by name. See :func:`write_plan_artifact` for the arguments."""
@@ -118,7 +118,7 @@ def _encode_header(header: PlanHeader) -> dict[str, Any]:
     return document
 
 
-def _encode_coverage(coverage: Iterable[CoverageLine]) -> bytes:
+def _encode_coverage(coverage: Iterable[CoverageLine | UnchangedLine]) -> bytes:
     ordered = sorted(coverage, key=lambda line: line.order)
     raise_for_findings(check_unique_resources(ordered))
     buffer = io.BytesIO()  # Joining a list of the lines would take twice the memory.

@@ -10,7 +10,15 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from ledger.plan.canonical import canonical_value
-from ledger.plan.coverage import CoverageLine, Difference, FieldConflict, MappingEntry, Providers
+from ledger.plan.coverage import (
+    CoverageLine,
+    Difference,
+    FieldConflict,
+    LineTemplate,
+    MappingEntry,
+    Providers,
+    UnchangedLine,
+)
 from ledger.plan.model import DECODED, PlannedOperation
 from producers.planner.deletes import DeletePlan
 from producers.planner.diff import Diff, is_ignored
@@ -27,13 +35,23 @@ DESTINATION_ID = "_destination_id"
 """Extra identity keys that distinguish objects whose identity is incomplete or not unique."""
 
 
-def build_coverage(context: Context, diff: Diff, ordered: OrderedChanges, problems: Problems) -> list[CoverageLine]:
-    """Return the lines of a plan, in no particular order."""
+def build_coverage(
+    context: Context, diff: Diff, ordered: OrderedChanges, problems: Problems
+) -> tuple[list[CoverageLine], list[UnchangedLine]]:
+    """Return ``coverage`` and ``unchanged`` of a ``ComputedPlan``, in no particular order."""
     builder = _LineBuilder(context, problems)
     # The operations of drafts and deletes have provisional tiers. These have the final ones.
     final = {operation.operation_id: operation for operation in ordered.operations}
     lines = [builder.cover_write(draft, final[draft.operation_id].tier) for draft in ordered.drafts]
-    lines += [builder.cover_unchanged(item) for item in diff.unchanged if not problems.is_skipped(item.record)]
+    unchanged = []
+    for item in diff.unchanged:
+        if problems.is_skipped(item.record):
+            continue
+        line = builder.cover_unchanged(item)
+        if isinstance(line, UnchangedLine):
+            unchanged.append(line)
+        else:
+            lines.append(line)
     lines += builder.cover_skipped_rows(diff)
     for node, operation in ordered.recorded:
         lines.append(builder.cover_recorded_delete(node, final[operation.operation_id]))
@@ -42,7 +60,7 @@ def build_coverage(context: Context, diff: Diff, ordered: OrderedChanges, proble
     lines += cover_blocked_deletes(ordered.pruned, context.providers)
     if context.records_deletes:
         lines += builder.cover_unmatched_nodes(diff.matches)
-    return lines
+    return lines, unchanged
 
 
 def get_source_id(record: SourceRecord) -> str:
@@ -83,6 +101,9 @@ class _LineBuilder:
         self._kind_tiers = _compute_kind_tiers(context.mapping)
         # The fields that all lines of a mapping entry share. Most lines are copies of these with an identity.
         self._base_lines = {entry.index: self._build_base_line(entry) for entry in context.mapping.entries}
+        self._templates = {index: LineTemplate(line) for index, line in self._base_lines.items()}
+        # Documents and reverts add to the lines of unchanged objects, and ``--only`` selects and explains them.
+        self._needs_full_lines = not context.is_sync or bool(context.options.only)
 
     def _build_base_line(self, entry: EntryMapping) -> CoverageLine:
         filters = [
@@ -146,11 +167,14 @@ class _LineBuilder:
             "peer_ids": peer_ids,
         }
 
-    def cover_unchanged(self, item: DesiredObject) -> CoverageLine:
+    def cover_unchanged(self, item: DesiredObject) -> CoverageLine | UnchangedLine:
         """Return the line of an object without a write. It counts as skipped if it still differs from its row."""
         record, reason = item.record, self._explain_remaining_difference(item)
+        has_nothing_to_review = reason is None and not item.conflicts
+        if has_nothing_to_review and not self._needs_full_lines:
+            return UnchangedLine(self._templates[record.entry.index], item.row.ref.text, item.id)
         values = {"identity": item.row.ref.identity, "destination_id": item.id, "client_id": record.client_id}
-        if reason is None and not item.conflicts:  # As for most objects, so save the cost of validation.
+        if has_nothing_to_review:  # As for most objects, so save the cost of validation.
             return self._base_lines[record.entry.index].model_copy(update=values)
         action = "skip" if reason else "none"
         return self._build_line(record.entry, action=action, reason=reason, conflicts=list(item.conflicts), **values)

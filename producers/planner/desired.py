@@ -68,7 +68,7 @@ def _drop_supplied_nulls(item: DesiredObject, schema: DestinationSchema) -> Desi
 
 def _drop_derived_nulls(item: DesiredObject) -> DesiredObject:
     """Drop the nulls of attributes that still have the value which Infrahub filled in when it created the object."""
-    if item.node is None:
+    if item.node is None or None not in item.values.values():
         return item
     for name, derived in item.kind.derive_values(item.node.values).items():
         if name in item.values and item.values[name] is None and item.node.values.get(name) == derived:

@@ -25,7 +25,7 @@ from ledger.infrahub.cascades import DeleteGraph
 from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.claims import ClaimChange
-from ledger.plan.coverage import CoverageLine, FieldConflict, Providers
+from ledger.plan.coverage import CoverageLine, FieldConflict, Providers, UnchangedLine
 from ledger.plan.keys import is_usable
 from ledger.plan.model import NODE_ID, PlannedOperation
 from producers.config.model import DriftPolicy
@@ -350,6 +350,8 @@ class ComputedPlan:
     """A plan before it is saved.
 
     Attributes:
+        coverage: The lines of the coverage report that later stages may look at or change.
+        unchanged: Its other lines, which are most of those of a sync. They go straight into the first saved plan.
         claims: The claims that change, or None if ownership is unknown.
         findings: The errors of invalid rows and, for a document or a revert, of blocked deletes.
         needs: Which operations cannot be applied without which others.
@@ -358,6 +360,7 @@ class ComputedPlan:
 
     operations: Sequence[PlannedOperation]
     coverage: Sequence[CoverageLine]
+    unchanged: Sequence[UnchangedLine] = ()
     claims: Sequence[ClaimChange] | None
     findings: Sequence[Finding]
     warnings: Sequence[str]

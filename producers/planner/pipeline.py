@@ -59,10 +59,12 @@ def compute_plan(context: Context, extracted: Sequence[SourceRecord] | Declarati
         *warn_about_unwritable(resolution.objects.values(), problems),
         *warn_about_untracked_renames(context, matches, ordered.drafts),
     ]
+    coverage, unchanged = build_coverage(context, diff, ordered, problems)
     return ComputedPlan(
         operations=ordered.operations,
         claims=claims,
-        coverage=build_coverage(context, diff, ordered, problems),  # Last, to reuse the memory that the claims needed.
+        coverage=coverage,
+        unchanged=unchanged,
         findings=problems.list_errors(),
         warnings=warnings,
         needs=[*ordered.needs, *other_needs],

@@ -24,7 +24,7 @@ from ledger.plan.describe import is_reference
 from producers.errors import InvalidRowError, UnresolvedReferenceError
 from producers.planner.checks import build_identifier_error, check_unidentified_values, list_missing_identifiers
 from producers.planner.extract.mapping import NAMESPACE_FIELD, CompiledMapping, FieldMapping, has_namespace
-from producers.planner.extract.records import ExcludedRow, Node, ObjectRef, SourceRecord
+from producers.planner.extract.records import ExcludedRow, LinkPool, Node, ObjectRef, SourceRecord
 from producers.planner.extract.references import Reference, RowId, UniqueId
 from producers.planner.model import Context, Row
 from producers.planner.problems import Problems
@@ -51,6 +51,7 @@ def resolve_references(context: Context, records: Sequence[SourceRecord], proble
 
     resolver = _Resolver(context, records, problems)
     resolver.identify()
+    links = LinkPool()
     rows, unidentified = [], []
     for record in records:
         peers = resolver.resolve_peers(record)  # Also without an identity, to report all errors at once (G11).
@@ -62,7 +63,7 @@ def resolve_references(context: Context, records: Sequence[SourceRecord], proble
             invalid_fields = record.invalid_fields
             if unresolved := record.references.keys() - peers.keys():
                 invalid_fields = invalid_fields.union(unresolved)
-            rows.append(Row(record, ref=ref, source_ref=ref, peers=peers, invalid_fields=invalid_fields))
+            rows.append(Row(record, ref=ref, source_ref=ref, peers=links.share(peers), invalid_fields=invalid_fields))
 
     for (_, name), node in sorted(resolver.renamed_peers.items()):
         problems.warnings.append(

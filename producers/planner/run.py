@@ -16,7 +16,7 @@ import structlog
 
 from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.core.text import escape_text
-from ledger.plan.coverage import Providers, count_by_action
+from ledger.plan.coverage import CoverageLine, Providers, UnchangedLine, count_by_action
 from ledger.plan.files import DESTINATION_SIDE, SOURCE_SIDE, write_durably
 from ledger.plan.manifest import Lineage, PlanHeader, PlanManifest
 from ledger.plan.model import collect_removed
@@ -269,20 +269,27 @@ class Run:
         self._write_sidecars(context.mapping)
         created_at = self.request.clock()  # The same for both plans, so that neither makes the other stale.
         _log_problems(problems)
-        first = self._write_plan(self.directory, header, parts[0], created_at, problems)
+        first = self._write_plan(self.directory, header, parts[0], created_at, problems, computed.unchanged)
         first = replace(first, needs_second_pass=computed.problems.needs_second_pass)
         if len(parts) == 1:
             return first
         self.details.pop("selected", None)  # Like the problems, they are reported once.
         held_directory = create_run_directory(self.directory.parent, created_at)
         held_header = header.model_copy(update={"source_snapshot": []})  # The snapshots stay with the first plan.
-        return replace(first, held=self._write_plan(held_directory, held_header, parts[1], created_at, findings=()))
+        return replace(first, held=self._write_plan(held_directory, held_header, parts[1], created_at))
 
     def _write_plan(
-        self, directory: Path, header: PlanHeader, part: PlanPart, created_at: datetime, findings: Sequence[Problem]
+        self,
+        directory: Path,
+        header: PlanHeader,
+        part: PlanPart,
+        created_at: datetime,
+        findings: Sequence[Problem] = (),
+        unchanged: Sequence[UnchangedLine] = (),
     ) -> PlannedRun:
         """Write one plan, and its ``run.json`` last."""
-        operations, coverage = part.content.operations, part.content.coverage
+        operations = part.content.operations
+        coverage: list[CoverageLine | UnchangedLine] = [*part.content.coverage, *unchanged]
         withdraws = group_by_run(part.withdraws)
         triaged = {"holds": list(part.holds), "source_fingerprints": part.fingerprints, "withdraws": withdraws}
         manifest = write_plan_artifact(
@@ -302,7 +309,7 @@ class Run:
             manifest=manifest,
             counts=counts,
             deletes_count=len(collect_removed(operations)),
-            conflicts=Counter(conflict.status for line in coverage for conflict in line.conflicts),
+            conflicts=Counter(conflict.status for line in part.content.coverage for conflict in line.conflicts),
             findings=tuple(findings),
             warnings=tuple(self.warnings),
             filtered_rows=record.filtered_rows,

@@ -20,7 +20,7 @@ from ledger.plan.errors import UnserializablePayloadValueError
 from ledger.plan.values import normal_form
 from producers.planner.extract.cache import CachingReader
 from producers.planner.extract.mapping import DEFAULT_NAMESPACE_FLAG, NAMESPACE_FIELD, NAMESPACE_KIND, CompiledMapping
-from producers.planner.extract.records import Node, ObjectRef
+from producers.planner.extract.records import LinkPool, Node, ObjectRef, share_text
 from producers.planner.extract.snapshots import SnapshotSet
 
 
@@ -112,7 +112,7 @@ async def load_destination(
     snapshots: SnapshotSet,
     progress: Callable[[int, int | None], None],
 ) -> DestinationSide:
-    """Read all destination objects that the plan needs.
+    """Read all destination objects that the plan needs, and save the reader's cache.
 
     Args:
         reader: The destination.
@@ -130,6 +130,7 @@ async def load_destination(
         await extraction.read(pending)
         pending = sorted({pointer.kind for pointer in extraction.pointers} - set(side.by_id))
     extraction.require_all_peers()
+    await reader.save()  # This frees the cache, so the identities can take its memory.
     _mark_inherited_links(side, mapping)
     _identify_nodes(side, mapping)
     return side
@@ -169,7 +170,7 @@ class _Extraction:
         self._progress = progress
         self._side = side
         self.pointers: dict[PeerPointer, PeerPointer] = {}
-        self._texts: dict[str, str] = {}  # Equal values are shared too, to save memory.
+        self._links = LinkPool()
         self._done = 0
         self._total = 0
 
@@ -210,10 +211,10 @@ class _Extraction:
 
     def _build_node(self, item: ObservedObject) -> Node:
         attributes = self._mapping.schema.kinds[item.kind].attributes
+        values = {}
         try:
-            values = {
-                name: normal_form(attributes[name], item.attributes[name], kind=item.kind) for name in item.attributes
-            }
+            for name, value in item.attributes.items():
+                values[name] = share_text(normal_form(attributes[name], value, kind=item.kind))
         except UnserializablePayloadValueError as exc:
             # Skipping the object would plan it as a create.
             raise UnserializablePayloadValueError(
@@ -223,12 +224,11 @@ class _Extraction:
                 found=exc.found,
                 next_action="correct that object at the destination, or remove the field from the mapping",
             ) from exc
-        for name, value in values.items():
-            if isinstance(value, str):
-                values[name] = self._texts.setdefault(value, value)
         one = {name: peer and self._share(peer) for name, peer in item.one.items()}
         many = {name: tuple(map(self._share, peers)) for name, peers in item.many.items()}
-        return Node(item.kind, item.id, values, one, many, inherited=item.inherited)
+        return Node(
+            item.kind, item.id, values, self._links.share(one), self._links.share(many), inherited=item.inherited
+        )
 
     def _share(self, pointer: PeerPointer) -> PeerPointer:
         return self.pointers.setdefault(pointer, pointer)

@@ -73,15 +73,13 @@ async def observe(
     """
     await reader.open(mapping)
     try:
-        side = await load_destination(reader, mapping, snapshots, progress)
+        return await load_destination(reader, mapping, snapshots, progress)
     except IncompleteExtractionError as exc:
         if reader.mode == "incremental":
             raise FullReadRequiredError("the cache does not match the destination") from exc
         if explain is None:
             raise
         raise await explain(exc) from exc
-    await reader.save()
-    return side
 
 
 def _combine_errors(errors: list[BaseException]) -> BaseException:

@@ -1,13 +1,15 @@
 """What extraction gives to the planner: a record for each source row, and a node for each destination object.
 
 Extraction fills them in. The planner only reads them, except that ``merge`` clears the row ids of merged rows.
+To save memory, they share equal texts and equal dictionaries of links with each other.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+import sys
+from collections.abc import Hashable, Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.text import escape_text
@@ -17,6 +19,8 @@ from ledger.plan.describe import format_object, format_value
 from ledger.plan.errors import SchemaMismatchError
 from producers.planner.extract.mapping import EntryMapping
 from producers.planner.extract.references import Reference
+
+_Link = TypeVar("_Link", bound=Hashable)
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -34,6 +38,9 @@ class ObjectRef:
     kind: str
     text: str
     identity: Identity = field(compare=False)
+
+    def __hash__(self) -> int:
+        return hash(self.text)  # Faster than the default, and a plan looks up each ref many times.
 
     @classmethod
     def build(cls, kind: str, identity: Identity) -> ObjectRef:
@@ -79,7 +86,7 @@ class SourceRecord:
     original_values: dict[str, str] = field(default_factory=dict)
     references: dict[str, tuple[Reference, ...]] = field(default_factory=dict)
     null_references: frozenset[str] = frozenset()
-    errors: list[ApplyLedgerError] = field(default_factory=list)
+    errors: tuple[ApplyLedgerError, ...] = ()
     invalid_fields: frozenset[str] = frozenset()
     origin: str = ""
     client_id: str | None = None
@@ -186,6 +193,22 @@ class Node:
         for name in (*self.one, *self.many):
             for pointer in self.get_pointers(name):
                 yield name, pointer
+
+
+class LinkPool:
+    """Gives one dictionary to all objects that have the same links, such as the ports of a device."""
+
+    def __init__(self) -> None:
+        self._known: dict[Hashable, dict[str, Any]] = {}
+
+    def share(self, links: dict[str, _Link]) -> dict[str, _Link]:
+        """Return an earlier dictionary that equals ``links``, or else ``links``. Nobody may change it afterwards."""
+        return self._known.setdefault(tuple(links.items()), links)
+
+
+def share_text(value: Any) -> Any:
+    """Return the one copy of a text that both sides share. Other values are returned as they are."""
+    return sys.intern(value) if type(value) is str else value
 
 
 def build_value_error(record: SourceRecord, name: str, expected: str, found: str) -> SchemaMismatchError:

@@ -10,17 +10,19 @@ from contextlib import ExitStack
 from datetime import datetime
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Self
+from typing import Any, Self, TypeVar
 
 from ledger.core.schema import Attribute
 from ledger.plan.errors import SchemaMismatchError
 from ledger.plan.files import DESTINATION_SIDE, SOURCE_SIDE
 from ledger.plan.manifest import SourceSnapshotRecord
-from ledger.plan.snapshots import SnapshotWriter, build_column_error, get_column_type
+from ledger.plan.snapshots import SnapshotWriter, TableWriter, build_column_error, get_column_type
 from ledger.plan.values import check_value
 from producers.planner.extract.mapping import CompiledMapping
 from producers.planner.extract.records import Node, SourceRecord, build_value_error
 from producers.planner.extract.references import encode_reference
+
+_Writer = TypeVar("_Writer", bound=TableWriter)
 
 
 class SnapshotSet:
@@ -37,10 +39,10 @@ class SnapshotSet:
         self._extracted_at = extracted_at
         self._stack = ExitStack()
         self._source: dict[str, SnapshotWriter] = {}
-        self._destination: dict[str, SnapshotWriter] = {}
+        self._destination: dict[str, TableWriter] = {}
         if has_source:
             for kind in sorted(mapping.kinds):
-                self._source[kind] = self._open(SOURCE_SIDE, kind, mapping.kinds[kind].fields)
+                self._source[kind] = self._open(SnapshotWriter, SOURCE_SIDE, kind, mapping.kinds[kind].fields)
 
     def __enter__(self) -> Self:
         return self
@@ -51,12 +53,12 @@ class SnapshotSet:
         if error is not None:
             self._stack.__exit__(type(error), error, trace)
 
-    def _open(self, side: str, kind: str, fields: tuple[str, ...]) -> SnapshotWriter:
+    def _open(self, writer_class: type[_Writer], side: str, kind: str, fields: tuple[str, ...]) -> _Writer:
         directory = self._run_dir / side
         directory.mkdir(exist_ok=True)
         attributes = self._mapping.schema.kinds[kind].attributes
         columns = {name: get_column_type(attributes.get(name)) for name in fields}
-        writer = SnapshotWriter(directory / f"{kind}.parquet", columns=columns, extracted_at=self._extracted_at)
+        writer = writer_class(directory / f"{kind}.parquet", columns=columns, extracted_at=self._extracted_at)
         self._stack.push(writer)
         return writer
 
@@ -65,7 +67,7 @@ class SnapshotSet:
         attributes = self._mapping.schema.kinds[record.kind].attributes
         invalid = self._source[record.kind].list_misfits(record.values)
         for name in invalid:
-            record.errors.append(_build_type_error(record, attributes[name], record.values[name]))
+            record.errors += (_build_type_error(record, attributes[name], record.values[name]),)
             record.invalid_fields |= {name}
         if invalid:
             return
@@ -80,7 +82,7 @@ class SnapshotSet:
         if node.kind not in self._destination:
             selection = self._mapping.select_fields(node.kind)
             fields = (*selection.attributes, *selection.one, *selection.many)
-            self._destination[node.kind] = self._open(DESTINATION_SIDE, node.kind, fields)
+            self._destination[node.kind] = self._open(TableWriter, DESTINATION_SIDE, node.kind, fields)
         for name in self._destination[node.kind].list_misfits(node.values):
             found = f"a value of type {type(node.values[name]).__name__} at the destination, id {node.id}"
             raise build_column_error(node.kind, name, "a value of the attribute's kind, of at most 64 bits", found)
@@ -94,7 +96,7 @@ class SnapshotSet:
     def close(self) -> list[SourceSnapshotRecord]:
         """Close all files and return the manifest records of the source snapshots, sorted by path."""
         for writer in self._destination.values():
-            writer.close()
+            writer.finish()
         return sorted((writer.close() for writer in self._source.values()), key=lambda record: record.path)
 
 

@@ -24,8 +24,10 @@ from producers.planner.extract.records import (
     UNKNOWN_PART,
     ExcludedRow,
     ExcludedRows,
+    LinkPool,
     SourceRecord,
     describe_typed_value,
+    share_text,
 )
 from producers.planner.extract.references import (
     Reference,
@@ -149,6 +151,7 @@ def load_source(
         entries_by_endpoint.setdefault(entry.endpoint, []).append(entry)
     total = _count_rows(source, entries_by_endpoint)
     is_text = getattr(source, "YIELDS_TEXT", False)  # Every value is a string, as in a CSV file.
+    links = LinkPool()
     done = 0
     for endpoint, entries in entries_by_endpoint.items():
         read = left_out = 0
@@ -156,6 +159,7 @@ def load_source(
             candidates = [_build_record(mapping, entry, number, row, side, is_text=is_text) for entry in entries]
             records = [record for record in candidates if record is not None]
             for record in records:
+                record.references = links.share(record.references)
                 side.records.append(record)
                 snapshots.add_source_record(record)
             if not records:
@@ -220,7 +224,7 @@ def _build_record(
         # Transforms work on a copy, so other entries of this endpoint see the original row.
         transformed = apply_transforms(entry.transforms, row) if entry.transforms else row
     except ApplyLedgerError as exc:
-        record.errors.append(_add_row_context(exc, record))
+        record.errors += (_add_row_context(exc, record),)
         record.invalid_fields |= {mapped.name for mapped in entry.fields}
         return record
     for column in {transform.field for transform in entry.transforms}:
@@ -231,7 +235,7 @@ def _build_record(
             if _extract_field(mapped, transformed, record, is_text=is_text):
                 side.seen_fields.add((entry.index, mapped.name))
         except ApplyLedgerError as exc:
-            record.errors.append(_add_row_context(exc, record).about(mapped.name))
+            record.errors += (_add_row_context(exc, record).about(mapped.name),)
             record.invalid_fields |= {mapped.name}
     return record
 
@@ -303,7 +307,7 @@ def _set_row_id(value: Any, record: SourceRecord) -> None:
             canonical_value(value, kind=record.kind, field="id")
             record.row_id = text
     except UnserializablePayloadValueError as exc:
-        record.errors.append(_add_row_context(exc, record))
+        record.errors += (_add_row_context(exc, record),)
 
 
 def _extract_field(mapped: FieldMapping, row: Mapping[str, Any], record: SourceRecord, *, is_text: bool) -> bool:
@@ -326,7 +330,7 @@ def _extract_field(mapped: FieldMapping, row: Mapping[str, Any], record: SourceR
 
 def _set_attribute(record: SourceRecord, attribute: Attribute, value: Any) -> None:
     normal = normal_form(attribute, value, kind=record.kind)
-    record.values[attribute.name] = normal
+    record.values[attribute.name] = share_text(normal)
     if value is normal:  # As for most values.
         return
     if value is None and attribute.optional:  # ``normal_form`` has put the default in place of the null.
