@@ -3,6 +3,9 @@
 A pass that had nothing to commit saves the *revisions* of its inputs, each of which it has read before the input
 itself. The next pass reads them again, at a cost that does not depend on the number of objects. A wrong shortcut would
 stop a sync silently, so whatever cannot be compared counts as changed, and all planning removes what was saved.
+
+A pass that has committed saves nothing, because a revision can neither tell its writes from somebody else's, nor show
+that Infrahub has stored the values as they were sent.
 """
 
 from __future__ import annotations

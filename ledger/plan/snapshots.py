@@ -31,7 +31,7 @@ SOURCE_ID_COLUMN = "_source_id"
 TOMBSTONE_COLUMN = "_tombstone"
 EXTRACT_COLUMN = "_extract_ts"
 
-BATCH_ROWS = 10_000
+BATCH_ROWS = 2_500
 """The number of rows per read or write. It does not affect the digest."""
 
 MAX_ROWS = 2_000_000

@@ -283,15 +283,16 @@ def _block_rename(rename: Rename, holder: Node, sources: Sequence[str], problems
     problems.block(rename.row.record, error, f"key used by {names}")
 
 
-def _list_unmatched_nodes(context: Context, matches: Matches, displaced: Set[str]) -> list[Node]:
-    def loses_name(node_id: str) -> bool:
-        node = context.destination.nodes.get(node_id)
-        if node is None:
-            return False
-        if row := matches.get_row(node_id):
-            return row.ref != node.ref
-        return node_id in displaced or any(map(loses_name, node.parent_ids))
+def _loses_name(node_id: str, matches: Matches, displaced: Set[str]) -> bool:
+    node = matches.destination.nodes.get(node_id)
+    if node is None:
+        return False
+    if row := matches.get_row(node_id):
+        return row.ref != node.ref
+    return node_id in displaced or any(_loses_name(parent, matches, displaced) for parent in node.parent_ids)
 
+
+def _list_unmatched_nodes(context: Context, matches: Matches, displaced: Set[str]) -> list[Node]:
     unmatched = []
     for kind in context.mapping.kinds:
         for node in context.destination.get_nodes(kind):
@@ -299,7 +300,7 @@ def _list_unmatched_nodes(context: Context, matches: Matches, displaced: Set[str
                 continue
             # An invalid row with the node's name still means that the object should exist. That does not hold if the
             # name passes to another object, as sw1/eth0 does when another device becomes sw1.
-            if node.ref not in matches.refs or loses_name(node.id):
+            if node.ref not in matches.refs or _loses_name(node.id, matches, displaced):
                 unmatched.append(node)
     return unmatched
 

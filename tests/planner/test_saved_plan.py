@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import json
 from pathlib import Path
 
@@ -14,6 +15,7 @@ from ledger.plan.read import read_raw_artifact
 from ledger.plan.snapshots import snapshot_digest
 from ledger.plan.verify import verify_plan
 from producers.errors import PlanRefusedError
+from producers.planner.extract.destination import DestinationSide
 from producers.planner.run import PlannedRun
 from producers.run_directory import read_run_record
 from tests.support.fakes.reader import FakeDestination
@@ -95,6 +97,39 @@ async def test_run_directory_contains_plan_snapshots_and_sidecars(tmp_path: Path
     assert record.ledger_position == 12
     raw = read_raw_artifact(run.run_dir)
     assert verify_plan(artifact=raw, run_id=run.run_id, config_version=run.manifest.config_version) == []
+
+
+async def test_unchanged_line_is_the_same_in_its_compact_and_its_full_form(tmp_path: Path) -> None:
+    name = 'a "quoted" é'
+    config = write_config(tmp_path, {"tags": [{"id": n, "name": f"{name}{n}"} for n in range(5)]}, [TAGS])
+    destination = FakeDestination(namespaces=())
+    for number in range(5):
+        destination.add("BuiltinTag", name=f"{name}{number}")
+
+    compact = await plan(config, destination, tmp_path)
+    full = await plan(config, destination, tmp_path, only=("BuiltinTag",))
+
+    assert compact.counts["none"] == 5
+    assert list(read_raw_artifact(compact.run_dir).iter_coverage()) == list(
+        read_raw_artifact(full.run_dir).iter_coverage()
+    )
+
+
+async def test_inventory_is_freed_without_the_garbage_collector(tmp_path: Path) -> None:
+    """A reference cycle would keep both sides in memory while the plan is reviewed and applied."""
+    config, destination = write_config(tmp_path, ROWS, [TAGS, SITES]), _make_destination()
+    gc.collect(0)
+    gc.disable()
+    try:
+        await plan(config, destination, tmp_path)
+        gc.set_debug(gc.DEBUG_SAVEALL)
+        gc.collect(0)
+        collected = {type(item) for item in gc.garbage}
+    finally:
+        gc.set_debug(0)
+        gc.garbage.clear()
+        gc.enable()
+    assert DestinationSide not in collected
 
 
 @pytest.mark.rules("C5")

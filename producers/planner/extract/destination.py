@@ -226,9 +226,7 @@ class _Extraction:
             ) from exc
         one = {name: peer and self._share(peer) for name, peer in item.one.items()}
         many = {name: tuple(map(self._share, peers)) for name, peers in item.many.items()}
-        return Node(
-            item.kind, item.id, values, self._links.share(one), self._links.share(many), inherited=item.inherited
-        )
+        return Node(item.kind, item.id, values, self._links.share(one), self._links.share(many), item.inherited)
 
     def _share(self, pointer: PeerPointer) -> PeerPointer:
         return self.pointers.setdefault(pointer, pointer)
