@@ -13,11 +13,10 @@ from consumers.writer.settings import WriterHooks, WriterProgress, WriterSetting
 from consumers.writer.writer import BindingWriter
 from ledger.app.context import Context, ProgressCallback, Reporter
 from ledger.app.destinations import build_infrahub_settings, get_schema_cache
+from ledger.app.lookup import read_manifest
 from ledger.app.settings import DestinationSettings
 from ledger.core.text import shorten_text
 from ledger.infrahub.destination import InfrahubOpener
-from ledger.plan.files import MANIFEST_FILE
-from ledger.plan.manifest import decode_manifest, parse_manifest
 from ledger.projections.run import Run, RunSummary
 from ledger.store.errors import FencedError, LeaseHeldError
 from ledger.store.ledger import Ledger
@@ -151,6 +150,6 @@ def update_run_directory(run_dir: Path, run: Run) -> None:
     summary = RunSummary.model_validate(run).model_dump()
     finish_run(run_dir, status="open" if run.is_pending else run.state, summary=summary, finished_at=datetime.now(UTC))
     if run.state == "applied":
-        manifest = parse_manifest(decode_manifest((run_dir / MANIFEST_FILE).read_bytes()))
+        manifest = read_manifest(run_dir)
         if manifest.source_snapshot and not manifest.only:
             write_rowcounts(run_dir.parent, manifest.source_snapshot)

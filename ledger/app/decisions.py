@@ -30,7 +30,7 @@ from ledger.store.log import BindingRow
 MAX_DECISION_REASON = 4096
 
 _NARROWING_TIMEOUT = 20.0
-"""Seconds for which a login that cannot write waits for the worker to narrow a request."""
+"""Seconds for which a login that cannot write waits for the worker to split off the changes that go on waiting."""
 
 
 async def approve_plan(
@@ -60,16 +60,17 @@ async def approve_plan(
     """
     _validate_decision_reason(context, reason)
     ledger = await context.get_ledger()
-    row = await select_run_binding(context, parse_run_id(run), target)
-    if any(proposal.run_id == parse_run_id(run) for proposal in await ledger.list_open_proposals(row.url)):
+    run_id = parse_run_id(run)
+    row = await select_run_binding(context, run_id, target)
+    if any(proposal.run_id == run_id for proposal in await ledger.list_open_proposals(row.url)):
         await try_noticing_endings(context, row.url)  # A person may have just closed it, which is a rejection.
-    approval = await _get_approval(ledger, row, run)
+    approval = await _get_approval(ledger, row, run_id)
     if warning := await describe_outdated_request(ledger, row.id, approval):
         context.reporter.warning(warning)
     kind = "rejection.lifted" if approval.rejection else "plan.approved"
     checksum = _select_checksum(approval, expected_checksum)
-    await ledger.decide_plan(row.id, approval.run_id, kind, checksum, reason=reason, by=_get_decider(context, token))
-    return await _get_approval(ledger, row, run)
+    await ledger.decide_plan(row.id, run_id, kind, checksum, reason=reason, by=_get_decider(context, token))
+    return await _get_approval(ledger, row, run_id)
 
 
 async def reject_plan(
@@ -90,21 +91,20 @@ async def reject_plan(
     """
     _validate_decision_reason(context, reason)
     ledger = await context.get_ledger()
-    row = await select_run_binding(context, parse_run_id(run), target)
-    approval = await _get_approval(ledger, row, run)
-    targets = _resolve_names(only, await ledger.read_plan(row.id, approval.run_id), run) if only else []
+    run_id = parse_run_id(run)
+    row = await select_run_binding(context, run_id, target)
+    approval = await _get_approval(ledger, row, run_id)
+    targets = _resolve_names(only, await ledger.read_plan(row.id, run_id), run) if only else []
     checksum = _select_checksum(approval, expected_checksum)
     decider = _get_decider(context, token)
-    await ledger.decide_plan(
-        row.id, approval.run_id, "plan.rejected", checksum, reason=reason, by=decider, targets=targets
-    )
+    await ledger.decide_plan(row.id, run_id, "plan.rejected", checksum, reason=reason, by=decider, targets=targets)
     # Splitting off the changes that go on waiting needs the writer's role. A committer's login leaves it to a worker.
     if targets and not ledger.is_committer:
-        await narrow_rejected(ledger, row.id, approval.run_id)
+        await narrow_rejected(ledger, row.id, run_id)
     elif targets and await ledger.is_served(row):
         with suppress(UnavailableError):  # The worker is busy. The command stays queued.
             await wait_for_run(context, run, WaitOptions(_NARROWING_TIMEOUT), Target(binding_id=row.id))
-    return await _get_approval(ledger, row, run)
+    return await _get_approval(ledger, row, run_id)
 
 
 def _validate_decision_reason(context: Context, reason: str) -> None:
@@ -116,8 +116,7 @@ def _validate_decision_reason(context: Context, reason: str) -> None:
     validate_reason(context, reason)
 
 
-async def _get_approval(ledger: Ledger, row: BindingRow, run: str) -> Approval:
-    run_id = parse_run_id(run)
+async def _get_approval(ledger: Ledger, row: BindingRow, run_id: str) -> Approval:
     approval = await ledger.get_approval(row.id, run_id)
     if approval is None:
         raise ConflictError(

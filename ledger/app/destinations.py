@@ -89,7 +89,7 @@ def select_destination(settings: Settings, url: str | None, branch: str | None) 
     if url and not settings.restricts_destinations:
         return ImplicitDestination(url=url, branch=branch or DEFAULT_BRANCH)
     declared = settings.require_destinations()
-    matches = {}
+    matches = {}  # By binding, because several entries can lead to the same one.
     for item in declared:
         match = settings.find_destination(DestinationBinding(url=url or item.url, branch=branch or item.branch))
         if match is not None:
@@ -119,7 +119,7 @@ def resolve_run_destination(
             if destination.matches(binding):
                 return destination
     is_named = target.url is not None and parse_url_option(target.url) == binding.normalised().url
-    if is_named or origin.is_standalone:
+    if is_named or origin.is_standalone:  # The user has typed this address, now or when planning.
         return ImplicitDestination(url=binding.url, branch=binding.branch)
     return settings.get_destination(binding)
 
@@ -215,18 +215,19 @@ async def predict_policy(context: Context, binding: DestinationBinding) -> Polic
     row = base = None
     if ledger_exists(context.settings):
         with suppress(LedgerUnavailableError):  # The writer enforces the policy regardless.
-            ledger = await context.get_ledger()
-            row = await ledger.get_binding(binding)
+            row = await (await context.get_ledger()).get_binding(binding)
             base = await _find_covering_binding(context, binding)
-    if row is None and base is None:
+    if row is None and base is None:  # Nothing is recorded, or it cannot be read.
         return PolicyChanged(precedence=Precedence()).model_copy(update=overrides)
-    binding_id = row.id if row else UNREGISTERED_ID
-    base_id = base.id if base else None
-    recorded = await ledger.read_policy(binding_id, base_id)
+
+    ledger = await context.get_ledger()
+    recorded = await ledger.read_policy(row.id if row else UNREGISTERED_ID, base.id if base else None)
     if ledger.is_committer:  # This login can only commit, so another process is the writer.
         return recorded
     declared = recorded.model_copy(update=overrides)
-    if not (row and row.has_live_lease) and await ledger.find_worker(binding) is None:
+    is_leased = row is not None and row.has_live_lease
+    has_other_writer = is_leased or await ledger.find_worker(binding) is not None
+    if not has_other_writer:
         return declared
     for name in ("require_approval", "deliver"):
         if getattr(declared, name) != getattr(recorded, name):
@@ -253,6 +254,7 @@ async def has_unrecorded_policy(context: Context, destination: DestinationSettin
     _, recorded = await ledger.get_last_policy(row.id)
     declared = recorded.model_copy(update=context.settings.get_declared_policy(destination.binding))
     if declared != recorded and declared.precedence.needs_schema:
+        # The writer records the precedence as the schema resolves it, so only that form can be compared.
         async with read_destination(context.settings, destination) as reader:
             precedence = resolve_precedence(declared.precedence, await reader.schema())
         declared = declared.model_copy(update={"precedence": precedence})

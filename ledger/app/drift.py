@@ -139,19 +139,17 @@ class DriftChecker:
             require_kind(kind, schema.kinds, scope="the destination's schema")
             position = await _require_idle(ledger, row, since=None)
             await ledger.wait_for_ownership(row.id)
-            found = await find_drift(ledger, row.id, reader, schema, kind)
+            found = await _find_drift(ledger, row.id, reader, schema, kind)
             await _require_idle(ledger, row, since=position)
         return found
 
 
 async def _require_idle(ledger: Ledger, row: BindingRow, *, since: int | None) -> int:
-    """Return the head position, unless an operation is in flight or was applied after position ``since``."""
+    """Return the head position. Raise ``UnavailableError`` if a run is writing, or has written after ``since``."""
     row = await ledger.get_binding(row.binding) or row
-    if row.in_flight:
-        run_id: str | None = row.in_flight.run_id
-    else:
-        # At the start, a log that ends with a write means that its run is between two operations.
-        run_id = await ledger.find_last_writing_run(row.id, row.head_position - 1 if since is None else since)
+    if since is None:  # A log that ends with a write means that its run is between two operations.
+        since = row.head_position - 1
+    run_id = row.in_flight.run_id if row.in_flight else await ledger.find_last_writing_run(row.id, since)
     if run_id:
         raise UnavailableError(
             f"Cannot check for drift while run {run_id} writes to {row.binding}.",
@@ -174,9 +172,15 @@ async def list_conflicts(ledger: Ledger, row: BindingRow, *, resolved: bool = Fa
         for conflict in owned.iter_conflicts():
             status = conflict.get_status(owned.kind, ownership.precedence)
             if status == "open" or resolved:
-                values = _describe_values(conflict, owned, nodes)
-                sources = {"field": conflict.field, "owner": conflict.owner, "source": conflict.source}
-                views.append(ConflictView.model_validate(dict(nodes[node_id], **sources, **values, status=status)))
+                view = ConflictView(
+                    **_describe_node(nodes[node_id]),
+                    **_describe_values(conflict, owned, nodes),
+                    field=conflict.field,
+                    owner=conflict.owner,
+                    source=conflict.source,
+                    status=status,
+                )
+                views.append(view)
     return sorted(views, key=_by_name)
 
 
@@ -212,12 +216,7 @@ async def list_not_converging(ledger: Ledger, row: BindingRow) -> list[WriteView
 
 def _describe_write(node: Node, write: FieldWrite) -> WriteView:
     return WriteView(
-        url=node.url,
-        branch=node.branch,
-        node_id=node.key,
-        kind=node.kind,
-        name=node.name,
-        identity=node.identity,
+        **_describe_node(node),
         field=write.field,
         written=write.new,
         source=write.source,
@@ -226,6 +225,13 @@ def _describe_write(node: Node, write: FieldWrite) -> WriteView:
         repeats=write.repeats,
     )
 
+
+def _describe_node(node: Node) -> dict[str, Any]:
+    """Return the fields of a :class:`NodeView`."""
+    return {name: getattr(node, name) for name in NodeView.model_fields} | {"node_id": node.key}
+
+
+# Drift. The last write of each field is compared with the destination.
 
 _End = tuple[str, str]
 """A node id and one of its relationships."""
@@ -284,8 +290,8 @@ class _WrittenObject:
     fields: dict[str, FieldWrite]
 
 
-async def find_drift(
-    ledger: Ledger, binding_id: int, reader: NodeReader, schema: DestinationSchema, kind: str | None = None
+async def _find_drift(
+    ledger: Ledger, binding_id: int, reader: NodeReader, schema: DestinationSchema, kind: str | None
 ) -> list[DriftView]:
     """Return the changed values, deleted objects and fields that do not converge, by kind and name."""
     # Read the writes of all kinds even if only one is compared, because a link can be written from either end.
@@ -342,6 +348,7 @@ def _is_comparable(schema: DestinationSchema, node: Node, write: FieldWrite) -> 
 
 
 def _list_written_peers(write: FieldWrite) -> list[tuple[str | None, Any]]:
+    """Return the node id, if the ledger knows it, and the reference of each peer that a write has set."""
     return list(zip(write.peer_ids or (), list_peers(write.new), strict=True))
 
 
@@ -359,7 +366,10 @@ async def _replay_links(objects: Sequence[_WrittenObject], lookup: NodeLookup, s
     def replay() -> _Links:
         links = _Links(schema)
         for node, write in sorted(written, key=lambda pair: pair[1].order):
-            peers = [(known or lookup.get_peer_ids(peer).pop(), peer) for known, peer in _list_written_peers(write)]
+            peers = []
+            for recorded_id, peer in _list_written_peers(write):
+                [peer_id] = {recorded_id} if recorded_id else lookup.get_peer_ids(peer)
+                peers.append((peer_id, peer))
             links.write((node.key, write.field), _to_reference(node), peers)
         return links
 
@@ -397,7 +407,7 @@ class _Comparison:
     def _describe_change(self, node: Node, write: FieldWrite, current: ObservedObject, value: Any) -> DriftView:
         end = node.key, write.field
         entry = dict(_describe_write(node, write))
-        if write.field not in current.attributes:
+        if write.field not in current.attributes:  # The expected peers include those written from the other end.
             peers = [*self.links.peers[end].values(), *self.links.unidentified[end]]
             entry["written"] = peers if write.field in current.many else next(iter(peers), None)
         return DriftView(**entry, status="not_converging" if end in self.repeated else "changed", current=value)

@@ -146,7 +146,7 @@ async def replay(
             ranges = [item for item in ranges if lower < item.position <= upper]
         else:
             ranges = await _list_ranges(ledger, row, lower, upper)
-        other_ids = {other.id for other in rows} - {row.id}
+        other_ids = {other.id for other in rows} - {row.id}  # These logs are replayed in their own turn.
         for item in ranges:
             if item.binding_id in other_ids:
                 continue
@@ -234,6 +234,7 @@ class _Range(NamedTuple):
 
 
 async def _list_ranges(ledger: Ledger, row: BindingRow, after: int, until: int) -> list[_Range]:
+    """Split a part of a log at each merge, and insert the events of the merged branch before the merge's own."""
     ranges = []
     for merge in await ledger.list_merges(row.id):
         if after < merge.position <= until:
@@ -247,6 +248,7 @@ async def _list_ranges(ledger: Ledger, row: BindingRow, after: int, until: int) 
 
 
 async def _list_outcome_ranges(ledger: Ledger, nodes: Sequence[Node]) -> list[_Range]:
+    """Return a range of one event for each attempt to write the nodes, in the log in which it was recorded."""
     ranges = set()
     for node in nodes:
         for entry in (await get_history(ledger, node)).entries:

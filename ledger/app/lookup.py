@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING
 from ledger.core.binding import normalise_url
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, NotFoundError, UsageError
 from ledger.core.text import escape_text, with_close_match
-from ledger.plan.files import PLAN_DIRECTORY, require_run_id, unreadable_error
+from ledger.plan.files import MANIFEST_FILE, PLAN_DIRECTORY, require_run_id, unreadable_error
+from ledger.plan.manifest import PlanManifest, decode_manifest, parse_manifest
 from ledger.proposals import BRANCH_PREFIX
 from ledger.review.context import EndpointCount, PlanOrigin
 from producers.errors import RunDirectoryError
@@ -73,6 +74,11 @@ def _build_not_found_error(root: Path, name: str) -> NotFoundError:
     )
 
 
+def read_manifest(run_dir: Path) -> PlanManifest:
+    """Return the manifest of a saved plan without verifying the plan. Raise ``OSError`` if there is none."""
+    return parse_manifest(decode_manifest((run_dir / MANIFEST_FILE).read_bytes()))
+
+
 def read_plan_origin(run_dir: Path) -> PlanOrigin:
     """Return the configuration, overrides and row counts of a plan, or an empty origin if ``run.json`` is unusable."""
     try:
@@ -114,7 +120,7 @@ def format_plan_command(origin: PlanOrigin) -> str:
     if origin.reverts:
         return shlex.join(["apply-ledger", "revert", escape_text(origin.reverts)])
     arguments = ["apply-ledger", "plan", "--config-file", escape_text(origin.configuration or "FILE")]
-    for name, value in origin.record()["source_settings"].items():
+    for name, value in origin.mask_overrides().items():
         arguments += ["--source-setting", f"{name}={value}"]
     if origin.prune:
         arguments.append("--prune-adopted" if origin.prune == "adopted" else "--prune")
@@ -145,7 +151,7 @@ async def find_run_bindings(ledger: Ledger, run_id: str) -> list[BindingRow]:
             times[row.id] = commit.committed_at
     if times:
         return sorted((row for row in rows if row.id in times), key=lambda row: times[row.id])
-    committed = [row.run_id for row in await ledger.list_runs(before=None, limit=_MAX_CANDIDATES)]
+    committed = [run.run_id for run in await ledger.list_runs(limit=_MAX_CANDIDATES)]
     raise NotFoundError(
         f"Run {with_close_match(run_id, committed)} has not been committed to this ledger.",
         next_action="list the committed runs with `apply-ledger runs`",
@@ -163,16 +169,9 @@ def parse_url_option(url: str) -> str:
         ) from exc
 
 
-async def select_bindings(
-    ledger: Ledger, url: str | None, branch: str | None, run_id: str | None = None
-) -> list[BindingRow]:
-    """Return the bindings that match ``url`` and ``branch`` and, if given, have the run ``run_id``.
-
-    Raises:
-        UsageError: ``url`` or ``branch`` is given and matches nothing.
-        NotFoundError: The run has not been committed.
-    """
-    rows = await (ledger.list_bindings() if run_id is None else find_run_bindings(ledger, run_id))
+async def select_bindings(ledger: Ledger, url: str | None, branch: str | None) -> list[BindingRow]:
+    """Return the bindings that match ``url`` and ``branch``. Raise ``UsageError`` if a filter matches none."""
+    rows = await ledger.list_bindings()
     url = None if url is None else parse_url_option(url)
     matches = [row for row in rows if url in (None, row.url) and branch in (None, row.branch)]
     if not matches and (url is not None or branch is not None):
@@ -195,25 +194,25 @@ async def select_bindings_in_use(ledger: Ledger, url: str | None, branch: str | 
 async def select_binding(ledger: Ledger, url: str | None, branch: str | None) -> BindingRow:
     """Return the only result of :func:`select_bindings_in_use`, or raise ``UsageError``."""
     rows = await select_bindings_in_use(ledger, url, branch)
-    if len(rows) == 1:
-        return rows[0]
-    raise UsageError(
-        f"The ledger has several destinations: {_format_bindings(rows)}."
-        if rows
-        else "The ledger has no destinations yet.",
-        next_action="choose one with --url and --branch" if rows else "commit a plan first",
-    )
+    if not rows:
+        raise UsageError("The ledger has no destinations yet.", next_action="commit a plan first")
+    if len(rows) > 1:
+        raise UsageError(
+            f"The ledger has several destinations: {_format_bindings(rows)}.",
+            next_action="choose one with --url and --branch",
+        )
+    return rows[0]
 
 
 def _format_bindings(rows: list[BindingRow]) -> str:
     return ", ".join(str(row.binding) for row in rows)
 
 
-def require_kind(kind: str | None, kinds: Collection[str], *, option: str = "--kind", scope: str = "this plan") -> None:
+def require_kind(kind: str | None, kinds: Collection[str], *, scope: str = "this plan") -> None:
     """Raise ``UsageError`` for an unknown kind, so that a typo does not look like a kind without changes."""
     if kind is None or kind in kinds:
         return
     raise UsageError(
         f"There is no kind {with_close_match(kind, sorted(kinds))} in {scope}.",
-        next_action=f"correct the name, or omit {option}",
+        next_action="correct the name, or omit --kind",
     )

@@ -30,7 +30,7 @@ from ledger.store.syncs import SyncState
 
 _log = structlog.get_logger(__name__)
 
-Run = Callable[[asyncio.Event], Awaitable[None]]
+Task = Callable[[asyncio.Event], Awaitable[None]]
 """A task that runs until the event is set."""
 
 _RESTART_DELAY = 2.0
@@ -50,7 +50,7 @@ class Component:
         check: Returns what is wrong while the task runs, or "" if all is well.
     """
 
-    def __init__(self, name: str, run: Run, check: Callable[[], str] = lambda: "") -> None:
+    def __init__(self, name: str, run: Task, check: Callable[[], str] = lambda: "") -> None:
         self.name = name
         self._run = run
         self._check = check

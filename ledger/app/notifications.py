@@ -49,6 +49,7 @@ _FAILURES = {
     "plan.refused": "was refused",
 }
 _KINDS = OWNERSHIP_KINDS | {*_FAILURES, "approval.requested", "run.proposed", "policy.changed"}
+"""The events that can bring or end a failure, a request for approval or a conflict."""
 
 
 class Message(BaseModel):
@@ -134,7 +135,7 @@ class Outbox(BaseModel):
         if event.kind not in _FAILURES:
             return None
         approval = await ledger.get_approval(row.id, event.run_id)
-        if approval is not None and approval.is_deferred:
+        if approval is not None and approval.is_deferred:  # It only waits for an earlier proposal to end.
             return None
         failure = _describe_failure(event)
         if self.failures.get(key) == failure:

@@ -29,9 +29,13 @@ async def read_ownership(
 ) -> Ownership:
     """Return the current ownership of a destination's objects, with the precedence that its writer will use.
 
-    That is the precedence in the settings, or else the recorded one. With ``apply_here``, this process will be the
-    writer unless one is running. A declared destination without a precedence then removes the recorded one.
-    ``base`` is the default branch, if the destination is another.
+    That is the precedence in the settings, or else the recorded one.
+
+    Args:
+        context: The installation.
+        binding: The destination.
+        base: The server's default branch, if ``binding`` is another branch.
+        apply_here: Whether this process will apply the plan, unless a worker serves the destination.
     """
     ledger = await context.get_ledger()
     row = await ledger.get_binding(binding)
@@ -48,8 +52,11 @@ async def read_ownership(
         return Ownership({}, declared, 0)
     if declared.source_names:
         return replace(ownership, precedence=declared)
-    may_write = apply_here and context.settings.restricts_destinations and not ledger.is_committer
-    if ownership.precedence.source_names and may_write and not (row and await ledger.is_served(row)):
+    if not ownership.precedence.source_names or not apply_here or ledger.is_committer:
+        return ownership
+    # A writer records the precedence of its [[destination]], even an empty one. Without that entry, it records none.
+    is_served = row is not None and await ledger.is_served(row)
+    if context.settings.restricts_destinations and not is_served:
         context.reporter.warning(
             "These settings have no precedence, so applying this plan removes the recorded one. "
             "To keep it, use the apply-ledger.toml that has [destination.precedence]."
@@ -169,7 +176,8 @@ def _count_claims(ownership: Ownership, row: BindingRow, body: OwnershipTransfer
         if body.to:  # Unlike a release, a transfer also affects objects that the source created or has dropped.
             sources.update(name for name in (item.created_by, item.orphan_of) if name)
         known |= sources
-        objects += body.source in sources
+        if body.source in sources:
+            objects += 1
         fields += sum(owner == body.source for owner in item.owners.values())
     if not objects:
         raise UsageError(

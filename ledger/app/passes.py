@@ -126,6 +126,7 @@ def _remove_runs(ages: Mapping[Path, float], is_final: Mapping[str, bool], reten
     for path in newest_first:
         is_committed = path.name in is_final
         if is_committed:
+            # A run that is not final may still be applied or resumed, which needs its files.
             if is_final[path.name] and ages[path] > retention_days:
                 expired.append(path)
         elif (path / RUN_FILE).exists():
@@ -133,7 +134,7 @@ def _remove_runs(ages: Mapping[Path, float], is_final: Mapping[str, bool], reten
                 disposable.append(path)
         elif ages[path] > 1 and not (path / MANIFEST_FILE).exists():  # Its planner was killed.
             expired.append(path)
-    for path in expired + disposable[1:]:
+    for path in expired + disposable[1:]:  # The newest one stays, for `show` and for the shortcut.
         with suppress(FileNotFoundError):
             shutil.rmtree(path)
 

@@ -28,7 +28,7 @@ from ledger.app.destinations import (
     select_destination,
 )
 from ledger.app.inputs import ResolvedSource, Source, check_source, report_warnings, resolve_source
-from ledger.app.lookup import find_plan_origin, get_run_name, parse_run_id, require_kind
+from ledger.app.lookup import find_plan_origin, get_run_name, parse_run_id, read_manifest, require_kind
 from ledger.app.ownership import read_ownership, warn_about_misspelt_source
 from ledger.app.passes import get_sync_target
 from ledger.app.plans import Plan
@@ -42,7 +42,7 @@ from ledger.infrahub.errors import IncompleteExtractionError
 from ledger.infrahub.mutations import derive_client_id
 from ledger.infrahub.reader import InfrahubReader, open_reader
 from ledger.infrahub.revisions import Watch
-from ledger.plan.files import MANIFEST_FILE, write_durably
+from ledger.plan.files import write_durably
 from ledger.plan.manifest import PlanManifest, SourceRevision, decode_manifest, parse_manifest
 from ledger.plan.read import load_plan_artifact
 from ledger.proposals import get_branch_name
@@ -337,7 +337,7 @@ def _read_newest_applied(run_dirs: Iterable[Path], binding: DestinationBinding) 
     for run_dir in run_dirs:
         with suppress(ApplyLedgerError, OSError):  # The directory is damaged, or another process is removing it.
             if read_run_record(run_dir).status == "applied":
-                manifests.append(parse_manifest(decode_manifest((run_dir / MANIFEST_FILE).read_bytes())))
+                manifests.append(read_manifest(run_dir))
     newest = {}
     for manifest in sorted(manifests, key=_get_creation_time):
         # infrahub-sync uses the same folder. Its plans name no source, and it applies them without a ledger.
@@ -372,7 +372,7 @@ async def plan_revert(context: Context, run: str, target: Target = Target()) -> 
     run_id = parse_run_id(run)
     committed = await select_run_binding(context, run_id, target)
     await notice_endings(context, resolve_run_destination(context, committed.binding, run, target))
-    log, row = await _find_bindings(ledger, committed, run_id)
+    written_to, row = await _find_bindings(ledger, committed, run_id)
     destination = resolve_run_destination(context, row.binding, run, target)
     configuration = _find_configuration(context, run, target)
     async with read_destination(context.settings, destination) as reader:
@@ -380,7 +380,9 @@ async def plan_revert(context: Context, run: str, target: Target = Target()) -> 
             request = PlanRequest(
                 reader, context.settings.cache_dir, progress=lambda step: report(step.phase, step.done, step.total)
             )
-            planned = await save_revert_plan(ledger, row.id, run_id, request, log=log, configuration=configuration)
+            planned = await save_revert_plan(
+                ledger, row.id, run_id, request, log=written_to, configuration=configuration
+            )
         for warning in planned.warnings:
             context.reporter.warning(warning)
         for sync in await ledger.list_syncs():
@@ -390,7 +392,7 @@ async def plan_revert(context: Context, run: str, target: Target = Target()) -> 
                 )
         plan = describe_plan(planned)
         await _report_policy(context, plan, reader)
-        if log.branch == get_branch_name(run_id):
+        if written_to.branch == get_branch_name(run_id):
             context.reporter.info(f"Run {run_id} was a Proposed Change. Use `apply --propose` to revert it with one.")
         return plan
 
@@ -400,12 +402,12 @@ async def _find_bindings(ledger: Ledger, committed: BindingRow, run_id: str) -> 
     proposed = await ledger.get_binding(DestinationBinding(url=committed.url, branch=get_branch_name(run_id)))
     log = proposed or committed
     end = await ledger.find_branch_end(log.id, run_id)
-    if end is None and log.id != committed.id:
+    if end is None and log.id != committed.id:  # Its proposal's branch is still open.
         raise UsageError(
             f"Run {run_id} has not been merged, so it has changed nothing on {committed.branch}.",
             next_action="close its Proposed Change in Infrahub, or correct the source",
         )
-    if end is None:
+    if end is None:  # The run's branch is the default branch, or is still open.
         return log, log
     if not end.merged:
         raise UsageError(
@@ -455,7 +457,7 @@ async def save_revert_plan(
         ledger,
         binding_id,
         parse_manifest(decode_manifest(artifact.manifest)),
-        outcomes={**dict.fromkeys(history.in_doubt), **history.node_ids},
+        outcomes={**dict.fromkeys(history.in_doubt), **history.node_ids},  # An operation in doubt has no node id.
         derive_id=lambda operation_id: derive_client_id(binding, run_id=run_id, operation_id=operation_id),
     )
     await ledger.wait_for_ownership(log_id)

@@ -191,9 +191,9 @@ async def _compare_with_ledger(
     row = await ledger.get_binding(binding)
     if row is None:
         return ReviewContext()
-    position = _read_position(plan.run_dir)
     committed = await ledger.get_run_commit(row.id, plan.manifest.run_id) is not None
-    if not committed and position != row.head_position:
+    has_new_events = _read_planning_position(plan.run_dir) != row.head_position
+    if has_new_events and not committed:
         await _warn_about_new_conflicts(ledger, row.id, plan, reporter)
     review = ReviewContext(stale=await find_staleness(ledger, row.id, plan.manifest), committed=committed)
     approval = await ledger.get_approval(row.id, plan.manifest.run_id) if committed else None
@@ -248,7 +248,7 @@ async def _warn_about_new_conflicts(ledger: Ledger, binding_id: int, plan: Saved
         reporter.warning(f"There are new conflicts on {objects} since this plan was made. Plan again to see them.")
 
 
-def _read_position(run_dir: Path) -> int | None:
+def _read_planning_position(run_dir: Path) -> int | None:
     try:
         return read_run_record(run_dir).ledger_position
     except RunDirectoryError:  # A plan from another tool has no run.json.

@@ -11,7 +11,7 @@ from typing import Any, Literal
 
 from pydantic import BaseModel, ConfigDict, Field
 
-from ledger.app.lookup import get_run_name, read_plan_origin
+from ledger.app.lookup import get_run_name, read_manifest, read_plan_origin
 from ledger.app.plans import describe_outdated_request, find_rejected_targets, find_staleness
 from ledger.app.settings import Settings
 from ledger.approvals import Approval
@@ -20,8 +20,7 @@ from ledger.core.errors import ApplyLedgerError, ConflictError, NotFoundError
 from ledger.core.models import View
 from ledger.plan import read_saved_plan
 from ledger.plan.coverage import CoverageLine
-from ledger.plan.files import MANIFEST_FILE
-from ledger.plan.manifest import Hold, PlanManifest, decode_manifest, parse_manifest
+from ledger.plan.manifest import Hold, PlanManifest
 from ledger.plan.model import PlannedOperation
 from ledger.plan.read import raise_for_findings
 from ledger.projections.run import Run
@@ -105,7 +104,7 @@ class Reviews:
             NotFoundError, PlanArtifactError: The plan is missing or damaged.
         """
         run_dir = self._settings.cache_dir / source / run_id
-        manifest = _read_manifest(run_dir)
+        manifest = _require_manifest(run_dir)
         checksum, binding = manifest.plan_checksum, manifest.destination_binding
         changes = await self._load(checksum, lambda: asyncio.to_thread(_read_saved, run_dir, checksum))
         row = await self._ledger.get_binding(self._settings.resolve_alias(binding)) if binding else None
@@ -173,9 +172,9 @@ def _select_page(changes: ChangeList, filters: ReviewFilter) -> dict[str, Any]:
     }
 
 
-def _read_manifest(run_dir: Path) -> PlanManifest:
+def _require_manifest(run_dir: Path) -> PlanManifest:
     try:
-        return parse_manifest(decode_manifest((run_dir / MANIFEST_FILE).read_bytes()))
+        return read_manifest(run_dir)
     except OSError:
         raise NotFoundError(
             f"Saved plan {get_run_name(run_dir)} does not exist.", next_action="check this server's cache_dir"
@@ -190,7 +189,7 @@ def _list_latest(run_dirs: list[Path]) -> list[str]:
 
 def _has_content(run_dir: Path) -> bool:
     try:
-        manifest = _read_manifest(run_dir)
+        manifest = _require_manifest(run_dir)
     except ApplyLedgerError:  # Planning failed or has not finished.
         return False
     skipped = manifest.coverage and manifest.coverage.counts.get("skip")

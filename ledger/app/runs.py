@@ -21,6 +21,7 @@ from ledger.store.inbox import MessageLocation
 from ledger.store.log import BindingRow
 
 _INTAKE_NOTICE_DELAY = 3.0
+"""Seconds after which the user is told that a commit is still on Kafka."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,12 +148,13 @@ async def _wait_for_intake(context: Context, receipt: Receipt, *cancel: asyncio.
     """Return the run's binding as soon as its commit is in the inbox."""
     ledger = await context.get_ledger()
     subject = f"the commit of run {receipt.run_id} (message {receipt.message})"
+    timeout = 4 * context.settings.kafka.timeout
     started_at, notified = time.monotonic(), False
     while True:
         row = await ledger.get_binding(receipt.binding)
         if row is not None and await ledger.get_run_commit(row.id, receipt.run_id) is not None:
             return row
-        if receipt.message:
+        if receipt.message:  # The commit went to Kafka, where the intake may have refused it.
             topic, partition, offset = receipt.message.split("/")
             location = MessageLocation(topic, int(partition), int(offset))
             if reason := await ledger.get_message_refusal(location, receipt.message_body):
@@ -164,7 +166,7 @@ async def _wait_for_intake(context: Context, receipt: Receipt, *cancel: asyncio.
                     next_action="fix the cause and commit again; nothing was written",
                 )
         elapsed = time.monotonic() - started_at
-        if elapsed > 4 * context.settings.kafka.timeout or any(event.is_set() for event in cancel):
+        if elapsed > timeout or any(event.is_set() for event in cancel):
             raise UnavailableError(
                 f"No intake consumed {subject} within {elapsed:.0f} s.",
                 next_action="start `apply-ledger work` with these brokers; it is safe to commit again",

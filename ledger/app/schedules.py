@@ -38,8 +38,7 @@ from ledger.core.cancellation import wait_unless_stopped
 from ledger.core.errors import ApplyLedgerError, ConflictError, NotFoundError
 from ledger.core.telemetry import configure_logging, export_spans
 from ledger.events.commit import Policy
-from ledger.store.syncs import SyncAction, SyncTarget
-from ledger.store.syncs import SyncStatus as SyncStatus
+from ledger.store.syncs import SyncAction, SyncStatus, SyncTarget
 from producers.errors import SyncBusyError
 from producers.planner.request import PlanOptions
 
@@ -50,7 +49,7 @@ MAX_LEASE_TTL = 30.0
 POLL_INTERVAL = 1.0
 RETENTION_INTERVAL = 3600.0
 
-_UNFINISHED = (os.EX_TEMPFAIL, -signal.SIGALRM, -signal.SIGTERM)
+_STATUSES_TO_REPEAT = (os.EX_TEMPFAIL, -signal.SIGALRM, -signal.SIGTERM)
 """Exit statuses of a pass that found its source busy, lost its lease or was shut down."""
 
 
@@ -218,9 +217,9 @@ class Scheduler:
 
     def __init__(self, context: Context) -> None:
         self._context = context
-        self._ttl = min(context.settings.writer.lease_ttl, MAX_LEASE_TTL)
+        self._ttl = min(context.settings.writer.lease_ttl, MAX_LEASE_TTL)  # Seconds for which a pass is leased.
 
-    def build_components(self) -> dict[str, Callable[[asyncio.Event], Coroutine[None, None, None]]]:
+    def build_tasks(self) -> dict[str, Callable[[asyncio.Event], Coroutine[None, None, None]]]:
         """Return the scheduler's tasks by name. Each runs until the event that it receives is set."""
         syncs = {f"sync {entry.name}": partial(self._serve, entry) for entry in self._context.settings.sync}
         return {**syncs, "retention": self._enforce_retention}
@@ -232,12 +231,13 @@ class Scheduler:
         self._context.reporter.info(f"Scheduling {entry.name} at '{status.schedule}'{paused}")
         await self._log_failure(entry)
         while not stop.is_set():
-            holder, claimed_at = uuid.uuid4().hex, time.monotonic()
-            now = await ledger.read_schedule_clock(entry.name)
+            holder = uuid.uuid4().hex
+            claimed_at = time.monotonic()  # Taken before the claim, so that the lease cannot end earlier than assumed.
+            now = await ledger.read_schedule_clock(entry.name)  # The database's clock, on which all workers agree.
             if now is None:  # Somebody has made the ledger forget this sync.
                 await declare_sync(self._context, entry)
             elif await ledger.claim_pass(entry.name, holder, self._ttl, entry.get_next_pass(now)):
-                finished = await self._run_pass(entry, holder, claimed_at, stop)
+                finished = await self._supervise_pass(entry, holder, claimed_at, stop)
                 await ledger.release_pass(entry.name, holder, repeat=not finished)
                 await self._log_failure(entry)
                 _log.info("pass ended", sync=entry.name, seconds=round(time.monotonic() - claimed_at, 1))
@@ -249,7 +249,7 @@ class Scheduler:
             if status.error:
                 _log.warning("sync is failing", sync=entry.name, error=status.error)
 
-    async def _run_pass(self, entry: SyncSettings, holder: str, claimed_at: float, stop: asyncio.Event) -> bool:
+    async def _supervise_pass(self, entry: SyncSettings, holder: str, claimed_at: float, stop: asyncio.Event) -> bool:
         """Run a claimed pass. Return True if its result or error is recorded, and False if it must be repeated."""
         try:
             async with asyncio.timeout(entry.timeout):
@@ -264,7 +264,7 @@ class Scheduler:
         else:
             if code == os.EX_OK:
                 return True
-            if code in _UNFINISHED:
+            if code in _STATUSES_TO_REPEAT:
                 return False
             error = f"The pass ended unexpectedly with status {code}. Check the worker's log and memory limit."
         await record_sync_error(self._context, entry.name, error)
@@ -287,8 +287,9 @@ class Scheduler:
             pipe.write(f"{job.hex()}\n".encode())
             while True:
                 deadline = renewed_at + self._ttl * 0.9
+                renewal_interval = self._ttl / 6
                 pipe.write(f"{deadline}\n".encode())
-                await asyncio.wait([exited, stopped], timeout=self._ttl / 6, return_when=asyncio.FIRST_COMPLETED)
+                await asyncio.wait([exited, stopped], timeout=renewal_interval, return_when=asyncio.FIRST_COMPLETED)
                 if exited.done():
                     return exited.result()
                 renewed_at = time.monotonic()

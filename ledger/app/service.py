@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping
-from dataclasses import dataclass, field
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 from functools import partial
 
 from consumers.intake import Intake
@@ -14,8 +14,9 @@ from consumers.writer.worker import Worker
 from ledger.app.apply import create_writer
 from ledger.app.branches import watch_branches
 from ledger.app.context import Context
-from ledger.app.monitoring import Component, Monitor, Run, run_components
+from ledger.app.monitoring import Component, Monitor, Task, run_components
 from ledger.app.notifications import Notifier
+from ledger.app.schedules import Scheduler
 from ledger.audit.checkpoint import CheckpointScheduler, KeyFolder
 from ledger.core.errors import ConfigurationError, UnavailableError
 from ledger.core.http_server import get_listener_url, open_listener, serve_until
@@ -30,17 +31,19 @@ class ServiceOptions:
         writers: Apply committed plans.
         intake: Consume commits from Kafka, if it is configured.
         relay: Publish events to Kafka, if it is configured.
+        schedules: Run the scheduled syncs, and remove old runs.
         metrics_port: Serve metrics and health checks on this port. 0 picks a free one.
         metrics_host: The address for ``metrics_port``.
-        tasks: Further tasks by name, such as the scheduler and the dashboard.
+        dashboard: The task that serves the dashboard in the same process.
     """
 
     writers: bool = True
     intake: bool = True
     relay: bool = True
+    schedules: bool = True
     metrics_port: int | None = None
     metrics_host: str = "127.0.0.1"
-    tasks: Mapping[str, Run] = field(default_factory=dict)
+    dashboard: Task | None = None
 
 
 async def run_service(context: Context, options: ServiceOptions, stop: asyncio.Event) -> None:
@@ -53,7 +56,11 @@ async def run_service(context: Context, options: ServiceOptions, stop: asyncio.E
     if options.writers or options.intake:
         settings.require_destinations()
 
-    components = [Component(name, run) for name, run in options.tasks.items()]
+    components = []
+    if options.schedules:
+        components += [Component(name, task) for name, task in Scheduler(context).build_tasks().items()]
+    if options.dashboard is not None:
+        components.append(Component("dashboard", options.dashboard))
     if options.writers:
         components += await _build_writers(context)
     if options.intake and settings.kafka.is_configured:

@@ -79,7 +79,7 @@ async def commit_plan(
 
     Raises:
         RefusalError: The plan is altered, is not the reviewed one, or is for another destination.
-        ApplyLedgerError: The plan is missing, its destination is not declared, or the commit could not be delivered.
+        ApplyLedgerError: The plan is missing, its destination is not declared, or the commit could not be sent.
     """
     validate_reason(context, reason)
     with telemetry.span("commit", parent=context.traceparent) as span:
@@ -94,13 +94,13 @@ async def commit_plan(
         )
         span.set_attribute("apply_ledger.run_id", commit.run_id)
         commit = commit.model_copy(update={"traceparent": span.traceparent or context.traceparent})
-        return await _deliver(context, commit, destination)
+        return await _send_commit(context, commit, destination)
 
 
 def prepare_commit(
     context: Context, run: str, *, expected_checksum: str | None, reason: str, policy: Policy, target: Target
 ) -> tuple[PlanCommit, DestinationSettings]:
-    """Return the commit that :func:`commit_plan` would deliver, and its declared destination."""
+    """Return the commit that :func:`commit_plan` would send, and its declared destination."""
     commit = build_commit(
         _find_plan(context, run),
         actor=context.actor,
@@ -251,11 +251,11 @@ def _select_other_binding(
     """Return the binding that the caller names instead of the plan's, or None if the plan's applies."""
     address = target.url or get_default_address(context.environ)
     url = parse_url_option(address) if address else None
-    if planned is None:
+    if planned is None:  # An older plan does not record its destination.
         branch = target.branch or context.environ.get(BRANCH_VARIABLE) or DEFAULT_BRANCH
         return DestinationBinding(url=url, branch=branch) if url else None
     if not target.branch:
-        _check_default_branch(context, planned, policy)
+        _check_branch_variable(context, planned, policy)
     settings = context.settings
     original = settings.resolve_alias(planned)
     other = settings.resolve_alias(DestinationBinding(url=url or planned.url, branch=target.branch or planned.branch))
@@ -279,8 +279,8 @@ def _select_other_binding(
     return other
 
 
-def _check_default_branch(context: Context, planned: DestinationBinding, policy: Policy) -> None:
-    """Report a default branch that is not the plan's. --branch or the sync's file may have overridden it."""
+def _check_branch_variable(context: Context, planned: DestinationBinding, policy: Policy) -> None:
+    """Report a branch in the environment that is not the plan's. --branch or the sync's file may have overridden it."""
     default = context.environ.get(BRANCH_VARIABLE)
     if not default or default == planned.branch:
         return
@@ -290,7 +290,7 @@ def _check_default_branch(context: Context, planned: DestinationBinding, policy:
     context.reporter.warning(f"{conflict} The plan's branch takes precedence.")
 
 
-async def _deliver(context: Context, commit: PlanCommit, destination: DestinationSettings) -> Receipt:
+async def _send_commit(context: Context, commit: PlanCommit, destination: DestinationSettings) -> Receipt:
     """Publish a new commit if Kafka is configured. Submit any other directly to the inbox."""
     # Kafka cannot vouch for an actor, so an authenticated commit bypasses it.
     use_kafka = context.settings.kafka.is_configured and not commit.authenticated
@@ -392,13 +392,14 @@ async def _check_repeat(
     context: Context, row: BindingRow, stored: inbox.StoredCommand, command_id: UUID | None, body: Mapping[str, object]
 ) -> None:
     """Report a command that was submitted before, and reject a reused idempotency key."""
-    ledger = await context.get_ledger()
     if stored.first:
         return
+    ledger = await context.get_ledger()
     earlier = await ledger.get_command(row.id, stored.command_id)
     if earlier is None:
         return
-    if stored.command_id == command_id and dict(earlier.body) != body:
+    has_same_key = stored.command_id == command_id  # Otherwise the inbox has matched an open command of the same kind.
+    if has_same_key and dict(earlier.body) != body:
         raise IdempotencyConflictError(
             "The idempotency key was already used for a different request.",
             next_action="use a new key for each command",

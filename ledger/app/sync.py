@@ -196,7 +196,9 @@ class Pass:
         )
 
     async def _plan_and_apply(self, watch: Watch | None) -> SyncResult:
+        """Plan and apply the safe changes, as often as that makes progress, and then deal with the held ones."""
         while True:
+            # Only the first plan can be saved for the shortcut, because any later one follows a commit.
             plan = await self._plan(None if self._earlier_runs else watch)
             run = None
             if not plan.holds:
@@ -207,7 +209,7 @@ class Pass:
                     run = await self._commit(plan)
                 else:
                     return self._decline(plan)
-            if run is None or run.state == "applied":
+            if run is None or run.state == "applied":  # Nothing has failed, so the pass may go on.
                 run = await self._resume_approved(plan) or run
             if run is None or not self._should_plan_again(plan, run):
                 return await self._finish(plan, run)
@@ -236,6 +238,7 @@ class Pass:
             )
 
     def _get_retry_policy(self) -> RetryPolicy:
+        """Return which of the writes that have failed before the next plan leaves out."""
         if not self.options.continue_on_error:
             return RetryPolicy()
         backs_off = self._is_unattended  # Somebody at a terminal has probably just corrected the cause.
@@ -255,8 +258,10 @@ class Pass:
             return plan.needs_second_pass
         if run.state == "refused":
             return self._is_unattended and run.exit_code is ExitCode.STALE
-        is_rejected = run.state in ("failed", "interrupted") and run.failure is not None and run.failure.is_about_write
-        return is_rejected and self.options.continue_on_error
+        has_failed_write = (
+            run.state in ("failed", "interrupted") and run.failure is not None and run.failure.is_about_write
+        )
+        return has_failed_write and self.options.continue_on_error
 
     def _preview(self, review: Review) -> None:
         if self.prompts.preview is not None:
@@ -336,6 +341,7 @@ class Pass:
     async def _record(
         self, plan: Plan, safe_run: Run | None, held_run: Run | None = None, *, is_new_request: bool = False
     ) -> SyncResult:
+        """Record the pass and return its result. ``is_new_request`` says that this pass has committed ``held_run``."""
         has_committed = safe_run is not None or is_new_request
         if self.options.only:  # A partial pass says nothing about the state of the whole sync.
             await remove_old_runs(self.context, self.source.name)
@@ -351,8 +357,10 @@ class Pass:
             outcome = "duplicate"
         last_run = held_run or safe_run
         exit_code = ExitCode.DONE if last_run is None else last_run.exit_code
-        if exit_code is ExitCode.DONE and held_run is None and any(item.outcome == "held" for item in plan.selected):
-            exit_code = ExitCode.APPROVAL_MISSING  # It is left to the request of an earlier pass.
+        # An object that --only names can be held by the request of an earlier pass.
+        is_selection_held = any(item.outcome == "held" for item in plan.selected)
+        if exit_code is ExitCode.DONE and held_run is None and is_selection_held:
+            exit_code = ExitCode.APPROVAL_MISSING
         return SyncResult(
             outcome=outcome,
             plan=plan,
@@ -392,8 +400,8 @@ class Pass:
             raise  # These say nothing about the health of the sync.
         except ApplyLedgerError as error:
             is_scheduled = self.may_commit is not None
-            is_typing_error = isinstance(error, UnknownBranchError) and not is_scheduled
-            if ledger_exists(self.context.settings) and not self.options.only and not is_typing_error:
+            is_mistyped_branch = isinstance(error, UnknownBranchError) and not is_scheduled
+            if ledger_exists(self.context.settings) and not self.options.only and not is_mistyped_branch:
                 await record_failure(self.context, get_sync_target(self.source), describe_error(error))
             raise
 

@@ -165,6 +165,7 @@ async def create_token(context: Context, name: str, role: Role, *, days: float |
         raise UsageError("A token name must be 1 to 128 bytes of printable text.", next_action="choose another name")
     token = generate_token()
     seconds = None if days is None else days * 86400
+    # The database lets only its administrator create an approver, or an operator could approve their own plans.
     admin_dsn = (await context.get_dsns()).admin if role is Role.APPROVER else None
     async with AsyncExitStack() as stack:
         if admin_dsn:
@@ -177,20 +178,18 @@ async def create_token(context: Context, name: str, role: Role, *, days: float |
     return replace(token, expires_at=expires_at)
 
 
-async def revoke_token(context: Context, id_or_name: str) -> TokenInfo:
-    """Revoke a token, or raise ``NotFoundError``. A name refers to all of its active tokens."""
+async def revoke_token(context: Context, id_or_name: str) -> list[TokenInfo]:
+    """Revoke a token, or all active tokens of a name, and return them. Raise ``NotFoundError`` if there is none."""
     matches = [token for token in await list_tokens(context) if id_or_name in (token.token_id, token.name)]
     if not matches:
         # The argument is not quoted, because it may be the token itself.
         raise NotFoundError("No token has this ID or name.", next_action="list the tokens: `apply-ledger token list`")
     active = [token for token in matches if token.state == "active"]
-    *others, newest = active or matches[-1:]  # If none is active, revoke the newest match all the same.
+    selected = active or matches[-1:]  # If none is active, revoke the newest match all the same.
     ledger = await context.get_ledger()
-    for other in others:
-        await ledger.revoke_token(other.token_id)
-        context.reporter.info(f"Revoked token {other.token_id} ({other.name}).")
-    await ledger.revoke_token(newest.token_id)
-    return replace(newest, state="revoked")
+    for token in selected:
+        await ledger.revoke_token(token.token_id)
+    return [replace(token, state="revoked") for token in selected]
 
 
 async def list_tokens(context: Context) -> list[TokenInfo]:

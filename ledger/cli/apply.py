@@ -5,14 +5,17 @@ from __future__ import annotations
 import signal
 import sys
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Literal
+from typing import Annotated, Literal
 
 import typer
 
 from ledger.app.context import Context, describe_ledger
 from ledger.app.decisions import approve_plan, reject_plan
 from ledger.app.destinations import Target
+from ledger.app.dry_run import DryRunResult
+from ledger.app.dry_run import dry_run as check_plan
 from ledger.app.lookup import find_run_directory, get_replan_command, read_plan_origin
 from ledger.app.runs import WaitOptions, find_waitable_run, wait_for_run
 from ledger.app.submit import Receipt, commit_plan, resume_run, stop_run
@@ -31,15 +34,12 @@ from ledger.cli.options import (
     with_option_groups,
 )
 from ledger.cli.output import OutputFormat, print_next, print_warning, stderr, write_result
-from ledger.cli.runs import format_apply_command, show_result
+from ledger.cli.runs import format_apply_command, print_advice, print_run
 from ledger.core.errors import UsageError
 from ledger.core.exit_codes import ExitCode
 from ledger.core.text import format_count
 from ledger.events.commit import FreshnessMode, Policy, PolicyChanges
 from producers.config.loader import find_configuration
-
-if TYPE_CHECKING:
-    from ledger.app.dry_run import DryRunResult
 
 _AS_COMMITTED = "See `apply`. Default: as committed."
 _APPROVER_EPILOG = (
@@ -201,26 +201,19 @@ def apply(
     if name is not None and target.config_file is None:
         target = replace(target, config_file=_find_moved_configuration(context, saved, name))
 
-    async def compare_with_fresh_plan(app: Context) -> None:
+    async def submit(app: Context) -> int:
         if replan:
-            from ledger.app.replan import require_equivalent_plan  # Loads the planner.
+            from ledger.app.replan import require_equivalent_plan  # The planner is slow to import.
 
             await require_equivalent_plan(app, saved, target)
-
-    async def commit_and_wait(app: Context) -> int:
-        await compare_with_fresh_plan(app)
+        if dry_run:
+            result = await check_plan(app, saved, policy=policy, expected_checksum=checksum, target=target)
+            _print_dry_run(result, output)
+            return result.exit_code
         receipt = await commit_plan(app, saved, expected_checksum=checksum, reason=reason, policy=policy, target=target)
         return await _wait_and_print(app, receipt, saved, target, wait_timeout, output)
 
-    async def check(app: Context) -> int:
-        from ledger.app.dry_run import dry_run as check_plan  # Only this command needs the writer's checks.
-
-        await compare_with_fresh_plan(app)
-        result = await check_plan(app, saved, policy=policy, expected_checksum=checksum, target=target)
-        _print_dry_run(result, output)
-        return result.exit_code
-
-    return call_app(context, check if dry_run else commit_and_wait, actor=actor, traced=True)
+    return call_app(context, submit, actor=actor, traced=True)
 
 
 @with_option_groups
@@ -324,12 +317,9 @@ def reject(
 ) -> None:
     """Reject a waiting plan, or some of its changes. Later passes skip them while the source asks for them."""
 
-    async def submit(app: Context) -> Approval:
-        names = only or ()
-        return await reject_plan(
-            app, run, reason=reason, only=names, expected_checksum=expected_checksum, target=target
-        )
-
+    submit = partial(
+        reject_plan, run=run, reason=reason, only=only or (), expected_checksum=expected_checksum, target=target
+    )
     approval = call_app(context, submit, actor=actor)
     write_result(approval.model_dump(mode="json"), output, stream="approval")
     _print_rejection(approval)
@@ -340,6 +330,7 @@ def _print_rejection(approval: Approval) -> None:
     changes = format_count(len(targets), "change") if targets else "all changes"
     stderr.print(f"Rejected {changes} of run {approval.run_id}.")
     causes = {hold.cause for hold in approval.request.holds}
+    # Rejecting such renames is not a refusal of a change: it says that the rows are not the same objects.
     if "reassigned_ids" in causes:
         stderr.print(f"The next pass of {approval.request.source} matches the rows of rejected renames by key.")
     if causes != {"reassigned_ids"}:
@@ -387,9 +378,9 @@ async def _wait_and_print(
     wait = WaitOptions(timeout, stop=create_stop_event(signal.SIGINT), detach=create_stop_event(signal.SIGTERM))
     result = await wait_for_run(app, receipt, wait, target)
     write_result(result.model_dump(mode="json"), output, stream="run-summary")
-    show_result(
-        result, run, table=output is OutputFormat.TABLE, plan_command=get_replan_command(app.settings.cache_dir, run)
-    )
+    if output is OutputFormat.TABLE:
+        print_run(result)
+    print_advice(result, run, get_replan_command(app.settings.cache_dir, run))
     return result.exit_code
 
 
@@ -398,11 +389,11 @@ def _print_dry_run(result: DryRunResult, output: OutputFormat) -> None:
     if result.findings:
         stderr.print(f"Run {result.run_id} would be refused before its first write.")
         for finding in result.findings:
-            stderr.print(f"  - {finding}", markup=False)
+            stderr.print(f"  - {finding}")
         return
     stderr.print(f"Run {result.run_id} passes the writer's checks. Nothing was written.")
     if result.approval_reasons:
-        stderr.print(f"It will wait for approval, because {' and '.join(result.approval_reasons)}.", markup=False)
+        stderr.print(f"It will wait for approval, because {' and '.join(result.approval_reasons)}.")
 
 
 def _print_commit(receipt: Receipt, run: str, policy: Policy, output: OutputFormat) -> None:
@@ -414,10 +405,10 @@ def _print_commit(receipt: Receipt, run: str, policy: Policy, output: OutputForm
             state = "is committed" if receipt.first else "was already committed"
             stderr.print(f"Run {receipt.run_id} {state} (ledger position {receipt.position}).")
     is_duplicate = receipt.first is False  # It is None for a commit that was published to Kafka.
+    has_other_options = policy != Policy(allow_deletes=policy.allow_deletes)
     if receipt.served or is_duplicate:
         print_next(f"apply-ledger runs show {receipt.run_id}")
-    elif policy != Policy(allow_deletes=policy.allow_deletes):
-        # A plain `apply` would ask for another policy, or another destination.
+    elif has_other_options:  # The suggested `apply` would lack them, and so ask for another policy or destination.
         print_next("apply-ledger work")
     else:
         print_next(format_apply_command(run, receipt.plan_checksum, deletes=policy.allow_deletes))

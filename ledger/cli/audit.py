@@ -15,7 +15,7 @@ from ledger.audit.checkpoint import KeyFolder, PublicKey
 from ledger.audit.verify import VerifyReport
 from ledger.cli.invocation import call_app, get_settings
 from ledger.cli.options import MAX_LIMIT, BranchOption, OutputOption, UrlOption, allow_only
-from ledger.cli.output import OutputFormat, format_timestamp, print_line, print_next, print_warning, stderr, write_rows
+from ledger.cli.output import OutputFormat, print_line, print_next, print_warning, shorten_timestamp, stderr, write_rows
 from ledger.core.exit_codes import ExitCode
 from ledger.core.text import format_count
 from ledger.events.catalog import Checkpoint
@@ -64,7 +64,7 @@ def verify(
         print_line(f"Checked {result.subject} at {datetime.now(UTC):%Y-%m-%d %H:%M:%S} UTC.", "dim")
     else:
         documents = [report.model_dump(mode="json") for report in result.reports]
-        write_rows(documents, form=output, stream="verify", columns=())
+        write_rows(documents, output, stream="verify")
     if result.is_intact:
         return ExitCode.DONE
     print_warning("Verification failed. Keep the data as it is, stop the writers, and compare with a backup or export.")
@@ -96,7 +96,7 @@ def export(
     url: UrlOption = None,
     branch: BranchOption = None,
     output: OutputOption = OutputFormat.TABLE,
-) -> int:
+) -> None:
     """Export the events, plans and latest checkpoint of one binding.
 
     `verify --export DIR` checks the files offline. DuckDB and other Parquet tools can query them.
@@ -104,21 +104,20 @@ def export(
     manifest = call_app(context, lambda app: audit.export(app, folder, url=url, branch=branch))
     row = {"folder": str(folder), **manifest.model_dump()}
     columns = ("folder", "url", "branch", "head_position", "plans", "signed_position")
-    write_rows([row], form=output, stream="exports", columns=columns)
+    write_rows([row], output, stream="exports", columns=columns)
     if manifest.signed_position is None:
         print_warning(
             "The export has no checkpoint, so its authenticity cannot be verified. "
             "If one was published before, find out why it is missing before you publish another."
         )
     print_next(f"apply-ledger verify --export {shlex.quote(str(folder))}")
-    return ExitCode.DONE
 
 
 def rebuild(context: typer.Context, output: OutputOption = OutputFormat.TABLE) -> int:
     """Recompute all projections from the events and replace the live ones. Exit with code 1 if any differed."""
-    results = call_app(context, lambda app: audit.rebuild_projections(app))
+    results = call_app(context, audit.rebuild_projections)
     rows = [asdict(result) for result in results]
-    write_rows(rows, form=output, stream="rebuild", columns=("binding", "position", "rows", "equal"))
+    write_rows(rows, output, stream="rebuild", columns=("binding", "position", "rows", "equal"))
     differing = [result for result in results if not result.equal]
     for result in differing:
         tables = ", ".join(result.changed_tables)
@@ -135,7 +134,7 @@ def publish_checkpoints(
     branch: BranchOption = None,
     to: Annotated[Path | None, typer.Option("--to", help="Output folder. Default: the checkpoint_dir setting.")] = None,
     output: OutputOption = OutputFormat.TABLE,
-) -> int:
+) -> None:
     """Sign the head of each binding and write it to a file.
 
     Store the files where the database's owner cannot change them. Otherwise they prove nothing.
@@ -143,11 +142,10 @@ def publish_checkpoints(
     published = call_app(context, lambda app: audit.publish_checkpoints(app, to, url=url, branch=branch))
     rows = [_describe_checkpoint(item.checkpoint) | {"new": item.is_new, "file": str(item.path)} for item in published]
     columns = ("binding", "position", "new", "keys", "file")
-    write_rows(rows, form=output, stream="checkpoints", columns=columns, spare=("keys",))
+    write_rows(rows, output, stream="checkpoints", columns=columns, spare=("keys",))
     if published:
         stderr.print("Store the files where the database's owner cannot change them.")
         print_next(f"apply-ledger verify --checkpoint {shlex.quote(str(published[-1].path))}")
-    return ExitCode.DONE
 
 
 @checkpoint_commands.command("list")
@@ -157,16 +155,15 @@ def list_checkpoints(
     branch: BranchOption = None,
     limit: Annotated[int, typer.Option("--limit", min=1, max=MAX_LIMIT, help="Maximum number of checkpoints.")] = 20,
     output: OutputOption = OutputFormat.TABLE,
-) -> int:
+) -> None:
     """List published checkpoints, newest first."""
     found = call_app(context, lambda app: audit.list_checkpoints(app, url=url, branch=branch, limit=limit))
     rows = [_describe_checkpoint(checkpoint) for checkpoint in found]
     if output is OutputFormat.TABLE:
-        rows = [row | {"signed_at": format_timestamp(row["signed_at"])} for row in rows]
-    write_rows(rows, form=output, stream="checkpoints", columns=("binding", "position", "signed_at", "keys"))
+        rows = [row | {"signed_at": shorten_timestamp(row["signed_at"])} for row in rows]
+    write_rows(rows, output, stream="checkpoints", columns=("binding", "position", "signed_at", "keys"))
     if not rows:
         print_next("apply-ledger checkpoint publish")
-    return ExitCode.DONE
 
 
 def _describe_checkpoint(checkpoint: Checkpoint) -> dict[str, Any]:
@@ -180,7 +177,7 @@ def _describe_checkpoint(checkpoint: Checkpoint) -> dict[str, Any]:
 
 
 @key_commands.command("new")
-def create_key(context: typer.Context, name: KeyName, output: OutputOption = OutputFormat.TABLE) -> int:
+def create_key(context: typer.Context, name: KeyName, output: OutputOption = OutputFormat.TABLE) -> None:
     """Create a key pair.
 
     Every private key signs each checkpoint. To rotate a key, create the new one, give it to the auditors, then retire
@@ -189,11 +186,10 @@ def create_key(context: typer.Context, name: KeyName, output: OutputOption = Out
     folder = _get_key_folder(context)
     _write_keys(folder, [folder.create(name)], output)
     stderr.print(f"Give this public key to your auditors. Keep {folder.path / name}.key secret.")
-    return ExitCode.DONE
 
 
 @key_commands.command("list")
-def list_keys(context: typer.Context, output: OutputOption = OutputFormat.TABLE) -> int:
+def list_keys(context: typer.Context, output: OutputOption = OutputFormat.TABLE) -> None:
     """List the active and retired keys."""
     folder = _get_key_folder(context)
     keys = folder.list_keys()
@@ -201,7 +197,6 @@ def list_keys(context: typer.Context, output: OutputOption = OutputFormat.TABLE)
     if not keys:
         stderr.print(f"There are no keys in {folder.path}.")
         print_next("apply-ledger checkpoint key new NAME")
-    return ExitCode.DONE
 
 
 @key_commands.command("public")
@@ -210,7 +205,7 @@ def print_public_keys(
     name: Annotated[
         str | None, typer.Argument(metavar="NAME", help="The key's name. Default: all active keys.")
     ] = None,
-) -> int:
+) -> None:
     """Print public keys for use with `verify --key`."""
     folder = _get_key_folder(context)
     active_keys = [key for key in folder.list_keys() if folder.is_active(key)]
@@ -219,7 +214,6 @@ def print_public_keys(
         typer.echo(str(key))
     if not keys:
         print_next("apply-ledger checkpoint key new NAME")
-    return ExitCode.DONE
 
 
 @key_commands.command("retire")
@@ -248,4 +242,4 @@ def _get_key_folder(context: typer.Context) -> KeyFolder:
 
 def _write_keys(folder: KeyFolder, keys: list[PublicKey], output: OutputFormat) -> None:
     rows = [{"name": key.name, "signs": folder.is_active(key), "key": str(key)} for key in keys]
-    write_rows(rows, form=output, stream="keys", columns=("name", "signs", "key"))
+    write_rows(rows, output, stream="keys", columns=("name", "signs", "key"))

@@ -7,7 +7,6 @@ from collections import Counter
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import replace
-from datetime import datetime
 from typing import Annotated, Any, TypeVar
 
 import typer
@@ -30,20 +29,21 @@ from ledger.cli.options import (
 )
 from ledger.cli.output import (
     OutputFormat,
-    format_timestamp,
+    format_time,
     print_line,
+    print_table,
+    shorten_timestamp,
     stderr,
     write_document,
     write_record_line,
     write_records,
-    write_rows,
     write_stream_header,
 )
-from ledger.core.exit_codes import ExitCode
 from ledger.core.text import escape_text
 from ledger.plan.describe import escape_name, format_name, format_object, format_value
 from ledger.store.history import Node
 
+T = TypeVar("T")
 Result = TypeVar("Result", History, Blame)
 
 ObjectArgument = Annotated[
@@ -80,7 +80,7 @@ def history(
     url: UrlOption = None,
     branch: BranchOption = None,
     output: OutputOption = OutputFormat.TABLE,
-) -> int:
+) -> None:
     """Show every attempt to write one object.
 
     Old and new values come from the stored plans. The destination is not contacted.
@@ -91,7 +91,6 @@ def history(
             _print_history(item)
     else:
         _write_json(histories, output, stream="history", items="entries")
-    return ExitCode.DONE
 
 
 def blame(
@@ -101,7 +100,7 @@ def blame(
     url: UrlOption = None,
     branch: BranchOption = None,
     output: OutputOption = OutputFormat.TABLE,
-) -> int:
+) -> None:
     """Show who last set each field of one object, when and why, and which source owns it.
 
     A field is in doubt if a later write has an unknown outcome.
@@ -113,7 +112,6 @@ def blame(
             _print_blame(item)
     else:
         _write_json(blames, output, stream="blame", items="fields")
-    return ExitCode.DONE
 
 
 def _look_up(context: typer.Context, command: str, query: Callable[[Context], Awaitable[list[Result]]]) -> list[Result]:
@@ -158,8 +156,10 @@ def _print_history(item: History) -> None:
     _print_heading(item.node)
     for name in item.former_names:
         print_line(f"also known as {name}", "dim")
-    entries = item.entries[::-1]
-    _print_table([_describe_entry(entry) | {"changes": _format_changes(entry)} for entry in entries], HISTORY_COLUMNS)
+    entries = item.entries[::-1]  # Oldest first.
+    _print_object_table(
+        [_describe_entry(entry) | {"changes": _format_changes(entry)} for entry in entries], HISTORY_COLUMNS
+    )
     effective = [entry for entry in entries if entry.outcome in ("applied", "unknown")]
     if not entries:
         print_line("No run has had to write this object.")
@@ -171,7 +171,7 @@ def _print_history(item: History) -> None:
 
 def _print_blame(item: Blame) -> None:
     _print_heading(item.node)
-    _print_table([_describe_field(field) for field in item.fields], BLAME_COLUMNS)
+    _print_object_table([_describe_field(field) for field in item.fields], BLAME_COLUMNS)
     inherited = [field.field for field in item.fields if field.inherited_from is not None]
     if inherited:
         print_line(f"Inherited from the default branch: {', '.join(inherited)}")
@@ -194,18 +194,16 @@ def _print_heading(node: Node) -> None:
     print_line(heading if node.node_id is None else f"{heading}, node id {node.node_id}")
 
 
-def _print_table(rows: Sequence[Mapping[str, Any]], columns: Sequence[str]) -> None:
+def _print_object_table(rows: Sequence[Mapping[str, Any]], columns: Sequence[str]) -> None:
     optional = [name for name in OPTIONAL_COLUMNS if any(row.get(name) for row in rows)]
-    write_rows(
-        rows, form=OutputFormat.TABLE, stream="history", columns=[*columns, *optional], spare=SPARE, folded=FOLDED
-    )
+    print_table(rows, [*columns, *optional], spare=SPARE, folded=FOLDED)
 
 
 def _print_deletion(delete: HistoryEntry) -> None:
     verb = "was" if delete.outcome == "applied" else "may have been"
     cause = f" with {delete.cause.kind} '{delete.cause.name}'" if delete.cause else ""
     print_line(
-        f"This object {verb} deleted{cause} by {delete.actor} at {_format_time(delete.recorded_at)},"
+        f"This object {verb} deleted{cause} by {delete.actor} at {format_time(delete.recorded_at)},"
         f" in run {delete.run_id} of source {delete.source} (event {delete.position:,}).",
         "red",
     )
@@ -214,7 +212,7 @@ def _print_deletion(delete: HistoryEntry) -> None:
 def _print_approvals(entries: Sequence[HistoryEntry]) -> None:
     approvals = {entry.run_id: entry.approval for entry in entries if entry.approval}
     for run_id, approval in approvals.items():
-        print_line(f"Run {run_id} was approved by {approval.actor} at {_format_time(approval.at)}: {approval.reason}")
+        print_line(f"Run {run_id} was approved by {approval.actor} at {format_time(approval.at)}: {approval.reason}")
 
 
 def _print_merges(entries: Sequence[HistoryEntry]) -> None:
@@ -223,7 +221,7 @@ def _print_merges(entries: Sequence[HistoryEntry]) -> None:
         actor = f" by {merge.merged_by}" if merge.merged_by else ""
         proposal = f" through {merge.proposal_url}" if merge.proposal_url else ""
         print_line(
-            f"Run {run_id} wrote to branch {merge.branch}, which was merged{actor} at {_format_time(merge.merged_at)}"
+            f"Run {run_id} wrote to branch {merge.branch}, which was merged{actor} at {format_time(merge.merged_at)}"
             f"{proposal} (event {merge.position:,})."
         )
 
@@ -231,10 +229,10 @@ def _print_merges(entries: Sequence[HistoryEntry]) -> None:
 def _describe_entry(entry: HistoryEntry) -> dict[str, Any]:
     return {
         **dict(entry),
-        "recorded_at": _format_time(entry.recorded_at),
+        "recorded_at": format_time(entry.recorded_at),
         "outcome": "rejected" if entry.rejected else entry.outcome,
         "approver": entry.approval.actor if entry.approval else None,
-        "merged_at": _format_time(entry.merge.merged_at) if entry.merge else None,
+        "merged_at": format_time(entry.merge.merged_at) if entry.merge else None,
     }
 
 
@@ -263,14 +261,9 @@ def _format_change(name: str, change: Change) -> str:
     return f"{name}: {format_value(change.old)} → {new}"
 
 
-def _format_time(time: datetime) -> str:
-    return f"{time:%Y-%m-%dT%H:%M:%SZ}"
-
-
 # Replay
 
 
-T = TypeVar("T")
 DEFAULT_TABLE_ROWS = 50
 _STREAM_COLUMNS = {
     "events": (
@@ -327,7 +320,7 @@ def replay(
     diff: DiffOption = None,
     limit: LimitOption = None,
     output: OutputOption = OutputFormat.TABLE,
-) -> int:
+) -> None:
     """List the recorded events in order, or the object states that result from them.
 
     WHEN is an event position, or an ISO 8601 date or time (UTC by default).
@@ -357,7 +350,6 @@ def replay(
             await _write_stream("events", events, event_to_dict, limit, output)
 
     call_app(context, write)
-    return ExitCode.DONE
 
 
 def _check_replay_options(context: typer.Context) -> None:
@@ -385,7 +377,7 @@ async def _write_stream(
     emit = write_record_line if output is OutputFormat.NDJSON else records.append
     count = 0
     async with aclosing(items):
-        item = await anext(items, None)  # an invalid filter fails here, before any output
+        item = await anext(items, None)  # An invalid filter fails here, before any output.
         if output is OutputFormat.NDJSON:
             write_stream_header(stream)
         while item is not None and count != limit:
@@ -396,20 +388,19 @@ async def _write_stream(
         write_document(records)
     elif output is OutputFormat.TABLE:
         _print_records(records, stream)
-        if item is not None:
+        if item is not None:  # The limit has ended the loop.
             stderr.print(f"Showing the first {count:,}. Use --limit to see more.", style="dim")
 
 
 def _print_records(records: Sequence[Mapping[str, Any]], stream: str) -> None:
     """Print the records of the ``events``, ``state`` or ``state-diff`` stream."""
     spare = ["writer_epoch", "attempt", "ordinal", "recorded_at", "details" if stream == "events" else "run_id"]
-    if len({record["run_id"] for record in records}) == 1:
+    if len({record["run_id"] for record in records}) == 1:  # A column that is the same in every row goes first.
         spare.insert(0, "run_id")
     rows = [_build_record_row(record) for record in records]
-    folded = ("details", "fields")
     has_several_branches = len({record["branch"] for record in records}) > 1  # Each has positions of its own.
     columns = ("branch", *_STREAM_COLUMNS[stream]) if has_several_branches else _STREAM_COLUMNS[stream]
-    write_rows(rows, form=OutputFormat.TABLE, stream=stream, columns=columns, spare=spare, folded=folded)
+    print_table(rows, columns, spare=spare, folded=("details", "fields"))
     if stream != "events":
         # Show the positions that times, or positions past the head, were resolved to.
         span = "as of event {as_of:,}" if stream == "state" else "from event {from:,} to {to:,}"
@@ -418,8 +409,13 @@ def _print_records(records: Sequence[Mapping[str, Any]], stream: str) -> None:
 
 
 def _build_record_row(record: Mapping[str, Any]) -> dict[str, Any]:
-    row = {**record, "recorded_at": format_timestamp(record["recorded_at"]), "in_doubt": record.get("in_doubt") or None}
-    if "body" in record:
+    row = {
+        **record,
+        "recorded_at": shorten_timestamp(record["recorded_at"]),
+        "in_doubt": record.get("in_doubt") or None,
+    }
+    is_event = "body" in record
+    if is_event:
         row["details"] = summarize_event(record["kind"], record["body"]) or None
         return row
     row["name"] = format_name(record["identity"], kind=record["kind"])
@@ -452,7 +448,8 @@ def summarize_event(kind: str, body: object) -> str:
 
 
 def _format_values(body: Mapping[str, Any], keys: Sequence[str]) -> str:
-    return ", ".join(f"{key.removesuffix('_id')} {text}" for key in keys if (text := _get_text(body, key)))
+    texts = {key.removesuffix("_id"): _get_text(body, key) for key in keys}
+    return ", ".join(f"{label} {text}" for label, text in texts.items() if text)
 
 
 def _get_text(body: object, key: str) -> str:

@@ -26,6 +26,7 @@ from ledger.core.telemetry import configure_logging, export_spans
 T = TypeVar("T")
 
 _SERVICES = ("work", "up", "serve")
+"""The long-running commands, whose logs are structured."""
 
 
 @dataclass

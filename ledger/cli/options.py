@@ -39,7 +39,7 @@ def with_option_groups(command: Callable[..., T]) -> Callable[..., T]:
     parameters: list[inspect.Parameter] = []
     groups: dict[str, tuple[OptionGroup, list[str]]] = {}
     for parameter in inspect.signature(command, eval_str=True).parameters.values():
-        marker = getattr(parameter.annotation, "__metadata__", [None])[0]
+        marker = getattr(parameter.annotation, "__metadata__", [None])[0]  # The X of Annotated[T, X].
         if isinstance(marker, OptionGroup):
             members = inspect.signature(marker.build, eval_str=True).parameters
             groups[parameter.name] = (marker, list(members))
@@ -114,10 +114,7 @@ def allow_only(context: typer.Context, mode: str, *allowed: str) -> None:
     given = _list_given_options(context)
     extra = ", ".join(option for option in given if option not in (mode, "--output", *allowed))
     if mode in given and extra:
-        raise UsageError(
-            f"{mode} cannot be combined with {extra}.",
-            next_action=f"remove {extra}",
-        )
+        raise UsageError(f"{mode} cannot be combined with {extra}.", next_action=f"remove {extra}")
 
 
 def require_with(context: typer.Context, option: str, *required: str) -> None:
@@ -125,26 +122,23 @@ def require_with(context: typer.Context, option: str, *required: str) -> None:
     given = _list_given_options(context)
     if option in given and not any(name in given for name in required):
         alternatives = " or ".join(required)
-        raise UsageError(
-            f"{option} requires {alternatives}.",
-            next_action=f"add {alternatives}, or remove {option}",
-        )
+        raise UsageError(f"{option} requires {alternatives}.", next_action=f"add {alternatives}, or remove {option}")
 
 
 def _list_given_options(context: typer.Context) -> list[str]:
-    sources = {param.opts[0]: context.get_parameter_source(param.name or "") for param in context.command.params}
-    return [
-        name for name, source in sources.items() if name.startswith("--") and source and source.name == "COMMANDLINE"
-    ]
+    given = []
+    for parameter in context.command.params:
+        source = context.get_parameter_source(parameter.name or "")
+        is_option = parameter.opts[0].startswith("--")
+        if is_option and source is not None and source.name == "COMMANDLINE":
+            given.append(parameter.opts[0])
+    return given
 
 
 def require_terminal(subject: str, next_action: str) -> None:
     """Raise ``UsageError`` if nobody can be asked to confirm ``subject``."""
     if not sys.stdin.isatty():
-        raise UsageError(
-            f"There is no terminal in which to confirm {subject}.",
-            next_action=next_action,
-        )
+        raise UsageError(f"There is no terminal in which to confirm {subject}.", next_action=next_action)
 
 
 def ask(question: str) -> bool:
@@ -152,7 +146,7 @@ def ask(question: str) -> bool:
     # The SIGINT handler of asyncio would not interrupt the prompt.
     previous = signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
-        stderr.print(f"{question} [y/N] ", end="", markup=False)
+        stderr.print(f"{question} [y/N] ", end="")
         return sys.stdin.readline().strip().lower() in ("y", "yes")
     except KeyboardInterrupt:
         raise typer.Abort from None

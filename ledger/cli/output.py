@@ -7,8 +7,9 @@ import sys
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from datetime import UTC, datetime
 from enum import StrEnum
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from rich.cells import cell_len
 from rich.console import Console
@@ -25,13 +26,11 @@ from rich.progress import (
 from rich.table import Table
 from rich.text import Text
 
+from ledger.app.context import ProgressCallback
 from ledger.core.errors import ApplyLedgerError, ErrorGroup, Finding, format_sentence
 from ledger.core.text import escape_json, escape_text, format_rate, format_record, format_stream_header
 from ledger.plan.report import Problem
 from ledger.review.summary import format_problem
-
-if TYPE_CHECKING:
-    from ledger.app.context import ProgressCallback
 
 PIPE_WIDTH = 250
 NO_WRAP_COLUMNS = frozenset({"run", "run_id", "operation_id", "kind", "position", "state"})
@@ -59,19 +58,19 @@ def get_stdout_console() -> Console:
     return Console(highlight=False, markup=False, width=None if sys.stdout.isatty() else PIPE_WIDTH)
 
 
-def format_json(document: Mapping[str, Any] | Sequence[Any]) -> str:
-    """Return indented JSON in which terminal control characters are escaped."""
-    return escape_json(json.dumps(document, indent=2, ensure_ascii=False))
+def format_time(time: datetime | None) -> str:
+    """Return a time in UTC as ISO 8601, to the second. None becomes a question mark."""
+    return "?" if time is None else f"{time.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 
-def format_timestamp(timestamp: str | None) -> str:
+def shorten_timestamp(timestamp: str | None) -> str:
     """Shorten an ISO 8601 timestamp in UTC to whole seconds. None becomes an empty string."""
     return f"{timestamp[:19]}Z" if timestamp else ""
 
 
 def write_document(document: Mapping[str, Any] | Sequence[Any]) -> None:
-    """Write one JSON document."""
-    sys.stdout.write(format_json(document) + "\n")
+    """Write one indented JSON document, in which terminal control characters are escaped."""
+    sys.stdout.write(escape_json(json.dumps(document, indent=2, ensure_ascii=False)) + "\n")
 
 
 def write_records(records: Iterable[Mapping[str, Any]], *, stream: str) -> None:
@@ -92,7 +91,7 @@ def write_record_line(record: Mapping[str, Any]) -> None:
 
 
 def write_result(record: Mapping[str, Any], output: OutputFormat, *, stream: str) -> None:
-    """Write a single result as JSON or NDJSON. Write nothing for the table format."""
+    """Write a single result as JSON or NDJSON. Write nothing for the table format, which each command prints itself."""
     if output is OutputFormat.JSON:
         write_document(record)
     elif output is OutputFormat.NDJSON:
@@ -101,43 +100,37 @@ def write_result(record: Mapping[str, Any], output: OutputFormat, *, stream: str
 
 def write_rows(
     rows: Sequence[Mapping[str, Any]],
+    output: OutputFormat,
     *,
-    form: OutputFormat,
     stream: str,
-    columns: Sequence[str],
-    total: int | None = None,
+    columns: Sequence[str] = (),
     spare: Sequence[str] = (),
-    folded: Sequence[str] = (),
 ) -> None:
-    """Write a list of rows, and note on stderr if it is truncated.
+    """Write a list of rows. JSON and NDJSON have all keys. For a table, see :func:`print_table`."""
+    if output is OutputFormat.JSON:
+        write_document(list(rows))
+    elif output is OutputFormat.NDJSON:
+        write_records(rows, stream=stream)
+    else:
+        print_table(rows, columns, spare=spare)
+
+
+def print_table(
+    rows: Sequence[Mapping[str, Any]], columns: Sequence[str], *, spare: Sequence[str] = (), folded: Sequence[str] = ()
+) -> None:
+    """Print rows as a table that fits the terminal.
 
     Args:
         rows: One mapping per row.
-        form: The output format.
-        stream: The name of the NDJSON stream.
-        columns: The keys that a table shows. JSON and NDJSON always include all keys.
-        total: The number of rows before truncation.
+        columns: The keys to show.
         spare: Columns to drop, in this order, if the terminal is too narrow.
         folded: Columns to wrap before any column is dropped.
     """
-    if form is OutputFormat.JSON:
-        write_document(list(rows))
-    elif form is OutputFormat.NDJSON:
-        write_records(rows, stream=stream)
-    else:
-        _print_table(rows, columns, spare, folded)
-    if total is not None and total > len(rows):
-        stderr.print(f"showing {len(rows)} of {total:,}; --limit shows more", style="dim")
-
-
-def _print_table(
-    rows: Sequence[Mapping[str, Any]], columns: Sequence[str], spare: Sequence[str], folded: Sequence[str]
-) -> None:
     console = get_stdout_console()
-    widths = {
-        column: max(map(cell_len, [_get_heading(column), *(_format_cell(row.get(column)) for row in rows)]))
-        for column in columns
-    }
+    widths = {}
+    for column in columns:
+        texts = [_get_heading(column), *(_format_cell(row.get(column)) for row in rows)]
+        widths[column] = max(cell_len(text) for text in texts)
     visible = _select_columns(widths, spare, folded, console.width)
     folded_widths = _allocate_widths(widths, visible, folded, console.width)
     table = Table(box=None, pad_edge=False, header_style="bold")

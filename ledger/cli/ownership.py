@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from itertools import groupby
 from typing import Annotated
 
@@ -23,7 +23,7 @@ from ledger.cli.options import (
     ask,
     require_terminal,
 )
-from ledger.cli.output import OutputFormat, print_line, stderr, write_result, write_rows
+from ledger.cli.output import OutputFormat, print_line, print_table, stderr, write_result, write_rows
 from ledger.core.exit_codes import ExitCode
 from ledger.plan.describe import format_object, format_value
 
@@ -113,14 +113,22 @@ def conflicts(
     url: UrlOption = None,
     branch: BranchOption = None,
     output: OutputOption = OutputFormat.TABLE,
-) -> int:
+) -> None:
     """List the fields on which a source disagrees with the owner, as of the last applied runs.
 
     The destination is not contacted.
     """
     found = call_app(context, lambda app: find_conflicts(app, url=url, branch=branch, resolved=resolved))
-    write_conflicts(found, output)
-    return ExitCode.DONE
+    if output is not OutputFormat.TABLE:
+        write_rows([item.model_dump() for item in found], output, stream="conflicts")
+        return
+    for destination, group in groupby(found, lambda item: f"{item.url} [{item.branch}]"):
+        print_line(destination)
+        print_table([_build_row(item, "owner_value", "value") for item in group], _CONFLICT_COLUMNS, folded=_FOLDED)
+    if any(item.status == "open" for item in found):
+        stderr.print("To resolve one, correct a source, set [destination.precedence], or plan with --force-conflicts.")
+    else:
+        stderr.print("There are no open conflicts.")
 
 
 def drift(
@@ -130,38 +138,18 @@ def drift(
     branch: BranchOption = None,
     config_file: MovedConfigOption = None,
     output: OutputOption = OutputFormat.TABLE,
-) -> int:
+) -> None:
     """Read the destination and list what differs from the values that the ledger last wrote.
 
     The list includes deleted objects, and fields that are not converging because every run writes them again.
     """
     found = call_app(context, lambda app: check_drift(app, Target(url, branch, config_file), kind=kind))
-    write_drift(found, output)
-    return ExitCode.DONE
-
-
-def write_conflicts(conflicts: Sequence[ConflictView], output: OutputFormat) -> None:
-    """Write conflicts. The table format has one table per destination."""
     if output is not OutputFormat.TABLE:
-        write_rows([item.model_dump() for item in conflicts], form=output, stream="conflicts", columns=())
-        return
-    for (url, branch), group in groupby(conflicts, lambda item: (item.url, item.branch)):
-        print_line(f"{url} [{branch}]")
-        rows = [_build_row(item, "owner_value", "value") for item in group]
-        write_rows(rows, form=output, stream="conflicts", columns=_CONFLICT_COLUMNS, folded=_FOLDED)
-    if any(item.status == "open" for item in conflicts):
-        stderr.print("To resolve one, correct a source, set [destination.precedence], or plan with --force-conflicts.")
-    else:
-        stderr.print("There are no open conflicts.")
-
-
-def write_drift(drift: Sequence[DriftView], output: OutputFormat) -> None:
-    """Write the drift of one destination."""
-    if output is not OutputFormat.TABLE:
-        write_rows([item.model_dump() for item in drift], form=output, stream="drift", columns=())
-    elif drift:
-        rows = [_build_row(item, "written", "current") if item.field else _build_row(item) for item in drift]
-        write_rows(rows, form=output, stream="drift", columns=_DRIFT_COLUMNS, spare=("run_id",), folded=_FOLDED)
+        write_rows([item.model_dump() for item in found], output, stream="drift")
+    elif found:
+        # An entry without a field is a deleted object, which has no values to show.
+        rows = [_build_row(item, "written", "current") if item.field else _build_row(item) for item in found]
+        print_table(rows, _DRIFT_COLUMNS, spare=("run_id",), folded=_FOLDED)
     else:
         stderr.print("There is no drift.")
 

@@ -23,6 +23,7 @@ from ledger.cli.options import (
     OutputOption,
     RunArgument,
     UrlOption,
+    allow_only,
     build_unused_option_error,
     with_option_groups,
 )
@@ -193,8 +194,7 @@ def plan(
 ) -> int:
     """Compare a source with its destination and save the changes as a plan. The destination is only read."""
     if from_plan is not None:
-        if flags != PlanFlags() or detailed_exitcode:
-            raise UsageError("--from-plan does not make a plan.", next_action="omit the options for planning")
+        allow_only(context, "--from-plan", "--name", "--detail")
         run = f"{selection.name}/{from_plan}" if selection.name else from_plan
         return show(context, run, detail=detail, output=output.value)
     from ledger.app.planning import create_plan  # The planner is slow to import, and `show` does not need it.

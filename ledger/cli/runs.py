@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from datetime import UTC, datetime
 from typing import Annotated, Any
 
 import typer
@@ -18,9 +17,11 @@ from ledger.cli.invocation import call_app, get_settings
 from ledger.cli.options import MAX_LIMIT, OutputOption, RunArgument
 from ledger.cli.output import (
     OutputFormat,
+    format_time,
     get_stdout_console,
     print_findings,
     print_next,
+    print_table,
     stderr,
     write_result,
     write_rows,
@@ -30,7 +31,7 @@ from ledger.projections.run import Run
 from ledger.proposals import BRANCH_PREFIX
 
 COLUMNS = ("title", "state", "destination", "planned", "applied", "skipped", "queued", "committed_at", "run")
-OPTIONAL_COLUMNS = ("committed_at", "skipped", "destination", "planned", "applied")
+SPARE_COLUMNS = ("committed_at", "skipped", "destination", "planned", "applied")
 """Dropped in this order on a narrow terminal. The time goes first, because run IDs start with a timestamp."""
 
 STATUS_STYLES = {
@@ -79,10 +80,11 @@ def show_runs(
     latest, total, bindings = call_app(context, load)
     if output is OutputFormat.TABLE:
         stderr.print(describe_ledger(get_settings(context)), style="dim")
-        _print_run_table(latest, total, bindings)
+        _print_run_table(latest, bindings)
     else:
-        rows = [run.model_dump(mode="json") for run in latest]
-        write_rows(rows, form=output, stream="runs", columns=(), total=total)
+        write_rows([run.model_dump(mode="json") for run in latest], output, stream="runs")
+    if total > len(latest):
+        stderr.print(f"showing {len(latest)} of {total:,}; --limit shows more", style="dim")
     if not latest:
         stderr.print("Nothing has been committed to this ledger yet.")
         print_next("apply-ledger plan --config-file FILE")
@@ -94,30 +96,32 @@ def show_run(context: typer.Context, run: RunArgument, output: OutputOption = Ou
     result = call_app(context, lambda app: get_run(app, run))
     write_result(result.model_dump(mode="json"), output, stream="run-summary")
     if output is OutputFormat.TABLE:
-        show_result(result, run, table=True, plan_command=get_replan_command(get_settings(context).cache_dir, run))
+        print_run(result)
+        print_advice(result, run, get_replan_command(get_settings(context).cache_dir, run))
 
 
-def _print_run_table(latest: Sequence[Run], total: int, bindings: Sequence[BindingView]) -> None:
+def _print_run_table(latest: Sequence[Run], bindings: Sequence[BindingView]) -> None:
+    # The branch of a proposal is not a destination that anybody has chosen.
     bindings = [binding for binding in bindings if not binding.branch.startswith(BRANCH_PREFIX)]
     for binding in bindings:
-        stderr.print(format_binding(binding))
+        stderr.print(_format_binding(binding))
     rows = [_build_table_row(run) for run in latest]
     columns = list(COLUMNS)
     if len(bindings) <= 1:
         columns.remove("destination")
     if not any(row["queued"] for row in rows):
         columns.remove("queued")
-    write_rows(rows, form=OutputFormat.TABLE, stream="runs", columns=columns, total=total, spare=OPTIONAL_COLUMNS)
+    print_table(rows, columns, spare=SPARE_COLUMNS)
     for run in latest:
         if run.state == "waiting":
-            stderr.print(f"Waiting for approval: {run.review_url}", markup=False, soft_wrap=True)
+            stderr.print(f"Waiting for approval: {run.review_url}")
         if run.proposal is not None and run.proposal.is_open:
-            stderr.print(f"Waiting for a merge: {run.proposal.url}", markup=False, soft_wrap=True)
+            stderr.print(f"Waiting for a merge: {run.proposal.url}")
 
 
 def _build_table_row(run: Run) -> dict[str, Any]:
     row = run.model_dump(mode="json", include=set(COLUMNS))
-    return row | {"state": run.status, "queued": _format_queued(run), "committed_at": _format_time(run.committed_at)}
+    return row | {"state": run.status, "queued": _format_queued(run), "committed_at": format_time(run.committed_at)}
 
 
 def _format_queued(run: Run) -> str:
@@ -160,7 +164,7 @@ def _format_positions(run: Run) -> str:
 
 def _format_activity(run: Run) -> Iterator[Text]:
     if run.running and run.writer is not None:
-        line = f"  writer: {shorten_text(run.writer.host or '?')}, since {_format_time(run.writer.since)}"
+        line = f"  writer: {shorten_text(run.writer.host or '?')}, since {format_time(run.writer.since)}"
         if run.progress is not None:
             line += f" · {format_rate(run.progress.operations_per_second)}/s,"
             line += f" about {run.progress.remaining_seconds:,} s to go"
@@ -182,9 +186,10 @@ def _format_timeline(run: Run) -> Iterator[Text]:
     yield from _format_omitted(len(run.timeline))
     width = max((len(f"{step.position:,}") for step in steps), default=0)
     for step in steps:
-        details = ", ".join(text for text in (step.detail, step.actor and f"by {step.actor}") if text)
+        actor = f"by {step.actor}" if step.actor else ""
+        details = ", ".join(text for text in (step.detail, actor) if text)
         details += f": {step.reason}" if step.reason else ""
-        line = f"  {step.name:<11}  {_format_time(step.at)}  event {step.position:>{width},}  {details}"
+        line = f"  {step.name:<11}  {format_time(step.at)}  event {step.position:>{width},}  {details}"
         yield Text(shorten_text(line).rstrip())
 
 
@@ -202,12 +207,11 @@ def _format_problems(run: Run) -> Iterator[Text]:
     # The lines above have already described a failed operation that had only one attempt.
     operations = [item for item in run.attempts if len(item.attempts) > 1 or item.operation_id != run.failed_operation]
     for operation in operations[:MAX_ITEMS]:
-        attempts = ", ".join(
-            f"attempt {attempt.attempt} {attempt.outcome}"
-            f" ({attempt.error + ', ' if attempt.error else ''}event {attempt.position:,})"
-            for attempt in operation.attempts
-        )
-        yield Text(shorten_text(f"  operation {operation.ordinal:,} ({operation.operation_id}): {attempts}"))
+        attempts = []
+        for attempt in operation.attempts:
+            error = f"{attempt.error}, " if attempt.error else ""
+            attempts.append(f"attempt {attempt.attempt} {attempt.outcome} ({error}event {attempt.position:,})")
+        yield Text(shorten_text(f"  operation {operation.ordinal:,} ({operation.operation_id}): {', '.join(attempts)}"))
     yield from _format_omitted(len(operations))
     if run.skipped:
         deletes = "delete was" if run.skipped == 1 else "deletes were"
@@ -219,21 +223,14 @@ def _format_omitted(total: int) -> Iterator[Text]:
         yield Text(f"  … {total - MAX_ITEMS:,} more; see --output json", style="dim")
 
 
-def _format_time(value: datetime | None) -> str:
-    return "?" if value is None else f"{value.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}"
-
-
-def show_result(run: Run, name: str, *, table: bool, plan_command: str) -> None:
+def print_advice(run: Run, name: str, plan_command: str) -> None:
     """Print a run's findings and the suggested next commands to stderr.
 
     Args:
         run: The run.
         name: The name of the run in the suggested commands.
-        table: Also print the run itself to stdout.
         plan_command: The command that creates a new plan from the same source.
     """
-    if table:
-        print_run(run)
     if run.status == "deferred":
         stderr.print(f"{run.message}\nThis run stays approved. The first pass after that one has ended proposes it.")
         print_next(f"apply-ledger resume {name}   (to propose it then without a pass)")
@@ -242,7 +239,7 @@ def show_result(run: Run, name: str, *, table: bool, plan_command: str) -> None:
     if run.truncation is not None:
         stderr.print(f"These are the first {len(run.findings)} of {run.truncation.total} problems.")
     if run.already_finished and run.state == "applied":
-        stderr.print(f"This run was already applied at {_format_time(run.ended_at)}; nothing was sent again.")
+        stderr.print(f"This run was already applied at {format_time(run.ended_at)}; nothing was sent again.")
     if run.already_finished and run.state == "refused":
         stderr.print("This is the result of the earlier commit. Use `resume` to check the plan again.")
     for command in suggest_commands(run, name, plan_command):
@@ -304,7 +301,7 @@ def _suggest_recovery(run: Run, name: str, plan_command: str) -> list[str]:
     ]
 
 
-def format_binding(binding: BindingView) -> Text:
+def _format_binding(binding: BindingView) -> Text:
     """Return one line with a binding's event count, writer, in-flight operation and open commands."""
     writer, marker = binding.writer, binding.in_flight
     parts = [f"{binding.head_position:,} events"]

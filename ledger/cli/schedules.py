@@ -19,11 +19,13 @@ from ledger.cli.output import (
     get_stdout_console,
     print_line,
     print_problem,
+    print_table,
     print_warning,
     write_result,
     write_rows,
 )
 from ledger.core.text import format_count
+from ledger.store.syncs import SyncStatus
 
 if TYPE_CHECKING:
     from typer._click import Command, Context
@@ -56,16 +58,16 @@ def register(app: typer.Typer) -> None:
 @syncs.command("list")
 def list_syncs(context: typer.Context, output: OutputOption = OutputFormat.TABLE) -> None:
     """Show the state of each sync."""
-    if context.invoked_subcommand is not None:
-        context.default_map = {"show": {"output": output}}  # The option may come before the name.
+    if context.invoked_subcommand is not None:  # This call is the group's. Pass on an --output that came first.
+        context.default_map = {"show": {"output": output}, "list": {"output": output}}
         return
     settings = get_settings(context)
     _require_schedule_or_ledger(settings)
     statuses = call_app(context, schedules.list_syncs)
     if output is not OutputFormat.TABLE:
-        write_rows([status.model_dump(mode="json") for status in statuses], form=output, stream="syncs", columns=())
+        write_rows([status.model_dump(mode="json") for status in statuses], output, stream="syncs")
         return
-    _print_table(statuses)
+    _print_statuses(statuses)
     for status in statuses:
         notes = _list_notes(settings, status)
         if status.problems:
@@ -85,7 +87,7 @@ def show(context: typer.Context, name: NameArgument, output: OutputOption = Outp
     write_result(status.model_dump(mode="json"), output, stream="syncs")
     if output is not OutputFormat.TABLE:
         return
-    _print_table([status])
+    _print_statuses([status])
     for note in _list_notes(settings, status):
         print_line(note)
     for problem in status.problems:
@@ -98,17 +100,16 @@ def _require_schedule_or_ledger(settings: Settings) -> None:
         require_ledger(settings)
 
 
-def _print_table(statuses: Sequence[schedules.SyncStatus]) -> None:
+def _print_statuses(statuses: Sequence[SyncStatus]) -> None:
     rows = [{column: _format_value(getattr(status, column)) for column in COLUMNS} for status in statuses]
-    spare = ("url", "schedule", "branch", "next_pass")
-    write_rows(rows, form=OutputFormat.TABLE, stream="syncs", columns=COLUMNS, spare=spare)
+    print_table(rows, COLUMNS, spare=("url", "schedule", "branch", "next_pass"))
 
 
 def _format_value(value: object) -> object:
     return f"{value:%Y-%m-%dT%H:%MZ}" if isinstance(value, datetime) else value
 
 
-def _list_notes(settings: Settings, status: schedules.SyncStatus) -> list[str]:
+def _list_notes(settings: Settings, status: SyncStatus) -> list[str]:
     notes = []
     if status.paused:
         notes.append(f"Paused by {status.paused_by}. {status.pause_reason}")

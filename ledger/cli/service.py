@@ -18,20 +18,26 @@ import typer
 from ledger.app import database, tokens
 from ledger.app.context import Context, get_embedded_server
 from ledger.app.tokens import Role
-from ledger.cli.invocation import call_app, create_stop_event, get_settings
+from ledger.cli.invocation import call_app, create_stop_event
 from ledger.cli.options import OutputOption
-from ledger.cli.output import OutputFormat, print_next, print_warning, stderr, write_document, write_records, write_rows
+from ledger.cli.output import (
+    OutputFormat,
+    print_next,
+    print_warning,
+    stderr,
+    write_result,
+    write_rows,
+)
 from ledger.core.errors import UsageError
-from ledger.core.exit_codes import ExitCode
 
 if TYPE_CHECKING:
     from ledger.core.http_server import Certificate
 
-PortOption = Annotated[
+MetricsPortOption = Annotated[
     int | None,
     typer.Option("--metrics-port", min=0, max=65535, help="Port for /metrics, /healthz and /readyz. 0 picks one."),
 ]
-HostOption = Annotated[str, typer.Option("--metrics-host", help="Address for --metrics-port.")]
+MetricsHostOption = Annotated[str, typer.Option("--metrics-host", help="Address for --metrics-port.")]
 
 DEFAULT_PORT = 8400
 MAX_TOKEN_DAYS = 3650
@@ -65,24 +71,17 @@ def work(
     schedules: Annotated[
         bool, typer.Option("--schedules/--no-schedules", help="Run the scheduled syncs and remove old runs.")
     ] = True,
-    metrics_port: PortOption = None,
-    metrics_host: HostOption = "127.0.0.1",
+    metrics_port: MetricsPortOption = None,
+    metrics_host: MetricsHostOption = "127.0.0.1",
 ) -> None:
     """Run scheduled syncs and apply committed plans until SIGTERM.
 
     Any number of workers may run on any hosts. They share the destinations, each of which has one writer at a time.
     """
+    from ledger.app.service import ServiceOptions, run_service
 
-    async def run(app: Context) -> None:
-        from ledger.app.schedules import Scheduler
-        from ledger.app.service import ServiceOptions, run_service
-
-        scheduler = Scheduler(app)
-        tasks = scheduler.build_components() if schedules else {}
-        options = ServiceOptions(writers, intake, relay, metrics_port, metrics_host, tasks)
-        await run_service(app, options, create_stop_event())
-
-    call_app(context, run, traced=True)
+    options = ServiceOptions(writers, intake, relay, schedules, metrics_port, metrics_host)
+    call_app(context, lambda app: run_service(app, options, create_stop_event()), traced=True)
     stderr.print("The service has stopped; open runs are left for the next writer.")
 
 
@@ -91,34 +90,28 @@ def up(
     host: Annotated[str, typer.Option("--host", help="Address of the dashboard.")] = "127.0.0.1",
     port: Annotated[int, typer.Option("--port", min=0, max=65535, help="Port; 0 selects a free one.")] = DEFAULT_PORT,
     local: Annotated[bool, typer.Option("--local", help="Disable the login. Requires a loopback host.")] = False,
-    metrics_port: PortOption = None,
-    metrics_host: HostOption = "127.0.0.1",
+    metrics_port: MetricsPortOption = None,
+    metrics_host: MetricsHostOption = "127.0.0.1",
 ) -> None:
     """Run the database, a worker and the dashboard until Ctrl-C."""
-    from ledger.app.schedules import Scheduler
     from ledger.app.service import ServiceOptions, run_service
     from ledger.core.http_server import get_listener_url, listen
 
     async def run(app: Context, listener: socket.socket) -> None:
+        if "dashboard_url" not in app.settings.model_fields_set:  # Links to reviews then lead to this dashboard.
+            app.settings = app.settings.model_copy(update={"dashboard_url": get_listener_url(listener)})
         stop = create_stop_event()
-        dashboard = partial(run_server, app, listener, local=local)
+        dashboard = partial(_run_server, app, listener, local=local)
         async with database.stop_if_started(app):
             if not app.settings.destination and not app.settings.sync:
                 print_warning("No destination is declared, so only the dashboard runs.")
                 print_next("add a [[destination]] and a [[sync]] to apply-ledger.toml")
                 await dashboard(stop)
                 return
-            scheduler = Scheduler(app)
-            components = dict(scheduler.build_components())
-            components["dashboard"] = dashboard
-            options = ServiceOptions(metrics_port=metrics_port, metrics_host=metrics_host, tasks=components)
+            options = ServiceOptions(metrics_port=metrics_port, metrics_host=metrics_host, dashboard=dashboard)
             await run_service(app, options, stop)
 
     with listen(host, port, local=local) as listener:
-        settings = get_settings(context)
-        if "dashboard_url" not in settings.model_fields_set:
-            # Links to reviews lead to this dashboard. ``call_app`` takes its settings from ``context.obj``.
-            context.obj.settings = settings.model_copy(update={"dashboard_url": get_listener_url(listener)})
         call_app(context, lambda app: run(app, listener), traced=True)
     stderr.print("Stopped. Open runs continue at the next start.")
 
@@ -203,7 +196,7 @@ def serve(
         Path | None, typer.Option("--tls-certificate", help="PEM file with the certificate chain.")
     ] = None,
     key: Annotated[Path | None, typer.Option("--tls-key", help="PEM file with the private key.")] = None,
-) -> int:
+) -> None:
     """Serve the dashboard and the HTTP API until interrupted. Requests need a token unless --local is given.
 
     The server queues commands but does not execute them. Run `work` for that.
@@ -213,14 +206,13 @@ def serve(
     if (certificate is None) != (key is None):
         raise UsageError("--tls-certificate and --tls-key must be used together.", next_action="pass both files")
     tls = Certificate(certificate, key) if certificate and key else None
-    run = partial(run_server, local=local, read_only=read_only, tls=tls)
+    run = partial(_run_server, local=local, read_only=read_only, tls=tls)
     with listen(host, port, local=local) as listener:
         call_app(context, lambda app: run(app, listener, create_stop_event()), traced=True)
     stderr.print("Server stopped.")
-    return ExitCode.DONE
 
 
-async def run_server(
+async def _run_server(
     app: Context,
     listener: socket.socket,
     stop: asyncio.Event,
@@ -230,15 +222,13 @@ async def run_server(
     tls: Certificate | None = None,
 ) -> None:
     """Print the address and how to log in, then serve the dashboard and the API until ``stop`` is set."""
-    # Imported here so that the token commands do not load the web framework.
     from ledger.core.http_server import get_listener_url, is_loopback, serve_until
-    from ledger.web.application import Connections, open_app
+    from ledger.web.application import open_app
 
     settings = app.settings
     reporter = app.reporter
     dsns = await app.get_dsns()
-    connections = Connections(reader=dsns.reader, writer=dsns.writer)
-    async with open_app(connections, settings, commands=None if read_only else app, local=local) as web_app:
+    async with open_app(dsns, settings, commands=None if read_only else app, local=local) as web_app:
         url = get_listener_url(listener, tls=tls is not None)
         stderr.print(f"API: {url}/api/v1")
         stderr.print(f"Dashboard: {url}/")
@@ -273,7 +263,7 @@ def create_token(
         typer.Option("--expires-in", min=0.001, max=MAX_TOKEN_DAYS, help="Days until it expires; default: never."),
     ] = None,
     output: OutputOption = OutputFormat.TABLE,
-) -> int:
+) -> None:
     """Create a token for the HTTP API and print it. Only its digest is stored."""
     token = call_app(context, lambda app: tokens.create_token(app, name, role, days=days))
     expires_at = _format_value(token.expires_at)
@@ -284,39 +274,31 @@ def create_token(
         "role": role.value,
         "expires_at": expires_at,
     }
-    if output is OutputFormat.JSON:
-        write_document(record)
-    elif output is OutputFormat.NDJSON:
-        write_records([record], stream="token")
-    else:
+    write_result(record, output, stream="token")
+    if output is OutputFormat.TABLE:
         typer.echo(token.text)
         stderr.print(f"Created {role.value} token {token.token_id} for {name}, valid until {expires_at or 'revoked'}.")
         stderr.print("Store it securely. It cannot be shown again.", style="yellow")
-    return ExitCode.DONE
 
 
 @token_commands.command("list", short_help="List tokens.")
-def list_tokens(context: typer.Context, output: OutputOption = OutputFormat.TABLE) -> int:
+def list_tokens(context: typer.Context, output: OutputOption = OutputFormat.TABLE) -> None:
     """List tokens, including revoked and expired ones. Their secrets are not stored and cannot be shown."""
-    stored = call_app(context, lambda app: tokens.list_tokens(app))
+    stored = call_app(context, tokens.list_tokens)
     rows = [{name: _format_value(value) for name, value in asdict(token).items()} for token in stored]
-    write_rows(
-        rows, form=output, stream="tokens", columns=TOKEN_COLUMNS, total=len(rows), spare=("created_by", "created_at")
-    )
+    write_rows(rows, output, stream="tokens", columns=TOKEN_COLUMNS, spare=("created_by", "created_at"))
     if not rows:
         stderr.print("There are no tokens.")
         print_next("apply-ledger token create NAME --role reader")
-    return ExitCode.DONE
 
 
 @token_commands.command("revoke", short_help="Revoke a token.")
 def revoke_token(
     context: typer.Context, id_or_name: Annotated[str, typer.Argument(help="The token's ID or name.", metavar="TOKEN")]
-) -> int:
+) -> None:
     """Revoke a token immediately. It stays in the list, because events refer to it."""
-    token = call_app(context, lambda app: tokens.revoke_token(app, id_or_name))
-    stderr.print(f"Revoked token {token.token_id} ({token.name}).")
-    return ExitCode.DONE
+    for token in call_app(context, lambda app: tokens.revoke_token(app, id_or_name)):
+        stderr.print(f"Revoked token {token.token_id} ({token.name}).")
 
 
 def _format_value(value: object) -> object:

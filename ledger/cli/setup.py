@@ -142,7 +142,7 @@ def doctor(context: typer.Context, selection: SourceOptions, output: OutputOptio
             f"{counts['ok']} ok, {format_count(counts['warning'], 'warning')}, {counts['failed']} failed", "bold"
         )
     else:
-        write_rows([result.model_dump() for result in results], form=output, stream="doctor", columns=())
+        write_rows([result.model_dump() for result in results], output, stream="doctor")
     return ExitCode.ERROR if counts["failed"] else ExitCode.DONE
 
 

@@ -36,7 +36,7 @@ from ledger.cli.output import (
     write_result,
 )
 from ledger.cli.plan import DetailOption, PlanningOptions, SourceOptions, print_summary
-from ledger.cli.runs import print_run, show_result
+from ledger.cli.runs import print_advice, print_run
 from ledger.events.commit import Delivery, Policy
 from ledger.projections.run import Run
 from ledger.proposals import Backlog
@@ -137,6 +137,7 @@ class _Dialogue:
         """Print the runs of a pass, its problems and what to do next."""
         plan, is_table = result.plan, self._output is OutputFormat.TABLE
         write_result(result.model_dump(mode="json"), self._output, stream="sync")
+        # The same run can be in several of these fields, and is printed once.
         runs = {run.run_id: run for run in (*result.earlier_runs, result.run, result.held_run) if run is not None}
         if is_table:
             for run in runs.values():
@@ -167,11 +168,8 @@ class _Dialogue:
             stderr.print(f"Run {run.run_id} already has the held changes, so they were not committed again.")
             if run.planned > plan.parts[-1].operations_count:
                 print_warning(f"It also has other changes. Before approving it, see `apply-ledger show {run.run_id}`.")
-        # A run is named ``<sync-name>/<run-id>``. That of the held changes has the plan's sync, but another id.
-        sync_prefix = plan.run.removesuffix(plan.run_id)
-        name = sync_prefix + run.run_id
-        plan_command = get_replan_command(self._settings.cache_dir, plan.run)
-        show_result(run, name, table=False, plan_command=plan_command)  # ``print_result`` has printed the run itself.
+        sync_name = plan.run_dir.parent.name
+        print_advice(run, f"{sync_name}/{run.run_id}", get_replan_command(self._settings.cache_dir, plan.run))
         if run.failure is not None and run.failure.is_about_write and plan.is_repeatable:
             stderr.print("With --continue-on-error, `sync` leaves out such a write and applies the rest.")
 

@@ -62,6 +62,10 @@ class FieldChange:
     observed: Any
     desired: Any
 
+    def mask_values(self) -> Any:
+        """Return the values that are recorded, with secrets masked (G12)."""
+        return mask_value(self.field, [value for value in (self.observed, self.desired) if value is not NOT_RECORDED])
+
     @property
     def is_to_namesake(self) -> bool:
         """Whether a link moves to the object that takes over the name of its peer, so that both values look alike."""
@@ -127,8 +131,10 @@ def get_other_sent_fields(resource: Resource) -> dict[str, Any]:
 
 
 def _is_cleared(resource: Resource, name: str) -> bool:
-    references = (reference for item in resource.writes for reference in item.relationships or ())
-    return any(reference.field == name and reference.is_clear for reference in references)
+    for write in resource.writes:
+        if any(reference.field == name and reference.is_clear for reference in write.relationships or ()):
+            return True
+    return False
 
 
 def format_change(resource: Resource, change: FieldChange) -> ChangeText:
@@ -207,10 +213,10 @@ def _format_text_diff(observed: Any, desired: Any) -> ChangeText:
     if max(len(old), len(new)) > MAX_COMPARED_LINES:
         return ChangeText(f"differs ({size}; too many to compare here, --output json shows all)")
     delta = list(difflib.unified_diff(old, new, lineterm="", n=1))[2:]  # The first two lines would name files.
-    excerpt = [
-        f"{line[0]} {shorten_text(line[1:], MAX_LINE)}" if line[:2] != "@@" else line
-        for line in delta[:MAX_EXCERPT_LINES]
-    ]
+    excerpt = []
+    for line in delta[:MAX_EXCERPT_LINES]:
+        sign, text = line[0], line[1:]
+        excerpt.append(line if sign == "@" else f"{sign} {shorten_text(text, MAX_LINE)}")
     return ChangeText(f"differs ({size})", (*excerpt, *_format_omitted(len(delta) - len(excerpt))))
 
 
@@ -298,18 +304,13 @@ def group_changes(resources: Iterable[Resource]) -> list[ChangeGroup]:
 
 
 def _count_equal_changes(changes: list[tuple[Resource, FieldChange]]) -> list[tuple[ChangeText, int]]:
-    keys = [_encode_change(change) for _, change in changes]
+    """Return the text and the number of each distinct change of one field."""
+    # Masked values are compared, or the groups would reveal which secrets are equal (G12).
+    keys = [canonical_json_bytes(change.mask_values()) for _, change in changes]
     examples = dict(zip(keys, changes, strict=True))
     counts = Counter(keys)
-    shared = {key: count for key, count in counts.items() if count > 1}
-    unshared = len(counts) - len(shared)
-    if unshared <= 1:
+    single_count = sum(count == 1 for count in counts.values())
+    if single_count <= 1:
         return [(format_change(*examples[key]), count) for key, count in counts.items()]
-    texts = [(format_change(*examples[key]), count) for key, count in shared.items()]
-    return [*texts, (_VARIOUS_VALUES, unshared)]
-
-
-def _encode_change(change: FieldChange) -> bytes:
-    """Return a key that equal changes share. Secrets are masked, or groups would reveal which are equal (G12)."""
-    values = [value for value in (change.observed, change.desired) if value is not NOT_RECORDED]
-    return canonical_json_bytes(mask_value(change.field, values))
+    repeated = [(format_change(*examples[key]), count) for key, count in counts.items() if count > 1]
+    return [*repeated, (_VARIOUS_VALUES, single_count)]

@@ -105,15 +105,15 @@ class PlanOrigin:
         if self.source_read is not None:
             header["source read"] = sanitize_message(self.source_read)
         if self.overrides:
-            header["overrides"] = ", ".join(f"{name}={value}" for name, value in self._mask_overrides().items())
+            header["overrides"] = ", ".join(f"{name}={value}" for name, value in self.mask_overrides().items())
         return header | read
 
-    def record(self) -> dict[str, Any]:
+    def to_dict(self) -> dict[str, Any]:
         """Return the origin as plain JSON values."""
         return {
             "configuration": self.configuration or self.document,
             "location": None if self.location is None else sanitize_message(self.location),
-            "source_settings": self._mask_overrides(),
+            "source_settings": self.mask_overrides(),
             "source_rows": {
                 name: {"read": count.read, "left_out": count.left_out} for name, count in self.rows.items()
             },
@@ -121,7 +121,7 @@ class PlanOrigin:
             "warnings": [sanitize_message(warning) for warning in self.warnings],
         }
 
-    def _mask_overrides(self) -> dict[str, str]:
+    def mask_overrides(self) -> dict[str, str]:
         """Return the overrides with secrets masked, because ``run.json`` is untrusted (G12)."""
         return {
             escape_name(name): SENSITIVE if is_secret_name(name) else sanitize_message(value)

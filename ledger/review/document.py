@@ -37,7 +37,7 @@ def build_review_document(
         "document": DOCUMENT,
         "version": DOCUMENT_VERSION,
         "plan": _build_header(saved),
-        "origin": None if origin is None else origin.record(),
+        "origin": None if origin is None else origin.to_dict(),
         "counts": summary.counts,
         "coverage_recorded": summary.coverage_recorded,
         "delete_operations_computed": summary.delete_operations_computed,

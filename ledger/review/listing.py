@@ -83,8 +83,8 @@ class ChangeList:
         counts: dict[str, Counter[Category]] = defaultdict(Counter)
         for resource in self._resources:
             counts[resource.kind].update(_get_categories(resource))
-            for dependant in resource.cascade[1:]:
-                counts[dependant.kind]["delete"] += 1
+            for removed in resource.cascade[1:]:  # The first is the resource itself.
+                counts[removed.kind]["delete"] += 1
         return counts
 
     @cached_property
@@ -108,6 +108,8 @@ class ChangeList:
         """Return a resource in the form in which it is displayed."""
         operations = [resource.operation, *resource.steps] if resource.operation else []
         also_sent = get_other_sent_fields(resource)
+        # In a held plan, a write without a cause of its own is there because it needs another one.
+        is_dependant = self._is_held and resource.target is not None and resource.hold is None
         return Change(
             action=_get_action(resource),
             kind=resource.kind,
@@ -116,7 +118,7 @@ class ChangeList:
             node_id=resource.destination_id,
             ordinals=[self._ordinals[operation.operation_id] for operation in operations],
             target=resource.target,
-            hold=resource.hold or ("dependant" if self._is_held and resource.target else None),
+            hold="dependant" if is_dependant else resource.hold,
             is_branch_agnostic=resource.is_branch_agnostic,
             reason=resource.reason,
             fields=_list_removed_fields(resource) if resource.action == "remove" else _list_changed_fields(resource),
@@ -151,8 +153,7 @@ def _contains_words(resource: Resource, words: Sequence[str]) -> bool:
     """Search the names, fields and values. Secrets are masked first, so that a search cannot guess them (G12)."""
     parts: list[Any] = [resource.kind, mask_fields(resource.identity), resource.reason or ""]
     for change in get_field_changes(resource):
-        values = [value for value in (change.observed, change.desired) if value is not NOT_RECORDED]
-        parts += [change.field, mask_value(change.field, values)]
+        parts += [change.field, change.mask_values()]
     parts += [describe_conflict(resource, conflict) for conflict in resource.conflicts]
     parts += [[item.kind, mask_fields(item.values | item.identity)] for item in resource.cascade]
     text = canonical_json_text(parts).casefold()

@@ -11,7 +11,7 @@ BUFFER_LINES = 200
 
 
 class Printer:
-    """A line buffer. Call :meth:`finish` to print the remaining lines."""
+    """A line buffer. Call :meth:`flush` or :meth:`finish` to print the remaining lines."""
 
     def __init__(self, console: Console) -> None:
         self._console = console
@@ -21,7 +21,7 @@ class Printer:
     def add_line(self, text: Text, indent: int = 0) -> None:
         """Add an indented line, wrapping it if necessary."""
         if indent + text.cell_len > self._width:
-            self.add_indented(text, indent)
+            self._add_wrapped(Padding(text, (0, 0, 0, indent), expand=False))
             return
         self._pending.append(Text(" " * indent).append_text(text) if indent else text)
         if len(self._pending) >= BUFFER_LINES:
@@ -34,10 +34,6 @@ class Printer:
     def add_block(self, content: RenderableType, indent: int) -> None:
         """Add an indented block followed by an empty line."""
         self._add_wrapped(Padding(content, (0, 0, 1, indent), expand=False))
-
-    def add_indented(self, content: RenderableType, indent: int) -> None:
-        """Add an indented block."""
-        self._add_wrapped(Padding(content, (0, 0, 0, indent), expand=False))
 
     def finish(self, text: Text) -> None:
         """Add a final line that is never wrapped, and flush."""

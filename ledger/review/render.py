@@ -171,7 +171,7 @@ def _capture(sections: dict[str, str], title: str) -> Iterator[Printer]:
 
 def _format_section(title: str, body: str, max_bytes: int) -> str:
     # The fence must be longer than any run of backticks in the body, or the body could close it.
-    fence = max(["``", *re.findall("`+", body)]) + "`"
+    fence = max(["``", *re.findall("`+", body)], key=len) + "`"
     head, tail = f"\n### {title}\n\n{fence}diff\n", f"\n{fence}\n"
     room = max_bytes - len(head + tail + _TRUNCATED)
     data = body.encode()

@@ -9,7 +9,7 @@ import json
 import re
 from collections.abc import Awaitable, Sequence
 from datetime import UTC, datetime
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any
 
 from fastapi import APIRouter, Depends, Header, Query, Request, Response
 from pydantic import BaseModel, Field
@@ -19,7 +19,6 @@ from ledger.app.bindings import BindingView
 from ledger.app.destinations import Target
 from ledger.app.drift import ConflictView, DriftView, WriteView, list_conflicts, list_not_converging
 from ledger.app.reviews import PlanReview, ReviewFilter
-from ledger.app.schedules import SyncStatus
 from ledger.app.submit import Receipt
 from ledger.app.tokens import Permission
 from ledger.approvals import Approval
@@ -35,6 +34,7 @@ from ledger.projections.run import OutcomeName, Run, RunState, RunSummary
 from ledger.store.history import END_OF_LOG, Node
 from ledger.store.inbox import RefusedMessage, RunCommand
 from ledger.store.runs import Operation, OperationFilter, RunFilter
+from ledger.store.syncs import SyncStatus
 from ledger.store.workers import LiveWorker
 from ledger.web.auth import CAN_AUDIT, CAN_DECIDE, CAN_OPERATE, CAN_READ, CAN_TRIGGER, CurrentCaller, authenticate_api
 from ledger.web.pagination import (
@@ -42,7 +42,7 @@ from ledger.web.pagination import (
     UtcDatetime,
     build_page,
     decode_cursor,
-    encode_cursor,
+    paginate_list,
     paginate_operations,
     paginate_runs,
 )
@@ -202,10 +202,7 @@ async def list_workers(service: Service) -> list[LiveWorker]:
 @_runs.get("/syncs")
 async def list_syncs(service: Service, caller: CurrentCaller) -> Sequence[SyncStatus]:
     """Return the state of every source, whether it is scheduled or not."""
-    statuses = await service.list_syncs()
-    if caller.can_read_events:
-        return statuses
-    return [status.redact() for status in statuses]
+    return await service.list_syncs(caller)
 
 
 # Object search, history, blame, conflicts and drift
@@ -213,7 +210,6 @@ async def list_syncs(service: Service, caller: CurrentCaller) -> Sequence[SyncSt
 
 _objects = APIRouter(tags=["objects"])
 
-T = TypeVar("T")
 
 MAX_ITEMS = 1000
 
@@ -312,7 +308,7 @@ async def get_conflicts(
     """Return the fields on which a source disagrees with the owner. The destination is not contacted."""
     row = await service.get_binding_row(binding_id)
     conflicts = await list_conflicts(service.ledger, row, resolved=query.resolved)
-    return _paginate(conflicts, query, scope=["conflicts", binding_id, query.resolved])
+    return paginate_list(conflicts, query.cursor, query.limit, scope=["conflicts", binding_id, query.resolved])
 
 
 @_objects.get("/bindings/{binding_id}/not-converging", dependencies=[CAN_READ])
@@ -322,7 +318,7 @@ async def get_not_converging(
     """Return the fields to which the last three or more runs of a source wrote the same value."""
     row = await service.get_binding_row(binding_id)
     writes = await list_not_converging(service.ledger, row)
-    return _paginate(writes, query, scope=["not-converging", binding_id])
+    return paginate_list(writes, query.cursor, query.limit, scope=["not-converging", binding_id])
 
 
 @_objects.get("/bindings/{binding_id}/drift", dependencies=[CAN_AUDIT])
@@ -344,15 +340,6 @@ def _parse_identity(text: str) -> dict[str, Any]:
             next_action='pass an identity such as {"name":"red"}, as shown in the operations of a run',
         )
     return identity
-
-
-def _paginate(items: Sequence[T], query: Pagination, scope: Sequence[Any]) -> Page[T]:
-    start = 0
-    if query.cursor is not None:
-        (start,) = decode_cursor(query.cursor, scope, (int,))
-    end = start + query.limit
-    next_cursor = encode_cursor(scope, (end,)) if end < len(items) else None
-    return Page(items=list(items[start:end]), next=next_cursor)
 
 
 # Events, refused messages and verification. Events contain the destination's error messages, so they need an auditor.
@@ -521,9 +508,10 @@ async def resume_run(
     idempotency_key: IdempotencyKey = None,
 ) -> Receipt:
     """Continue from the first operation that has not succeeded, like `apply-ledger resume --no-wait`."""
+    target = Target(binding_id=binding_id)
     command_id = derive_command_id(caller.token_id, idempotency_key)
     return await submit.resume_run(
-        service.act_as(caller), run_id, **dict(body), target=Target(binding_id=binding_id), command_id=command_id
+        service.act_as(caller), run_id, reason=body.reason, policy=body.policy, target=target, command_id=command_id
     )
 
 
@@ -537,9 +525,10 @@ async def stop_run(
     idempotency_key: IdempotencyKey = None,
 ) -> Receipt:
     """Stop after the operation in flight, like `apply-ledger stop`. Completed writes are not undone."""
+    target = Target(binding_id=binding_id)
     command_id = derive_command_id(caller.token_id, idempotency_key)
     return await submit.stop_run(
-        service.act_as(caller), run_id, **dict(body), target=Target(binding_id=binding_id), command_id=command_id
+        service.act_as(caller), run_id, reason=body.reason, target=target, command_id=command_id
     )
 
 

@@ -6,7 +6,6 @@ import time
 import traceback
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from dataclasses import dataclass
 from functools import partial
 from importlib.metadata import version
 
@@ -26,6 +25,7 @@ from ledger.app.reviews import Reviews
 from ledger.app.settings import ApiSettings, Settings
 from ledger.app.tokens import TokenVerifier, redact_tokens
 from ledger.core.errors import ApplyLedgerError
+from ledger.store.embedded import Dsns
 from ledger.store.ledger import Ledger
 from ledger.web import api, dashboard
 from ledger.web.auth import Authenticator, get_authenticator, reject_cross_site_writes
@@ -56,36 +56,28 @@ SECURITY_HEADERS = {
 _log = structlog.get_logger(__name__)
 
 
-@dataclass(frozen=True, slots=True, repr=False)
-class Connections:
-    """Connection strings for queries (``reader``), and for tokens and projection updates (``writer``)."""
-
-    reader: str
-    writer: str
-    allow_unsafe_fsync: bool = False
-
-
 @asynccontextmanager
 async def open_app(
-    connections: Connections, settings: Settings, *, commands: Context | None, local: bool
+    dsns: Dsns, settings: Settings, *, commands: Context | None, local: bool, allow_unsafe_fsync: bool = False
 ) -> AsyncIterator[FastAPI]:
     """Connect to the ledger and yield the application.
 
     Args:
-        connections: The connection string of each database role.
+        dsns: The reader's serves queries, and the writer's serves tokens and updates of the projections.
         settings: The installation's settings.
         commands: The context in which commands are submitted. None makes the server read-only.
         local: Disable authentication. The caller must listen on a loopback address.
+        allow_unsafe_fsync: Accept a server without fsync. For tests only.
     """
     open_ledger = partial(
         Ledger.open,
         application_name="apply-ledger serve",
         retry_for=RETRY_SECONDS,
-        allow_unsafe_fsync=connections.allow_unsafe_fsync,
+        allow_unsafe_fsync=allow_unsafe_fsync,
     )
     async with (
-        await open_ledger(connections.reader, connections=8) as ledger,
-        await open_ledger(connections.writer, connections=4) as writer,
+        await open_ledger(dsns.reader, connections=8) as ledger,
+        await open_ledger(dsns.writer, connections=4) as writer,
     ):
         app = create_app(settings.api, None if local else TokenVerifier(writer))
         app.state.service = WebService(

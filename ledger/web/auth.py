@@ -105,7 +105,6 @@ class Authenticator:
 
     def __init__(self, tokens: TokenVerifier | None, settings: ApiSettings) -> None:
         self.sessions = Sessions(settings.session_hours * 3600)
-        self.is_local = tokens is None
         self._tokens = tokens
         self._behind_tls_proxy = settings.secure_cookies
         self._throttle = LoginThrottle()

@@ -1,13 +1,12 @@
 """Pages of lists, and the opaque cursors that continue them.
 
-A cursor contains nothing secret, so it is validated but not signed. A checksum detects corruption, and a digest of the
-list's name and filters detects use with a different list.
+A cursor contains nothing secret, so it is validated but not signed. Its checksum also covers the *scope*, which is the
+list's name and filters, and so detects both corruption and use with a different list.
 """
 
 from __future__ import annotations
 
 import base64
-import binascii
 import hashlib
 import json
 from collections.abc import Callable, Sequence
@@ -42,8 +41,6 @@ UtcDatetime = Annotated[AwareDatetime, AfterValidator(to_utc)]
 """A timestamp parameter, converted on input so that later conversions cannot overflow."""
 
 
-MAX_LENGTH = 1024
-_VERSION = 1
 _CHECKSUM_SIZE = 8
 _MAX_INTEGER = 2**63 - 1
 
@@ -62,6 +59,13 @@ def build_page(items: list[T], limit: int, scope: Sequence[Any], get_key: Callab
     """Return a page of ``limit`` items. Read one item more than that, which shows whether the list continues."""
     cursor = encode_cursor(scope, get_key(items[limit - 1])) if len(items) > limit else None
     return Page(items=items[:limit], next=cursor)
+
+
+def paginate_list(items: Sequence[T], cursor: str | None, limit: int, scope: Sequence[Any]) -> Page[T]:
+    """Return a page of a list that is in memory as a whole. Its cursor is an offset."""
+    start = 0 if cursor is None else decode_cursor(cursor, scope, (int,))[0]
+    end = start + limit
+    return Page(items=list(items[start:end]), next=encode_cursor(scope, (end,)) if end < len(items) else None)
 
 
 async def paginate_runs(ledger: Ledger, filters: RunFilter, cursor: str | None, limit: int) -> Page[Run]:
@@ -83,15 +87,10 @@ async def paginate_operations(
 
 
 def encode_cursor(scope: Sequence[Any], parts: Sequence[Part]) -> str:
-    """Return a cursor.
-
-    Args:
-        scope: The list's name and filters.
-        parts: The key after which the list continues.
-    """
+    """Return the cursor that continues a list after the item whose sort key is ``parts``."""
     values = [part.isoformat() if isinstance(part, datetime) else part for part in parts]
-    payload = json.dumps([_VERSION, _hash_scope(scope), *values], separators=(",", ":")).encode()
-    return base64.urlsafe_b64encode(_compute_checksum(payload) + payload).rstrip(b"=").decode()
+    payload = json.dumps(values, separators=(",", ":")).encode()
+    return base64.urlsafe_b64encode(_compute_checksum(scope, payload) + payload).rstrip(b"=").decode()
 
 
 def decode_cursor(cursor: str, scope: Sequence[Any], kinds: Sequence[type[Part]]) -> tuple[Any, ...]:
@@ -101,17 +100,12 @@ def decode_cursor(cursor: str, scope: Sequence[Any], kinds: Sequence[type[Part]]
         UsageError: The cursor is malformed or was created for a different ``scope``.
     """
     try:
-        if len(cursor) > MAX_LENGTH:
-            raise ValueError(cursor)
         data = base64.b64decode(cursor.encode("ascii") + b"=" * (-len(cursor) % 4), altchars=b"-_", validate=True)
         payload = data[_CHECKSUM_SIZE:]
-        if data[:_CHECKSUM_SIZE] != _compute_checksum(payload):
+        if data[:_CHECKSUM_SIZE] != _compute_checksum(scope, payload):
             raise ValueError(cursor)
-        version, digest, *values = json.loads(payload)
-        if (version, digest, len(values)) != (_VERSION, _hash_scope(scope), len(kinds)):
-            raise ValueError(cursor)
-        return tuple(_decode_part(value, kind) for value, kind in zip(values, kinds, strict=True))
-    except (ValueError, TypeError, RecursionError, binascii.Error):
+        return tuple(_decode_part(value, kind) for value, kind in zip(json.loads(payload), kinds, strict=True))
+    except (ValueError, TypeError, RecursionError):
         raise UsageError(
             "The cursor is malformed, or belongs to a different list or different filters.",
             next_action="start again without a cursor",
@@ -119,6 +113,7 @@ def decode_cursor(cursor: str, scope: Sequence[Any], kinds: Sequence[type[Part]]
 
 
 def _decode_part(value: Any, kind: type[Part]) -> Part:
+    """Return one part of a key. Raise ``ValueError`` if PostgreSQL would refuse it as a parameter."""
     if kind is datetime:
         return to_utc(datetime.fromisoformat(value))
     if type(value) is not kind or (isinstance(value, int) and not -1 <= value <= _MAX_INTEGER):
@@ -128,9 +123,5 @@ def _decode_part(value: Any, kind: type[Part]) -> Part:
     return value
 
 
-def _hash_scope(scope: Sequence[Any]) -> str:
-    return hashlib.sha256(json.dumps(scope, separators=(",", ":"), default=str).encode()).hexdigest()[:16]
-
-
-def _compute_checksum(payload: bytes) -> bytes:
-    return hashlib.sha256(b"apply-ledger cursor" + payload).digest()[:_CHECKSUM_SIZE]
+def _compute_checksum(scope: Sequence[Any], payload: bytes) -> bytes:
+    return hashlib.sha256(json.dumps(scope, default=str).encode() + payload).digest()[:_CHECKSUM_SIZE]

@@ -20,7 +20,6 @@ from ledger.app.tokens import redact_tokens
 from ledger.core.errors import UsageError
 from ledger.events.commit import NAMESPACE, Policy, PolicyChanges
 from ledger.plan.canonical import canonical_json_bytes
-from ledger.web.pagination import MAX_LENGTH
 
 MAX_BIGINT = 2**63 - 1
 MAX_PAGE_SIZE = 500
@@ -46,7 +45,7 @@ ObjectKey = Annotated[
 BindingFilter = Annotated[int | None, Field(ge=1, le=MAX_BIGINT, description="Only this destination.")]
 SourceName = Annotated[str, Field(pattern=_NAME, examples=["netbox"])]
 KindName = Annotated[str, Field(pattern=r"^[A-Za-z0-9_]{1,128}$", examples=["DcimDevice"])]
-Cursor = Annotated[str | None, Field(max_length=MAX_LENGTH, description="`next` from the previous page.")]
+Cursor = Annotated[str | None, Field(max_length=1024, description="`next` from the previous page.")]
 
 
 class ApiQuery(BaseModel):

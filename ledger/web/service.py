@@ -12,7 +12,7 @@ from fastapi import Depends, Request
 from ledger.app.context import Context
 from ledger.app.drift import DriftChecker
 from ledger.app.reviews import Reviews
-from ledger.app.schedules import SyncStatus, list_syncs
+from ledger.app.schedules import list_syncs
 from ledger.app.settings import Settings
 from ledger.app.tokens import Caller
 from ledger.audit.verify import VerifyReport, verify_binding
@@ -22,6 +22,7 @@ from ledger.projections.run import Run
 from ledger.store.ledger import Ledger
 from ledger.store.log import BindingRow
 from ledger.store.runs import Operation
+from ledger.store.syncs import SyncStatus
 
 _log = structlog.get_logger(__name__)
 
@@ -85,9 +86,10 @@ class WebService:
             )
         return events[0]
 
-    async def list_syncs(self) -> Sequence[SyncStatus]:
-        """Return the status of every source."""
-        return await list_syncs(Context(self.settings, ledger=self.ledger))
+    async def list_syncs(self, caller: Caller) -> Sequence[SyncStatus]:
+        """Return the status of every source, without the texts of errors if the caller may not read events."""
+        statuses = await list_syncs(Context(self.settings, ledger=self.ledger))
+        return statuses if caller.can_read_events else [status.redact() for status in statuses]
 
     def require_writable(self) -> Context:
         """Return the context for commands, or raise ``ForbiddenError`` if the server is read-only."""

@@ -14,7 +14,7 @@ from rich.console import Console
 
 from ledger.cli import output
 from ledger.cli import runs as run_display
-from ledger.cli.output import OutputFormat, TerminalReporter, print_error, write_rows
+from ledger.cli.output import TerminalReporter, print_error, print_table
 from ledger.cli.runs import MAX_ITEMS, print_run
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, ErrorGroup, Finding, RefusalError
 from ledger.core.telemetry import configure_logging
@@ -52,7 +52,7 @@ def test_narrow_table_drops_and_names_spare_columns(
 ) -> None:
     terminal = _Terminal(monkeypatch, width)
     spare = ("writer_epoch", "attempt", "ordinal", "recorded_at")
-    write_rows([EVENT], form=OutputFormat.TABLE, stream="events", columns=list(EVENT), spare=spare)
+    print_table([EVENT], list(EVENT), spare=spare)
     heading, row = terminal.data.getvalue().splitlines()
     assert not set(left_out) & set(heading.split())
     assert EVENT["run_id"] in row
@@ -66,7 +66,7 @@ def test_values_wrap_before_columns_are_dropped(monkeypatch: pytest.MonkeyPatch,
     row = {"attribute": "tags", "value": " ".join(f"word{number}" for number in range(60)), "actor": "ada", "why": "w"}
     terminal = _Terminal(monkeypatch, width)
     columns, spare = list(row), ("why", "actor")
-    write_rows([row], form=OutputFormat.TABLE, stream="x", columns=columns, spare=spare, folded=("attribute", "value"))
+    print_table([row], columns, spare=spare, folded=("attribute", "value"))
     lines = terminal.data.getvalue().splitlines()
     assert lines[0].split() == columns
     assert lines[1].split()[-2:] == ["ada", "w"]
@@ -80,7 +80,7 @@ def test_values_wrap_before_columns_are_dropped(monkeypatch: pytest.MonkeyPatch,
 def test_columns_are_dropped_if_wrapping_is_not_enough(monkeypatch: pytest.MonkeyPatch) -> None:
     terminal = _Terminal(monkeypatch, 40)
     row = {"value": "long words " * 20, "actor": "somebody.of.the.network", "why": "CHG-1"}
-    write_rows([row], form=OutputFormat.TABLE, stream="x", columns=list(row), spare=("actor",), folded=("value",))
+    print_table([row], list(row), spare=("actor",), folded=("value",))
     assert terminal.data.getvalue().splitlines()[0].split() == ["value", "why"]
     assert "actor" in terminal.messages.getvalue()
 

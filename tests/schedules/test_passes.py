@@ -16,7 +16,6 @@ from ledger.app import Application, ApplyLedgerError, Policy, WaitOptions
 from ledger.app.reviews import Reviews
 from ledger.app.schedules import (
     Scheduler,
-    SyncStatus,
     declare_sync,
     forget_sync,
     list_syncs,
@@ -31,6 +30,7 @@ from ledger.app.submit import Receipt, commit_plan
 from ledger.app.tokens import Role, create_token
 from ledger.core.exit_codes import ExitCode
 from ledger.events.catalog import ApprovalRules
+from ledger.store.syncs import SyncStatus
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.schedules.conftest import NAME
 from tests.schedules.installation import Installation
@@ -346,7 +346,7 @@ async def test_pass_that_exceeds_its_timeout_is_killed_and_reported(site: Instal
         Application.open(site.app.settings.model_copy(update={"sync": (entry,)})) as app,
         asyncio.TaskGroup() as tasks,
     ):
-        for component in Scheduler(app).build_components().values():
+        for component in Scheduler(app).build_tasks().values():
             tasks.create_task(component(stop))
         while (status := await site.get_status()).error is None:  # noqa: ASYNC110
             await asyncio.sleep(0.01)

@@ -128,10 +128,12 @@ async def resume(
     """Resume a run from the first operation that has not succeeded."""
     caller = get_caller(request)
     try:
+        body = _validate(ResumeRequest, reason=form.reason, policy=form.to_policy_fields())
         await resume_run(
             service.act_as(caller),
             run_id,
-            **dict(_validate(ResumeRequest, reason=form.reason, policy=form.to_policy_fields())),
+            reason=body.reason,
+            policy=body.policy,
             target=Target(binding_id=binding_id),
             command_id=derive_command_id(caller.token_id, form.command_key),
         )
@@ -156,7 +158,7 @@ async def stop(
         await stop_run(
             service.act_as(caller),
             run_id,
-            **dict(_validate(StopRequest, reason=form.reason)),
+            reason=_validate(StopRequest, reason=form.reason).reason,
             target=Target(binding_id=binding_id),
             command_id=derive_command_id(caller.token_id, form.command_key),
         )
@@ -219,8 +221,8 @@ def render_form(
         title=title,
         current=current,
         status=200 if error is None else get_http_status(error),
-        problem=error and build_problem(error),
-        error_title=error and _get_error_title(error),
+        problem=None if error is None else build_problem(error),
+        error_title=None if error is None else _get_error_title(error),
         entered=entered,
         **values,
     )

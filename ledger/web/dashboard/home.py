@@ -39,7 +39,6 @@ async def show_home(
 ) -> Response:
     """Show what needs attention, the chart of operations, every sync and the latest runs."""
     ledger = service.ledger
-    syncs = await service.list_syncs()
     # A refresh leaves the chart as it is.
     activity = None if is_refresh(request) else await load_activity(ledger, query.period, datetime.now(UTC))
     return render(
@@ -49,7 +48,7 @@ async def show_home(
         title="Overview",
         current="/",
         activity=activity,
-        syncs=syncs if caller.can_read_events else [sync.redact() for sync in syncs],
+        syncs=await service.list_syncs(caller),
         bindings=await list_bindings(ledger),
         runs=await ledger.list_runs(limit=LATEST_RUNS),
     )

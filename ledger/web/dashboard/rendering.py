@@ -106,7 +106,7 @@ def render(
         accepts_commands=request.app.state.service.commands is not None,
         now=datetime.now(UTC),
     )
-    html = ENVIRONMENT.get_template(template).render(frame=frame, partial=template == fragment, **values)
+    html = ENVIRONMENT.get_template(template).render(frame=frame, **values)
     # A token that was pasted into a filter or a form must not be echoed (G12).
     return HTMLResponse(redact_tokens(html), status_code=status)
 

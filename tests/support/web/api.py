@@ -15,8 +15,9 @@ from ledger.app.context import Context
 from ledger.app.settings import Settings
 from ledger.app.tokens import Role, generate_token
 from ledger.core.http_server import get_listener_url, listen, serve_until
+from ledger.store.embedded import Dsns
 from ledger.store.ledger import Ledger
-from ledger.web.application import Connections, open_app
+from ledger.web.application import open_app
 from ledger.web.service import WebService
 
 BASE = "/api/v1"
@@ -62,8 +63,8 @@ async def served(
 ) -> AsyncIterator[Served]:
     """Open the API and the dashboard on a test database."""
     created = tokens if tokens is not None else await make_tokens(dsns)
-    connections = Connections(dsns["reader"], dsns["writer"], allow_unsafe_fsync=True)
-    async with open_app(connections, settings or Settings(), commands=commands, local=local) as app:
+    roles = Dsns(admin="", writer=dsns["writer"], reader=dsns["reader"])
+    async with open_app(roles, settings or Settings(), commands=commands, local=local, allow_unsafe_fsync=True) as app:
         yield Served(app, app.state.service, created)
 
 
