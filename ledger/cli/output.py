@@ -28,10 +28,11 @@ from rich.text import Text
 
 from ledger.app.context import ProgressCallback
 from ledger.core.errors import ApplyLedgerError, ErrorGroup, Finding, format_sentence
-from ledger.core.text import escape_json, escape_text, format_rate, format_record, format_stream_header
+from ledger.core.text import escape_json, escape_text, format_rate
 from ledger.plan.report import Problem
 from ledger.review.summary import format_problem
 
+STREAM_VERSION = 1
 PIPE_WIDTH = 250
 NO_WRAP_COLUMNS = frozenset({"run", "run_id", "operation_id", "kind", "position", "state"})
 HEADINGS = {"writer_epoch": "epoch", "operation_id": "operation", "run_id": "run", "recorded_at": "recorded"}
@@ -82,12 +83,12 @@ def write_records(records: Iterable[Mapping[str, Any]], *, stream: str) -> None:
 
 def write_stream_header(stream: str) -> None:
     """Write the first line of an NDJSON stream, which gives its name and version."""
-    sys.stdout.write(format_stream_header(stream))
+    write_record_line({"stream": stream, "version": STREAM_VERSION})
 
 
 def write_record_line(record: Mapping[str, Any]) -> None:
     """Write one record of an NDJSON stream."""
-    sys.stdout.write(format_record(record))
+    sys.stdout.write(escape_json(json.dumps(record, ensure_ascii=False, separators=(",", ":"))) + "\n")
 
 
 def write_result(record: Mapping[str, Any], output: OutputFormat, *, stream: str) -> None:

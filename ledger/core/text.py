@@ -7,11 +7,9 @@ zero-width characters and unusual spaces are escaped, so that a value cannot pas
 from __future__ import annotations
 
 import difflib
-import json
 import re
 import unicodedata
-from collections.abc import Iterable, Mapping
-from typing import Any
+from collections.abc import Iterable
 
 MAX_TEXT_LENGTH = 8_000
 """Maximum length of one field of an error, in characters."""
@@ -165,18 +163,3 @@ def format_duration(seconds: float) -> str:
         if count or counts:  # Start at the largest unit that is needed.
             counts.append((count, unit))
     return " ".join(f"{count:,} {unit}" for count, unit in counts[:2] if count)
-
-
-# NDJSON streams, whose first line names the stream
-
-STREAM_VERSION = 1
-
-
-def format_record(record: Mapping[str, Any]) -> str:
-    """Return a record as one newline-terminated JSON line that is safe to print."""
-    return escape_json(json.dumps(record, ensure_ascii=False, separators=(",", ":"))) + "\n"
-
-
-def format_stream_header(stream: str) -> str:
-    """Return the first line of a stream. Readers must ignore record types that they do not know."""
-    return format_record({"stream": stream, "version": STREAM_VERSION})
