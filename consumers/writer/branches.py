@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from consumers.writer.history import RunHistory
-from consumers.writer.lease import LeaseGuard, read_clock, run_to_completion
+from consumers.writer.lease import LeaseGuard, read_clock
 from consumers.writer.session import BranchClaimer, WriterSession
 from ledger.approvals import describe_as_request
 from ledger.core.errors import RefusalError, Remedy, UnavailableError
@@ -26,7 +26,6 @@ from ledger.events.catalog import (
     PlanDecided,
     PlanSuperseded,
     ProposalEnded,
-    new_event,
 )
 from ledger.infrahub.branches import Branch, BranchClient, Merge
 from ledger.infrahub.destination import OpenDestination
@@ -197,8 +196,7 @@ async def prepare_branch(session: WriterSession, branches: BranchClient, history
     base_id = await ledger.register_binding(binding.with_branch(branch.base))
     if life is None:
         body = BranchOpened(branch_id=branch.id, base=branch.base, branched_from=branch.branched_from)
-        event = new_event("branch.opened", body, url=binding.url, branch=binding.branch, key=branch.id)
-        await run_to_completion(session.keeper.append([event]))
+        await session.keeper.record("branch.opened", body, key=branch.id)
     return base_id
 
 
@@ -244,8 +242,7 @@ async def _close_lives(session: WriterSession, branches: BranchClient, endings: 
     for body in sorted(closings, key=lambda closing: closing.merged_at or ""):
         if body.merged:  # This comes first, because nothing looks at a closed life again after a crash.
             await _record_late_merge(session, body.branch)
-        event = new_event("branch.closed", body, url=binding.url, branch=binding.branch, key=body.branch_id)
-        await run_to_completion(session.keeper.append([event]))
+        await session.keeper.record("branch.closed", body, key=body.branch_id)
     await session.update_projections()
 
 

@@ -93,8 +93,8 @@ class InfrahubSettings(BaseModel):
 
 # The transport
 #
-# That of infrahub-sdk opens a connection per request, and raises the same error whether or not the request was sent.
-# This one keeps its connection, tells the two cases apart, and returns only successful responses.
+# The SDK's own transport opens a connection per request, and raises the same error whether or not a request was sent.
+# Ours keeps its connection, tells the two cases apart, and returns only successful responses.
 #
 # Requests go directly to the httpx transport. httpx.AsyncClient would add redirects, cookies, and proxies and
 # credentials from the environment.

@@ -61,6 +61,7 @@ class LoadedEvent:
 
 
 PAGE_SIZE = 2000
+"""The number of events that one transaction folds."""
 
 Page = Sequence[LoadedEvent]
 """Consecutive events of one binding. The rows that a fold writes must not depend on where a page ends (G9)."""
@@ -162,6 +163,7 @@ def build_mismatch_error(binding_id: int, position: int) -> TamperingError:
 
 T = TypeVar("T")
 BATCH_SIZE = 1000
+"""The number of plan lines or nodes that a fold has in memory at once."""
 
 
 class ObservedUpdate(BaseModel):

@@ -165,7 +165,7 @@ class OutcomeRow:
 
 @dataclass(frozen=True, slots=True)
 class OutcomeWithoutNode:
-    """An outcome that has no node id. ``node_id`` is the node that its name points to, if there is one."""
+    """An outcome without a node id, as of a failed create. ``node_id`` is the node that its name points to, if any."""
 
     position: int
     object_key: bytes

@@ -32,7 +32,7 @@ CommandState = Literal["done", "refused"]
 
 @dataclass(frozen=True, slots=True)
 class StoredCommand:
-    """Confirmation that a command is stored. ``first`` is False for a duplicate."""
+    """Confirmation that a command is stored. ``first`` is False for a duplicate. ``position`` is in the log."""
 
     command_id: uuid.UUID
     inbox_id: int

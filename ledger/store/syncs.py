@@ -125,7 +125,7 @@ class SyncQueries(RunQueries, ProposalQueries):
         if latest is None:
             return _add_state(status, last_result=None)
 
-        # A run with --only neither mends nor breaks the sync as a whole.
+        # The decisive run is the one whose result gives the sync its state. A run with --only cannot be that.
         decisive = await self._find_latest_run(replace(runs, states=_NOT_SUPERSEDED, is_whole=True))
         if decisive is not None and not _is_decisive(decisive, status):
             decisive = None

@@ -92,7 +92,7 @@ class WorkerQueries(BindingQueries):
         return version, outbox, locked
 
     async def save_outbox(self, receiver: str, version: int, outbox: str, lock_seconds: int = 0) -> bool:
-        """Store the next version of an outbox. Return False if another worker has stored it first."""
+        """Store the next version of an outbox, and lock it while it is sent. Return False if another was first."""
         return bool(await self._session.fetch_value("save_outbox", receiver, version, outbox, lock_seconds))
 
     # The relay
