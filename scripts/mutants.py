@@ -372,8 +372,8 @@ MUTANTS = (
     Mutant(
         "a peer set keeps the peers of other sources",
         "producers/planner/ownership.py",
-        "if is_claimed or (is_incomplete",
-        "if (is_incomplete",
+        "if is_claimed or is_left_to_peer",
+        "if is_left_to_peer",
         "tests/ownership/test_conflicts.py::test_owner_keeps_its_field_and_tags_are_merged",
     ),
     Mutant(
@@ -386,8 +386,8 @@ MUTANTS = (
     Mutant(
         "a list with a bad link keeps the peer that it may have meant",
         "producers/planner/ownership.py",
-        "(is_incomplete and not",
-        "(False and not",
+        "may_be_meant = is_incomplete and not",
+        "may_be_meant = False and not",
         "tests/ownership/test_problems.py::test_existing_links_stay_with_their_claims",
     ),
     Mutant(
@@ -400,7 +400,7 @@ MUTANTS = (
     Mutant(
         "a one-to-one link that is taken over frees its previous peer",
         "producers/planner/ownership.py",
-        "resolver.unlink_moved_peers(item)",
+        "_unlink_moved_peers(context, item, outcome)",
         "item",
         "tests/ownership/test_conflicts.py::test_forced_one_to_one_link_unlinks_previous_peer",
     ),

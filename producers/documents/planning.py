@@ -17,7 +17,13 @@ from producers.documents.graph import Graph, add_template_fields
 from producers.documents.model import Document, DocumentRefusedError, InvalidDocumentError, Operation
 from producers.errors import InvalidRowError
 from producers.planner.declared import DeclaredObject
-from producers.planner.declared_planner import DeclaredPlanner
+from producers.planner.declared_planner import (
+    DeleteRequest,
+    FirstDeletes,
+    compute_declared_plan,
+    delete_first,
+    observe_destination,
+)
 from producers.planner.model import ComputedPlan, Context, Row
 from producers.planner.request import PlanRequest
 from producers.planner.run import PlannedRun, Run, open_run
@@ -54,40 +60,39 @@ async def _plan(run: Run, document: Document, tenant: str) -> PlannedRun:
     tenant_links = find_tenant_links(schema, tenant, fields) if tenant else {}
     for kind, names in tenant_links.items():
         fields.setdefault(kind, set()).update(names, [tenant])
-    planner = await DeclaredPlanner.observe(run, fields, provider="document")
+    observed = await observe_destination(run, fields, provider="document")
 
     # Destroys run first, wherever they stand, and the other operations do not see what they remove.
     findings: list[Finding] = []
     destroys = [operation for operation in document.operations if operation.action == "destroy"]
-    await _plan_destroys(run, planner, destroys, findings)
+    first = await _plan_destroys(run, observed, destroys, findings)
 
     writes = [operation for operation in document.operations if operation.action != "destroy"]
-    compiler = await run.reporter.run_in_thread(_compile, planner.context, writes, findings)
+    compiler = await run.reporter.run_in_thread(_compile, first.context, writes, findings)
     deletes = compiler.locate_deletes()
     findings += check_tenants(compiler.graph, tenant, tenant_links, deletes)
     objects = compiler.copies.list_needed()
-    computed = await planner.compute(objects, deletes, compiler.explain_kept)
+    computed = await compute_declared_plan(run, first, objects, DeleteRequest(deletes, compiler.explain_kept))
 
     findings += _locate_findings(computed, objects, compiler)
     if findings:
         raise DocumentRefusedError(findings)
     reconciles = [operation for operation in writes if operation.action == "reconcile"]
     reconciled_kinds = {kind for operation in reconciles for kind in operation.selector.kinds}
-    check_unlisted_copies(planner.context, computed.drafts, reconciled_kinds, computed.problems)
+    check_unlisted_copies(first.context, computed.drafts, reconciled_kinds, computed.problems)
     if computed.claims is not None:
         # A document that only destroys says nothing about the source's other objects, so it must not release them.
         claims = _drop_claims_on_copies(computed, objects, compiler) if writes else []
         computed = replace(computed, claims=claims)
-    return await planner.save(computed, config_version=document.digest)
+    return await run.save(first.context, computed, source_snapshot=[], config_version=document.digest)
 
 
 async def _plan_destroys(
-    run: Run, planner: DeclaredPlanner, destroys: Sequence[Operation], findings: list[Finding]
-) -> None:
-    """Plan the first deletes. Afterwards, the destination in ``planner.context`` lacks their nodes."""
-    compiler = await run.reporter.run_in_thread(_compile, planner.context, destroys, findings)
+    run: Run, observed: Context, destroys: Sequence[Operation], findings: list[Finding]
+) -> FirstDeletes:
+    compiler = await run.reporter.run_in_thread(_compile, observed, destroys, findings)
     run.warnings += [f"{locate(item)}: the destroy matches no {item.kind}." for item in compiler.unmatched]
-    await planner.delete_first(compiler.locate_deletes(), compiler.explain_kept)
+    return await delete_first(run, observed, DeleteRequest(compiler.locate_deletes(), compiler.explain_kept))
 
 
 def _compile(context: Context, operations: Sequence[Operation], findings: list[Finding]) -> Compiler:

@@ -19,15 +19,15 @@ If devices a and b swap their unique serial numbers, the main operation must als
 
 A key cannot be null, so one of two objects that swap their names gets a temporary one, in a step before its update.
 
-Start with :func:`order_operations`. Each of its phases takes a graph and returns a new one.
+Start with :func:`order_operations`. It adds an edge for each "waits for", and ``tiers`` sorts the graph. An edge
+belongs to the field that needs it. It is *optional* if that field can be *deferred*, which means moved to a step. It is
+*soft* if the order is only a preference. To break a cycle, ``tiers`` drops soft edges, or else picks a field to defer.
 """
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, replace
-from enum import Enum, auto
 
 from ledger.plan.describe import is_reference
 from ledger.plan.model import PlannedOperation
@@ -49,7 +49,6 @@ class Ordering:
     cycles: Sequence[Sequence[Draft]] = ()
 
 
-@dataclass(frozen=True, slots=True)
 class _OperationGraph:
     """Operations and what they wait for. The vertices are operation ids.
 
@@ -59,14 +58,16 @@ class _OperationGraph:
         drafts: The draft of each vertex that is a write or a step.
     """
 
-    edges: Graph
-    operations: Mapping[str, PlannedOperation]
-    drafts: Mapping[str, Draft]
+    def __init__(self) -> None:
+        self.edges: Graph = {}
+        self.operations: dict[str, PlannedOperation] = {}
+        self.drafts: dict[str, Draft] = {}
 
-    def with_edges(self, added: Graph) -> _OperationGraph:
-        """Return a copy with more edges. A key of ``added`` that is not a vertex yet becomes one."""
-        extended = {vertex: [*self.edges.get(vertex, ()), *edges] for vertex, edges in added.items()}
-        return replace(self, edges=self.edges | extended)
+    def put(self, draft: Draft, operation: PlannedOperation, edges: list[Edge]) -> None:
+        """Add or replace an operation of a draft, with all its edges."""
+        self.edges[operation.operation_id] = edges
+        self.operations[operation.operation_id] = operation
+        self.drafts[operation.operation_id] = draft
 
     def list_drafts(self, vertices: Sequence[str]) -> list[Draft]:
         """Return the drafts of some vertices, in order and without repeats."""
@@ -81,29 +82,27 @@ def order_operations(
     recorded: Sequence[RecordedDelete],
     pruned: DeletePlan,
 ) -> Ordering:
-    """Give a tier to every write, step, recorded delete and executed delete, or return the cycles that prevent it."""
-    graph = _WriteGraphBuilder(context, matches, drafts, dependencies).build()
-    graph = _add_temporary_keys(context, dependencies, graph)
-    graph = _add_recorded_deletes(graph, recorded)
-    graph = _add_awaited_deletes(graph, dependencies, pruned)
+    """Give a tier to every write, step and delete, or return the cycles that prevent it.
 
-    positions = _find_positions(graph, context.mapping.order)  # Empty unless the configuration has an ``order:``.
-    graph, deferred_by_order = _apply_explicit_order(graph, positions)
+    ``recorded`` are the deletes that are only recorded, and ``pruned`` those that are executed.
+    """
+    graph = _WriteGraphBuilder(context, matches, drafts, dependencies).build()
+    _add_temporary_keys(context, dependencies, graph)
+    _add_recorded_deletes(graph, recorded)
+    _add_awaited_deletes(graph, dependencies, pruned)
+
+    kind_order = context.mapping.order  # Empty unless the configuration has an ``order:``.
+    positions = _find_positions(graph, kind_order)
+    deferred_by_order = _apply_explicit_order(graph, positions)
 
     result = assign_tiers(graph.edges, deferred_by_order)
     if result.deferred and not result.cycles:
-        splits = _split_drafts(context, dependencies, graph, result)
-        graph = _add_steps(graph, splits)
-        graph = _add_turns_through_null(graph, splits, dependencies.unique_values)
-        graph = _make_deletes_follow_steps(graph, splits, pruned)
-        graph = _make_edges_mandatory(graph)  # Defer nothing more: a draft has at most one step.
+        _add_steps(context, dependencies, graph, result, pruned)
         result = assign_tiers(graph.edges)
     if result.cycles:
         return Ordering(cycles=[graph.list_drafts(cycle) for cycle in result.cycles])
 
-    tiers = result.tiers
-    if positions:
-        tiers = follow_positions(graph.edges, tiers, positions, len(context.mapping.order))
+    tiers = follow_positions(graph.edges, result.tiers, positions, len(kind_order)) if positions else result.tiers
     return Ordering(_list_operations(graph, tiers, pruned), _list_needs(graph, pruned))
 
 
@@ -140,11 +139,10 @@ class _WriteGraphBuilder:
 
     def build(self) -> _OperationGraph:
         """Return the drafts with the edges between them."""
-        return _OperationGraph(
-            edges={draft.operation_id: self._build_edges(draft) for draft in self._drafts},
-            operations={draft.operation_id: draft.operation for draft in self._drafts},
-            drafts={draft.operation_id: draft for draft in self._drafts},
-        )
+        graph = _OperationGraph()
+        for draft in self._drafts:
+            graph.put(draft, draft.operation, self._build_edges(draft))
+        return graph
 
     def _is_rename(self, draft: Draft) -> bool:
         identifiers = self._context.mapping.kinds[draft.row.kind].identifiers
@@ -164,17 +162,14 @@ class _WriteGraphBuilder:
                 else:
                     # An existing peer can be linked at any time. Updating it first only makes the plan easier to read.
                     edges.append(Edge(peer.operation_id, name, hard=False))
-            if self._renames:
+            if self._renames:  # Most plans have none, so save the search.
                 renames = self._iter_renames(draft.desired.peers[name])
                 prerequisites += [Dependency(name, rename) for rename in renames]
-        # An edge is optional if its field can move to a step, which then waits in place of the main operation.
-        can_wait = {name: self._can_wait(draft, name) for name in {item.field for item in prerequisites}}
-        for name, earlier in prerequisites:
-            edges.append(Edge(earlier.operation_id, name, optional=can_wait[name]))
+        identifiers = self._context.mapping.kinds[draft.row.kind].identifiers
+        waiting_fields = {item.field for item in prerequisites}.difference(identifiers)
+        deferrable = {name for name in waiting_fields if self._dependencies.can_defer(draft, name)}
+        edges += [Edge(earlier.operation_id, name, optional=name in deferrable) for name, earlier in prerequisites]
         return edges
-
-    def _can_wait(self, draft: Draft, name: str) -> bool:
-        return _find_interim_value(self._context, self._dependencies, draft, name) is not _NoValue.CANNOT_WAIT
 
     def _iter_renames(self, refs: Collection[ObjectRef]) -> Iterator[Draft]:
         """Yield the renames without which the writer would not find some peers: their own, and those of parents."""
@@ -189,40 +184,46 @@ class _WriteGraphBuilder:
 # Keys that are swapped
 
 
-def _add_temporary_keys(context: Context, dependencies: Dependencies, graph: _OperationGraph) -> _OperationGraph:
+def _add_temporary_keys(context: Context, dependencies: Dependencies, graph: _OperationGraph) -> None:
     """Break each cycle of renames with a step that moves one of its objects out of the way.
 
-    If a and b swap their names, the order becomes: a to a temporary name, b to a, and then a's main operation to b.
+    If a and b swap their names, the order becomes: a's step to a temporary name, b to a, and a's main operation to b.
     """
-    key_edges: Graph = {}  # The edges by which a write waits for another to release a key.
+    key_edges = _find_key_edges(context, dependencies, graph)
+    original_edges = dict(graph.edges)  # An object can be in several cycles. The lists are replaced, never changed.
+    for cycle in assign_tiers(key_edges).cycles:
+        moved, waiting = cycle[0], cycle[-1]  # These are a and b: the last of a cycle waits for the key of the first.
+        step = _build_temporary_rename(context, graph.drafts[moved])
+        if step is None:  # The cycle stays, and is reported.
+            continue
+        # The step names a's parents too, so it waits for their creates and renames, but not for a's new key.
+        identity_edges = [edge for edge in original_edges[moved] if edge.field in step.identity]
+        graph.put(graph.drafts[moved], step, [edge for edge in identity_edges if edge not in key_edges[moved]])
+        graph.edges[moved] = [*graph.edges[moved], Edge(step.operation_id)]
+
+        # It is now the step that releases a's old key, so b waits for that instead.
+        outdated = [edge for edge in key_edges[waiting] if edge.target == moved]
+        graph.edges[waiting] = [
+            replace(edge, target=step.operation_id) if edge in outdated else edge for edge in graph.edges[waiting]
+        ]
+
+
+def _find_key_edges(context: Context, dependencies: Dependencies, graph: _OperationGraph) -> Graph:
+    """Return the edges by which a write waits for another to release a key."""
+    key_edges: Graph = {}
     for vertex, draft in graph.drafts.items():
         if draft in dependencies.releases:
             identifiers = context.mapping.kinds[draft.row.kind].identifiers
             key_releases = [item for item in dependencies.releases[draft] if item.field in identifiers]
             key_edges[vertex] = [Edge(releaser.operation_id, name) for name, releaser in key_releases]
-    edges, operations, drafts = dict(graph.edges), dict(graph.operations), dict(graph.drafts)
-    for cycle in assign_tiers(key_edges).cycles:
-        main, waiting = cycle[0], cycle[-1]  # The last one of a cycle waits for the key of the first.
-        step = _build_temporary_rename(context, graph.drafts[main])
-        if step is None:
-            continue
-        # The step names the object's parents too, so it follows their creates and renames.
-        identity_edges = [edge for edge in graph.edges[main] if edge.field in step.identity]
-        edges[step.operation_id] = [edge for edge in identity_edges if edge not in key_edges[main]]
-        edges[main] = [*edges[main], Edge(step.operation_id)]
-        edges[waiting] = [  # The key is now released by the step.
-            replace(edge, target=step.operation_id) if edge.target == main and edge in key_edges[waiting] else edge
-            for edge in edges[waiting]
-        ]
-        operations[step.operation_id] = step
-        drafts[step.operation_id] = graph.drafts[main]
-    return _OperationGraph(edges, operations, drafts)
+    return key_edges
 
 
 def _build_temporary_rename(context: Context, draft: Draft) -> PlannedOperation | None:
     """Return a step that adds the end of the node's id to a text in its new key, or None if the schema allows none."""
     item, ref = draft.desired, draft.row.ref
-    for name in sorted(ref.identity.keys() & item.values.keys() & set(draft.changed)):
+    changed_attributes = item.values.keys() & set(draft.changed)
+    for name in sorted(changed_attributes & ref.identity.keys()):
         attribute = item.kind.attributes[name]
         temporary = f"{item.values[name]}-{item.id[-8:]}"
         if attribute.kind == "Text" and not list(check_value(attribute, temporary)):
@@ -235,34 +236,33 @@ def _build_temporary_rename(context: Context, draft: Draft) -> PlannedOperation 
 # Deletes
 
 
-def _add_recorded_deletes(graph: _OperationGraph, deletes: Sequence[RecordedDelete]) -> _OperationGraph:
+def _add_recorded_deletes(graph: _OperationGraph, deletes: Sequence[RecordedDelete]) -> None:
     """Place each recorded delete after the operations on objects that refer to it, as a person would delete."""
-    vertices = {node.id: operation.operation_id for node, operation in deletes}
-    operations = {operation.operation_id: operation for _, operation in deletes}
-    added: Graph = {vertex: [] for vertex in operations}
+    vertices = {}  # By node id.
+    for node, operation in deletes:
+        vertices[node.id] = operation.operation_id
+        graph.operations[operation.operation_id] = operation
+        graph.edges[operation.operation_id] = []
     updates = [(draft.node, draft.operation) for draft in graph.drafts.values() if draft.node is not None]
-    for node, operation in [*updates, *deletes]:
-        for name, pointer in node.iter_links():
-            if pointer.id in vertices and pointer.id != node.id:
-                added[vertices[pointer.id]].append(Edge(operation.operation_id, name, hard=False))
-    return replace(graph.with_edges(added), operations={**graph.operations, **operations})
+    for referrer, operation in [*updates, *deletes]:
+        for name, peer in referrer.iter_links():
+            if peer.id in vertices and peer.id != referrer.id:
+                graph.edges[vertices[peer.id]].append(Edge(operation.operation_id, name, hard=False))
 
 
-def _add_awaited_deletes(graph: _OperationGraph, dependencies: Dependencies, pruned: DeletePlan) -> _OperationGraph:
-    """Add the executed deletes that writes wait for, and the deletes that those must follow."""
-    added: Graph = defaultdict(list)
+def _add_awaited_deletes(graph: _OperationGraph, dependencies: Dependencies, pruned: DeletePlan) -> None:
+    """Add the executed deletes that writes wait for, and what those must follow. The others stay out of the graph."""
     awaited: set[str] = set()
     for vertex, draft in graph.drafts.items():
         for node, name in dependencies.awaited_deletes.get(draft, {}).items():
             delete = pruned.removed[node.id]
-            added[vertex].append(Edge(delete, name))
+            graph.edges[vertex].append(Edge(delete, name))
             awaited.add(delete)
     # Prerequisites come earlier in the plan, so one pass backwards finds the indirect ones too.
     for delete, prerequisites in reversed(pruned.prerequisites.items()):
         if delete in awaited:
-            added[delete] = [Edge(target) for target in prerequisites]
+            graph.edges.setdefault(delete, []).extend(Edge(target) for target in prerequisites)
             awaited |= prerequisites
-    return graph.with_edges(added)
 
 
 # An explicit ``order:`` of kinds
@@ -275,174 +275,113 @@ def _find_positions(graph: _OperationGraph, order: Sequence[str]) -> dict[str, i
     return {vertex: order.index(operation.kind) for vertex, operation in graph.operations.items()}
 
 
-def _apply_explicit_order(
-    graph: _OperationGraph, positions: Mapping[str, int]
-) -> tuple[_OperationGraph, dict[str, set[str]]]:
-    """Keep each create from waiting for the create of a later kind. Return the graph and the fields to defer.
+def _apply_explicit_order(graph: _OperationGraph, positions: Mapping[str, int]) -> dict[str, set[str]]:
+    """Keep each create from waiting for the create of a later kind, and return the fields to defer, by vertex.
 
     An optional reference to a later kind is deferred, and keeps its edge for the step to take over. A mandatory one
     loses its edge and is left to fail when it is applied, because the configuration has asked for exactly this order.
     """
     if not positions:
-        return graph, {}
+        return {}
     creates = {vertex for vertex, draft in graph.drafts.items() if draft.node is None}
-    edges = dict(graph.edges)
     deferred: dict[str, set[str]] = {}
     for vertex in creates:
         kept = []
         for edge in graph.edges[vertex]:
-            is_forward = edge.target in creates and positions[edge.target] > positions[vertex]
-            if not is_forward:
+            is_to_later_kind = edge.target in creates and positions[edge.target] > positions[vertex]
+            if not is_to_later_kind:
                 kept.append(edge)
             elif edge.optional:
                 kept.append(edge)
                 deferred.setdefault(vertex, set()).add(edge.field)
-        edges[vertex] = kept
-    return replace(graph, edges=edges), deferred
+        graph.edges[vertex] = kept
+    return deferred
 
 
-# What a field holds until its step
-
-
-class _NoValue(Enum):
-    """The reasons why a main operation has no interim value to write."""
-
-    LEFT_OUT = auto()  # The field stays as it is until the step.
-    CANNOT_WAIT = auto()  # The schema allows no state in between, so the field cannot move to a step.
-
-
-@dataclass(frozen=True, slots=True)
-class _InterimValue:
-    """What a main operation writes to a field: None to clear an attribute, or the peers that a relationship keeps."""
-
-    value: tuple[ObjectRef, ...] | None
-
-
-def _find_interim_value(
-    context: Context, dependencies: Dependencies, draft: Draft, name: str
-) -> _InterimValue | _NoValue:
-    """Return what the main operation writes to a field that moves to a step, or why it writes nothing.
-
-    An interim value releases what another write is waiting for. This one function decides both whether a field may
-    be deferred and how its draft is split.
-    """
-    if name in context.mapping.kinds[draft.row.kind].identifiers:
-        return _NoValue.CANNOT_WAIT
-    if name in draft.desired.values:  # An attribute releases its unique value by becoming null.
-        return _InterimValue(None) if dependencies.unique_values.can_clear(draft, name) else _NoValue.CANNOT_WAIT
-    if dependencies.unique_values.is_constrained(draft.row.kind, name):
-        return _NoValue.CANNOT_WAIT
-
-    relationship = draft.desired.kind.relationships[name]
-    if draft.node is None:  # A new object has no peers until the step.
-        return _NoValue.LEFT_OUT if relationship.optional else _NoValue.CANNOT_WAIT
-    end = (draft.desired.id, name)
-    if end not in dependencies.awaited_ends:  # It simply keeps its old peers for longer.
-        return _NoValue.LEFT_OUT
-
-    # Another write waits for an old peer, so the main operation must already drop those that leave.
-    current = {pointer.id for pointer in draft.node.get_pointers(name)}
-    wanted = zip(draft.desired.peers[name], draft.links[name], strict=True)
-    staying = tuple(ref for ref, pointer in wanted if pointer.id in current)
-    minimum = max(relationship.min_count, 0 if relationship.optional else 1)
-    if len(staying) < minimum or end in dependencies.required_ends:
-        return _NoValue.CANNOT_WAIT
-    return _InterimValue(staying)
-
-
-# Steps
+# Steps that write deferred fields
 
 
 @dataclass(frozen=True, slots=True)
 class _Split:
-    """A draft as two operations. ``main`` keeps the draft's id, and ``step`` writes the deferred ``fields``.
+    """A draft as two operations. ``main`` keeps the draft's id, and ``step`` writes the ``deferred`` fields.
 
-    Those in ``left_out`` keep their old value until then. The others get an interim value.
+    Those in ``left_out`` keep their old value until then. From the others, ``main`` already releases it.
     """
 
     draft: Draft
-    fields: Set[str]
+    deferred: Set[str]
     left_out: Set[str]
     main: PlannedOperation
     step: PlannedOperation
 
 
-def _split_drafts(context: Context, dependencies: Dependencies, graph: _OperationGraph, result: Tiers) -> list[_Split]:
-    """Split each draft that has deferred fields. The split whose step can run first comes first.
+def _add_steps(
+    context: Context, dependencies: Dependencies, graph: _OperationGraph, first_result: Tiers, pruned: DeletePlan
+) -> None:
+    """Split each draft that has a deferred field. Its step follows the main operation, and takes that field's edges."""
+    splits = []
+    for vertex in _sort_by_earliest_step(graph, first_result):
+        split = _split_draft(context, dependencies, graph.drafts[vertex], first_result.deferred[vertex])
+        main_edges = [edge for edge in graph.edges[vertex] if edge.field not in split.deferred]
+        step_edges = [edge for edge in graph.edges[vertex] if edge.field in split.deferred]
+        graph.put(split.draft, split.main, main_edges)
+        graph.put(split.draft, split.step, [Edge(vertex), *step_edges])
+        splits.append(split)
+    _take_turns_at_null(graph, splits, dependencies.unique_values)
+    _make_deletes_follow_steps(graph, splits, pruned)
 
-    This is the order in which swaps take their turns through null. Suppose that a and b swap their serial numbers, as
-    do c and d, and that d also waits for b. The step of a waits for b (tier 1) and that of c for d (tier 2), so a
-    takes the null first. If c took it first, there would be a cycle: a -> c's step -> d -> b -> a.
-    """
-
-    def get_sort_key(vertex: str) -> tuple[int, str]:
-        last_awaited_tier = max(result.tiers.get(edge.target, 0) for edge in graph.edges[vertex])
-        return last_awaited_tier, vertex
-
-    vertices = sorted(result.deferred, key=get_sort_key)
-    return [_split_draft(context, dependencies, graph.drafts[vertex], result.deferred[vertex]) for vertex in vertices]
+    # A draft has at most one step, so nothing more can be deferred.
+    for vertex, edges in graph.edges.items():
+        graph.edges[vertex] = [replace(edge, optional=False) if edge.optional else edge for edge in edges]
 
 
 def _split_draft(context: Context, dependencies: Dependencies, draft: Draft, deferred: Set[str]) -> _Split:
+    """Split a draft. The main operation leaves the state in between that ``Dependencies.can_defer`` has checked."""
     interim = draft.desired
     left_out = set()
     for name in deferred:
-        found = _find_interim_value(context, dependencies, draft, name)
-        if isinstance(found, _NoValue):  # Never CANNOT_WAIT, because the edges of such a field are not optional.
-            left_out.add(name)
+        if name in draft.desired.values:  # An attribute releases its unique value by becoming null.
+            interim = interim.with_field(name, None)
+        elif draft.node is not None and (draft.desired.id, name) in dependencies.releasing_ends:
+            interim = interim.with_field(name, draft.list_staying_peers(name))
         else:
-            interim = interim.with_field(name, found.value)
+            left_out.add(name)
     main_fields = [name for name in draft.changed if name not in left_out]
     main = build_operation(interim, main_fields, context.schema)
     step = build_operation(draft.desired, deferred, context.schema, step=1)
     return _Split(draft, deferred, left_out, main, step)
 
 
-def _add_steps(graph: _OperationGraph, splits: Sequence[_Split]) -> _OperationGraph:
-    """Add each step after its main operation, and move the edges of the deferred fields to it."""
-    edges, operations, drafts = dict(graph.edges), dict(graph.operations), dict(graph.drafts)
-    for split in splits:
-        main, step = split.draft.operation_id, split.step.operation_id
-        moved = [edge for edge in graph.edges[main] if edge.field in split.fields]
-        edges[main] = [edge for edge in graph.edges[main] if edge.field not in split.fields]
-        edges[step] = [Edge(main), *moved]
-        operations[main] = split.main
-        operations[step] = split.step
-        drafts[step] = split.draft
-    return _OperationGraph(edges, operations, drafts)
+def _take_turns_at_null(graph: _OperationGraph, splits: Sequence[_Split], unique: UniqueValues) -> None:
+    """Let only one object at a time have a unique attribute set to null, because to Infrahub two nulls collide.
 
-
-def _add_turns_through_null(graph: _OperationGraph, splits: Sequence[_Split], unique: UniqueValues) -> _OperationGraph:
-    """Let the swaps that pass through the same null take turns, because null is itself a unique value.
-
-    A main operation that takes a null waits for the step of the previous split that took it. These edges all point
-    backwards in ``splits``, so they form no cycle among themselves. They do close one with other edges if the earlier
-    step needs the later main operation. Sorting the splits by the last tier that they wait for makes that rare, and
-    the next ``assign_tiers`` reports it like any other cycle.
+    If a and b swap their serial numbers, and so do c and d, then c may become null only after the step of a has given
+    a its new number. Turns are taken in the order of ``splits``.
     """
-    added: Graph = defaultdict(list)
-    releasing_steps: dict[UniqueValue, str] = {}  # For each value with a null in it, the last step that frees it.
+    last_steps: dict[UniqueValue, str] = {}  # For each null, the step that ends the latest turn.
     for split in splits:
-        cleared = [name for name in split.fields if name in split.draft.desired.values]
-        for value in unique.list_cleared(split.draft, cleared):
-            if value in releasing_steps:
-                added[split.draft.operation_id].append(Edge(releasing_steps[value]))
-            releasing_steps[value] = split.step.operation_id
-    return graph.with_edges(added)
+        cleared = [name for name in split.deferred if name in split.draft.desired.values]
+        for null in unique.list_cleared(split.draft, cleared):
+            if null in last_steps:
+                graph.edges[split.main.operation_id].append(Edge(last_steps[null]))
+            last_steps[null] = split.step.operation_id
 
 
-def _make_deletes_follow_steps(graph: _OperationGraph, splits: Sequence[_Split], pruned: DeletePlan) -> _OperationGraph:
-    """Let a delete that waits for a draft to unlink its object wait for the step too, if that may now do it."""
-    steps = {split.draft.operation_id: split.step.operation_id for split in splits if split.left_out}
-    added: Graph = {}
+def _sort_by_earliest_step(graph: _OperationGraph, result: Tiers) -> list[str]:
+    """Return the vertices with deferred fields, starting with the one that has the least to wait for.
+
+    This is the order of the turns at null. A turn that starts too early keeps the null while it waits, perhaps for an
+    object that needs the null itself. Sorting makes such a cycle rare. One that remains is reported like any other.
+    """
+    last_awaited_tiers = {}
+    for vertex in result.deferred:
+        last_awaited_tiers[vertex] = max(result.tiers.get(edge.target, 0) for edge in graph.edges[vertex])
+    return sorted(result.deferred, key=lambda vertex: (last_awaited_tiers[vertex], vertex))
+
+
+def _make_deletes_follow_steps(graph: _OperationGraph, splits: Sequence[_Split], pruned: DeletePlan) -> None:
+    """Let a delete that waits for a draft wait for its step too, if the old link may be there until that step."""
+    steps = {split.main.operation_id: split.step.operation_id for split in splits if split.left_out}
     for delete, prerequisites in pruned.prerequisites.items():
         if delete in graph.edges:  # The other deletes follow all writes anyway.
-            added[delete] = [Edge(steps[vertex]) for vertex in prerequisites if vertex in steps]
-    return graph.with_edges(added)
-
-
-def _make_edges_mandatory(graph: _OperationGraph) -> _OperationGraph:
-    mandatory = {}
-    for vertex, edges in graph.edges.items():
-        mandatory[vertex] = [replace(edge, optional=False) if edge.optional else edge for edge in edges]
-    return replace(graph, edges=mandatory)
+            graph.edges[delete] += [Edge(steps[vertex]) for vertex in prerequisites if vertex in steps]

@@ -337,6 +337,12 @@ class Draft:
         """Return the changed fields that are relationships."""
         return [name for name in self.changed if name in self.links]
 
+    def list_staying_peers(self, name: str) -> tuple[ObjectRef, ...]:
+        """Return the peers that a changed relationship has both before and after the write."""
+        current = {pointer.id for pointer in self.node.get_pointers(name)} if self.node else set()
+        wanted = zip(self.desired.peers[name], self.links[name], strict=True)
+        return tuple(ref for ref, pointer in wanted if pointer.id in current)
+
 
 class Need(NamedTuple):
     """That one change cannot be applied without another. Each is named by a node id or by an operation id."""

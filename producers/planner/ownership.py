@@ -13,8 +13,8 @@ device another site. A link without such an end, like a tag, never conflicts.
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Mapping, Set
-from dataclasses import dataclass, replace
+from collections.abc import Iterable, Mapping, Set
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from ledger.core.schema import Relationship
@@ -55,20 +55,20 @@ class Resolution:
 
 
 def resolve_ownership(context: Context, matches: Matches, problems: Problems) -> Resolution:
-    """Return the desired objects without the values that other sources own, and with the peers that they claim."""
+    """Return the desired objects without the values that other sources own, and with the peers that others claim."""
     matches = _keep_owned_keys(context, matches, problems)
     claimed = build_desired_objects(context, matches)
 
-    # Two loops, because what an object must unlink depends on the links that all the others have won.
-    resolver = ConflictResolver(context, matches, problems)
-    resolved = [_restore_kept_key(resolver.resolve(item)) for item in claimed.values()]
-
-    peer_lists = _PeerLists(context, matches, resolver, problems)
+    # What an object must unlink depends on the links that all the others have won, so conflicts are settled first.
+    outcome = _ConflictResolver(context, matches, problems).resolve_all(claimed.values())
+    peer_lists = _PeerLists(context, matches, outcome, problems)
     objects = {}
-    for item in resolved:
-        unlinked = resolver.unlink_moved_peers(item)
-        objects[item.id] = _add_undeclared_key(peer_lists.complete(unlinked))
-    return Resolution(matches, claimed, objects, resolver.forced, resolver.lost_links)
+    for resolved in outcome.objects:
+        item = _restore_kept_key(resolved)
+        item = _unlink_moved_peers(context, item, outcome)
+        item = peer_lists.complete(item)
+        objects[item.id] = _add_undeclared_key(item)
+    return Resolution(matches, claimed, objects, outcome.forced, outcome.lost_links)
 
 
 def _add_undeclared_key(item: DesiredObject) -> DesiredObject:
@@ -115,20 +115,25 @@ def _keep_owned_keys(context: Context, matches: Matches, problems: Problems) -> 
 
 
 def _restore_kept_key(item: DesiredObject) -> DesiredObject:
-    """Give an object the parts of its key that ``on_drift`` or ``create_only`` keeps. They are in its row's name."""
+    """Make an object's fields agree with its name again, where ``on_drift`` or ``create_only`` has kept the old key.
+
+    :func:`_keep_owned_keys` has changed only the name. The fields that lost a conflict are already restored.
+    """
     if item.row.ref == item.row.source_ref:
         return item
     for name, part in item.row.ref.identity.items():
         if name in item.values and not same_bytes(item.values[name], part):
             item = note_kept(item.with_field(name, part), name)
-        elif name in item.peers and is_reference(part) and item.peers[name] != (ObjectRef.from_json(part),):
-            item = note_kept(item.with_field(name, (ObjectRef.from_json(part),)), name)
+        elif name in item.peers and is_reference(part):
+            kept_peers = (ObjectRef.from_json(part),)
+            if item.peers[name] != kept_peers:
+                item = note_kept(item.with_field(name, kept_peers), name)
     return item
 
 
 def _find_lost_key_fields(context: Context, matches: Matches, problems: Problems) -> dict[Row, list[str]]:
     """Return, for each row that would rename its node, the parts of the identity that it may not change."""
-    resolver = ConflictResolver(context, matches, problems)
+    resolver = _ConflictResolver(context, matches, problems)
     drift = DriftJudge(context, matches)
     lost_fields: dict[Row, list[str]] = {}
     for row in matches.rows:
@@ -159,7 +164,7 @@ def _rename_rows(matches: Matches, renamed: Mapping[ObjectRef, ObjectRef]) -> Ma
 
 
 class _FinalRefs:
-    """The name of each row, with the destination's values in its lost fields and in those of its peers.
+    """The name of each row after the plan. ``lost_fields`` are the identifiers that keep the destination's value.
 
     If device ``new`` must keep the name ``old``, its interface ``(new, eth0)`` becomes ``(old, eth0)``.
     """
@@ -173,7 +178,8 @@ class _FinalRefs:
     def get(self, row: Row) -> ObjectRef:
         """Return the name that a row's object has after the plan."""
         if row not in self._refs:
-            # The parent that a row keeps may be its child in the source. The provisional entry ends that recursion.
+            # ``_build`` calls this method for parents, and a kept parent may be a child in the source. Storing the old
+            # name first ends that recursion.
             self._refs[row] = row.ref
             self._refs[row] = self._build(row)
         return self._refs[row]
@@ -200,109 +206,33 @@ class _FinalRefs:
         return part if row is None else self.get(row).to_json()
 
 
-# Lists of peers
-
-
-class _PeerLists:
-    """Completes lists of peers. A write replaces the whole list, so it must name every peer that is to stay.
-
-    A peer that the row does not list stays for one of three reasons:
-
-    1. Another source claims the link, as when it gives a device another tag.
-    2. The row could not have listed it, because the mapping fills the field only with peers of other kinds.
-    3. The row has a bad link in the field, which may have meant this peer.
-    """
-
-    def __init__(self, context: Context, matches: Matches, resolver: ConflictResolver, problems: Problems) -> None:
-        self._context = context
-        self._nodes = context.destination.nodes
-        self._matches = matches
-        self._resolver = resolver
-        self._problems = problems
-
-    def complete(self, item: DesiredObject) -> DesiredObject:
-        """Return an object with the peers that are not this source's to remove."""
-        node = item.node
-        if node is None:
-            return item
-        for name in node.many:
-            if name in item.peers and name not in item.row.ref.identity:
-                listed = self._matches.get_ids(item.peers[name])
-                is_incomplete = name in self._problems.get_incomplete_fields(item.record)
-                kept = self._list_kept_peers(node, name, listed, is_incomplete=is_incomplete)
-                if kept:
-                    refs = [self._matches.name_peer(PeerPointer(peer.kind, peer.id)) for peer in kept]
-                    item = item.with_field(name, (*item.peers[name], *refs))
-        return item
-
-    def _list_kept_peers(self, node: Node, name: str, listed: list[ObjectId], *, is_incomplete: bool) -> list[Node]:
-        """Return the peers that belong in a list although the row has not ``listed`` them."""
-        linked = {pointer.id for pointer in node.many[name] if pointer.id in self._nodes}
-        listed_by_others = set(self._context.claims.get_other_peers(node.id, name))
-        kept = []
-        for peer_id in sorted((linked | listed_by_others).difference(listed)):
-            peer = self._nodes[peer_id]
-            reverse = self._context.mapping.get_reverse(node.kind, name, peer.kind)
-            if self._belongs_elsewhere(node, peer, reverse, is_linked=peer_id in linked):
-                continue
-            is_claimed = peer_id in listed_by_others or self._is_claimed_on_peer(peer, reverse)
-            # A bad link may have meant any peer but one with a planned row, which it would have found.
-            if is_claimed or (is_incomplete and not self._has_planned_row(peer)):
-                kept.append(peer)
-                continue
-            # Leaving out a peer that the row could have listed removes it. Any other link is up to the peer's row.
-            is_listable = peer.kind in self._context.mapping.kinds[node.kind].peer_kinds[name]
-            if not is_listable and not self._is_dropped_by_peer(node, peer, reverse):
-                kept.append(peer)
-        return kept
-
-    def _has_planned_row(self, peer: Node) -> bool:
-        row = self._matches.get_row(peer.id)
-        return row is not None and not self._problems.is_skipped(row.record)
-
-    def _belongs_elsewhere(self, node: Node, peer: Node, reverse: Relationship | None, *, is_linked: bool) -> bool:
-        """Return whether a peer with room for only one link has left the node, or is leaving it in this plan.
-
-        Listing such a peer would pull it back, so it is never kept.
-        """
-        if reverse is None or reverse.cardinality != "one":
-            return False
-        return not is_linked or self._resolver.is_moved_away(node.id, (peer.id, reverse.name))
-
-    def _is_claimed_on_peer(self, peer: Node, reverse: Relationship | None) -> bool:
-        """Return whether another source claims the link on the peer's end, which it does if that has one peer."""
-        if reverse is None or reverse.cardinality != "one":
-            return False
-        return self._context.claims.is_held_by_others(peer.id, reverse.name)
-
-    def _is_dropped_by_peer(self, node: Node, peer: Node, reverse: Relationship | None) -> bool:
-        """Return whether the peer's own row sets its end of the link to null, or to peers other than the node."""
-        row = self._matches.get_row(peer.id)
-        if row is None or reverse is None or self._problems.is_skipped(row.record):
-            return False
-        if reverse.name in row.peers:
-            return node.id not in self._matches.get_ids(row.peers[reverse.name])
-        return reverse.name in row.record.null_references
-
-
 # Conflicts
 
 
-class ConflictResolver:
-    """Decides which values of a source are written.
-
-    Call :meth:`resolve` for every object before reading the attributes or calling :meth:`unlink_moved_peers`.
+@dataclass(slots=True)
+class _Outcome:
+    """The result of all conflicts. ``Resolution`` explains ``forced`` and ``lost_links``.
 
     Attributes:
-        forced: The fields that ``--force-conflicts`` takes over, by node.
-        lost_links: The ends on which each link lost a conflict.
-        assigned_peers: The peer that this source gives to each end that another source could own or occupy.
+        objects: The objects with their conflicts, and without the values that have lost.
+        assigned_peers: The peer that this source gives to each single end that another source could own or occupy.
     """
 
+    objects: list[DesiredObject] = field(default_factory=list)
+    forced: dict[ObjectId, set[str]] = field(default_factory=lambda: defaultdict(set))
+    lost_links: dict[LinkKey, set[End]] = field(default_factory=dict)
+    assigned_peers: dict[End, ObjectId] = field(default_factory=dict)
+
+    def is_moved_away(self, node_id: str, peer_end: End) -> bool:
+        """Return whether this source points a peer's single end at another object than ``node_id``."""
+        return peer_end in self.assigned_peers and self.assigned_peers[peer_end] != node_id
+
+
+class _ConflictResolver:
+    """Decides which values of a source are written."""
+
     def __init__(self, context: Context, matches: Matches, problems: Problems) -> None:
-        self.forced: dict[ObjectId, set[str]] = defaultdict(set)
-        self.lost_links: dict[LinkKey, set[End]] = {}
-        self.assigned_peers: dict[End, ObjectId] = {}
+        self._outcome = _Outcome()
         self._context = context
         self._claims = context.claims
         self._matches = matches
@@ -316,8 +246,12 @@ class ConflictResolver:
             values = self._list_ownable_ends(row.kind, (node_id, name), row.peers[name][0])
         return any(conflict.is_lost for conflict in self._find_conflicts(values).values())
 
-    def resolve(self, item: DesiredObject) -> DesiredObject:
-        """Return an object with its conflicts, and without the values that yield to other sources."""
+    def resolve_all(self, objects: Iterable[DesiredObject]) -> _Outcome:
+        """Settle the conflicts of all objects of the plan."""
+        self._outcome.objects = [self._resolve(item) for item in objects]
+        return self._outcome
+
+    def _resolve(self, item: DesiredObject) -> DesiredObject:
         if not self._claims.shared:
             return item
         # A ``create_only`` field of an existing object is neither written nor claimed, so it cannot conflict.
@@ -331,32 +265,6 @@ class ConflictResolver:
                 item = self._resolve_relationship(item, name)
         return item
 
-    def unlink_moved_peers(self, item: DesiredObject) -> DesiredObject:
-        """Clear the one-to-one links of an object whose peers this source gives to other objects.
-
-        Suppose that device a's row has no primary address, but :meth:`resolve` left that null out, because another
-        source holds the field. If device b's row wins the address, a must let go of it all the same.
-
-        Call :meth:`resolve` for every object first. It fills ``assigned_peers``, the only record of b's win.
-        """
-        node, row = item.node, item.row
-        if node is None or not self.assigned_peers:
-            return item
-        for name, pointer in node.one.items():
-            is_mapped = name in row.peers or name in row.record.null_references
-            is_left_out = is_mapped and name not in item.peers
-            if pointer is None or not is_left_out or (node.id, name) in self.assigned_peers:
-                continue
-            reverse = self._context.mapping.get_reverse(node.kind, name, pointer.kind)
-            is_taken = reverse is not None and self.is_moved_away(node.id, (pointer.id, reverse.name))
-            if is_taken and item.kind.relationships[name].optional:
-                item = item.with_field(name, ())
-        return item
-
-    def is_moved_away(self, node_id: str, peer_end: End) -> bool:
-        """Return whether this source points a peer's end of cardinality one at another object than ``node_id``."""
-        return self.assigned_peers.get(peer_end, node_id) != node_id
-
     def _resolve_attribute(self, item: DesiredObject, name: str) -> DesiredObject:
         if item.values[name] is None:  # A null is never a conflict, but it clears no value that another source has.
             return self._leave_out(item, name) if self._claims.is_held_by_others(item.id, name) else item
@@ -364,7 +272,7 @@ class ConflictResolver:
         if conflict is None:
             return item
         if conflict.status == "forced":
-            self.forced[item.id].add(name)
+            self._outcome.forced[item.id].add(name)
         item = replace(item, conflicts=(*item.conflicts, conflict))
         return self._leave_out(item, name) if conflict.is_lost else item
 
@@ -391,13 +299,13 @@ class ConflictResolver:
         conflicts = self._find_conflicts(ends)
         lost = {end: conflict for end, conflict in conflicts.items() if conflict.is_lost}
         if lost:
-            self.lost_links[item.id, name, self._matches.get_id(peer)] = set(lost)
+            self._outcome.lost_links[item.id, name, self._matches.get_id(peer)] = set(lost)
             return False, self._describe_link_conflicts(item, peer, lost)
-        for (object_id, field), conflict in conflicts.items():
+        for (object_id, end_name), conflict in conflicts.items():
             if conflict.status == "forced":
-                self.forced[object_id].add(field)
+                self._outcome.forced[object_id].add(end_name)
         if not self._problems.is_skipped(item.record):
-            self.assigned_peers |= ends
+            self._outcome.assigned_peers |= ends
         return True, self._describe_link_conflicts(item, peer, conflicts)
 
     def _list_ownable_ends(self, kind: str, end: End, peer: ObjectRef) -> dict[End, ObjectId]:
@@ -475,7 +383,113 @@ class ConflictResolver:
 
     def _restore_identifier(self, item: DesiredObject, name: str) -> DesiredObject:
         """Give an identifier its value at the destination. It cannot be dropped: an operation carries its identity."""
-        current = item.row.ref.identity[name]  # ``resolve_ownership`` has already put the destination's value there.
+        current = item.row.ref.identity[name]  # ``_keep_owned_keys`` has put the destination's value there.
         if name in item.values:
             return item.with_field(name, current)
         return item.with_field(name, (ObjectRef.from_json(current),))
+
+
+# Links that this source does not set itself
+
+
+def _unlink_moved_peers(context: Context, item: DesiredObject, outcome: _Outcome) -> DesiredObject:
+    """Clear the one-to-one links of an object whose peers this source gives to other objects.
+
+    Suppose that device a's row has no primary address, but that null was left out, because another source has a value
+    for the field. If device b's row wins the address, a must let go of it all the same.
+    """
+    node, row = item.node, item.row
+    if node is None or not outcome.assigned_peers:
+        return item
+    for name, peer in node.one.items():
+        is_mapped = name in row.peers or name in row.record.null_references
+        is_left_out = is_mapped and name not in item.peers
+        gets_new_peer = (node.id, name) in outcome.assigned_peers  # From the row at the other end.
+        if peer is None or not is_left_out or gets_new_peer:
+            continue
+        reverse = context.mapping.get_reverse(node.kind, name, peer.kind)
+        is_taken = reverse is not None and outcome.is_moved_away(node.id, (peer.id, reverse.name))
+        if is_taken and item.kind.relationships[name].optional:
+            item = item.with_field(name, ())
+    return item
+
+
+class _PeerLists:
+    """Completes lists of peers. A write replaces the whole list, so it must name every peer that is to stay.
+
+    A peer that the row does not list stays for one of three reasons:
+
+    1. Another source claims the link, as when it gives a device another tag.
+    2. The row could not have listed it, because the mapping fills the field only with peers of other kinds.
+    3. The row has a bad link in the field, which may have meant this peer.
+    """
+
+    def __init__(self, context: Context, matches: Matches, outcome: _Outcome, problems: Problems) -> None:
+        self._context = context
+        self._nodes = context.destination.nodes
+        self._matches = matches
+        self._outcome = outcome
+        self._problems = problems
+
+    def complete(self, item: DesiredObject) -> DesiredObject:
+        """Return an object with the peers that are not this source's to remove."""
+        node = item.node
+        if node is None:
+            return item
+        for name in node.many:
+            if name in item.peers and name not in item.row.ref.identity:
+                listed = self._matches.get_ids(item.peers[name])
+                is_incomplete = name in self._problems.get_incomplete_fields(item.record)
+                kept = self._list_kept_peers(node, name, listed, is_incomplete=is_incomplete)
+                if kept:
+                    refs = [self._matches.name_peer(PeerPointer(peer.kind, peer.id)) for peer in kept]
+                    item = item.with_field(name, (*item.peers[name], *refs))
+        return item
+
+    def _list_kept_peers(self, node: Node, name: str, listed: list[ObjectId], *, is_incomplete: bool) -> list[Node]:
+        """Return the peers that belong in a list although the row has not ``listed`` them."""
+        linked = {pointer.id for pointer in node.many[name] if pointer.id in self._nodes}
+        listed_by_others = set(self._context.claims.get_other_peers(node.id, name))
+        kept = []
+        for peer_id in sorted((linked | listed_by_others).difference(listed)):
+            peer = self._nodes[peer_id]
+            reverse = self._context.mapping.get_reverse(node.kind, name, peer.kind)
+            if self._belongs_elsewhere(node, peer, reverse, is_linked=peer_id in linked):
+                continue
+            is_claimed = peer_id in listed_by_others or self._is_claimed_on_peer(peer, reverse)
+            # If the row cannot list peers of this kind, only the peer's own row can remove the link.
+            is_listable = peer.kind in self._context.mapping.kinds[node.kind].peer_kinds[name]
+            is_left_to_peer = not is_listable and not self._is_dropped_by_peer(node, peer, reverse)
+            # A bad link cannot have meant a peer with a planned row, because it would have found that.
+            may_be_meant = is_incomplete and not self._has_planned_row(peer)
+            if is_claimed or is_left_to_peer or may_be_meant:
+                kept.append(peer)
+        return kept
+
+    def _has_planned_row(self, peer: Node) -> bool:
+        row = self._matches.get_row(peer.id)
+        return row is not None and not self._problems.is_skipped(row.record)
+
+    def _belongs_elsewhere(self, node: Node, peer: Node, reverse: Relationship | None, *, is_linked: bool) -> bool:
+        """Return whether a peer with room for only one link has left the node, or is leaving it in this plan.
+
+        Listing such a peer would pull it back, so it is never kept.
+        """
+        if reverse is None or reverse.cardinality != "one":
+            return False
+        return not is_linked or self._outcome.is_moved_away(node.id, (peer.id, reverse.name))
+
+    def _is_claimed_on_peer(self, peer: Node, reverse: Relationship | None) -> bool:
+        """Return whether another source claims the link on the peer's end, which it does if that has one peer."""
+        if reverse is None or reverse.cardinality != "one":
+            return False
+        return self._context.claims.is_held_by_others(peer.id, reverse.name)
+
+    def _is_dropped_by_peer(self, node: Node, peer: Node, reverse: Relationship | None) -> bool:
+        """Return whether the peer's own row sets its end of the link to null, or to peers other than the node."""
+        row = self._matches.get_row(peer.id)
+        if row is None or reverse is None or self._problems.is_skipped(row.record):
+            return False
+        if reverse.name in row.peers:
+            return node.id not in self._matches.get_ids(row.peers[reverse.name])
+        return reverse.name in row.record.null_references

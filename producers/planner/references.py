@@ -1,11 +1,13 @@
-"""The first half of matching: give each source record an identity, and find the peers that it refers to.
+"""The first stage: give each source record an identity, and find the peers that it refers to.
 
-This takes the extracted records and gives rows. An identity can contain peers, as that of an interface contains its
-device, so identities are built in rounds, peers first. After that, every reference must mean exactly one object:
+This takes the extracted records and gives rows. A reference has one of two forms:
 
-* A reference by row id (``RowId``), such as ``{"id": 17}``, is looked up in the source.
-* A reference by name (``UniqueId``), such as ``"sw1__eth0"``, is looked up in the source and, if nothing there has the
-  name, at the destination.
+* A ``RowId``, such as ``{"id": 17}``, is looked up in the source.
+* A ``UniqueId`` is the peer's identity as one text, such as ``"sw1__eth0"``. It is looked up in the source and, if no
+  row has it, at the destination.
+
+:func:`resolve_references` takes two steps. :class:`_Identifier` builds the identities, because a reference leads to an
+identity. :class:`_PeerResolver` then requires that each reference fits exactly one object, and reports the others.
 """
 
 from __future__ import annotations
@@ -13,7 +15,8 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from functools import cache, cached_property
+from enum import Enum, auto
+from functools import cache
 from itertools import combinations
 from typing import Any
 
@@ -49,13 +52,15 @@ def resolve_references(context: Context, records: Sequence[SourceRecord], proble
         for error in record.errors:
             _add_error(context, record, error, problems)
 
-    resolver = _Resolver(context, records, problems)
-    resolver.identify()
+    row_index, node_index = _RowIndex(context, records), _NodeIndex(context)
+    _Identifier(context, row_index, node_index, problems).identify(records)
+
+    resolver = _PeerResolver(context, records, row_index, node_index, problems)
     links = LinkPool()
     rows, unidentified = [], []
     for record in records:
         peers = resolver.resolve_peers(record)  # Also without an identity, to report all errors at once (G11).
-        ref = resolver.rows.get_ref(record)
+        ref = row_index.get_ref(record)
         if ref is None:
             check_unidentified_values(context, record, problems)
             unidentified.append(record)
@@ -89,7 +94,7 @@ def _fill_default_namespace(context: Context, record: SourceRecord) -> SourceRec
     namespace = context.destination.default_namespace
     if namespace is None or namespace.identity is None:
         return record
-    reference = UniqueId(format_unique_id(context.mapping, namespace.kind, namespace.identity))
+    reference = UniqueId(_format_unique_id(context.mapping, namespace.kind, namespace.identity))
     return replace(
         record,
         references={**record.references, NAMESPACE_FIELD: (reference,)},
@@ -97,172 +102,158 @@ def _fill_default_namespace(context: Context, record: SourceRecord) -> SourceRec
     )
 
 
-def _drop_derived(records: list[SourceRecord]) -> list[SourceRecord]:
-    """Return the records that a row's id means, which are not constant objects or parents that the row also gives."""
-    records = [record for record in records if not record.entry.is_constant] or records
-    if len({record.entry.endpoint for record in records}) > 1:  # These are different rows.
-        return records
-    parents: set[str | None] = set()
-    for record in records:
-        parents.update(field.reference for field in record.entry.fields if field.reference != record.kind)
-    return [record for record in records if record.kind not in parents] or records
+# Identities
 
 
-class _PeerPendingError(Exception):
-    """A peer in a record's identity may be identified in a later round."""
+class _Unidentified(Enum):
+    """Why a record has no identity."""
+
+    WAITING = auto()  # A peer in it may be identified in a later round.
+    FAILED = auto()
 
 
-class _PeerUnresolvedError(Exception):
-    """A reference fits no object, or several. ``check`` names the case in the subject of its ``RootCause``."""
+class _Identifier:
+    """Adds the identities of records to a ``_RowIndex``.
 
-    def __init__(self, error: UnresolvedReferenceError, check: str) -> None:
-        self.error = error
-        self.check = check
-
-
-class _PeerSkippedError(Exception):
-    """The named peer has no identity. The error to correct is the peer's, so the record is only skipped."""
-
-    def __init__(self, peer: SourceRecord) -> None:
-        self.peer = peer
-
-
-class _PeerNotCopiedError(Exception):
-    """The peer seems to be a component that Infrahub will copy from a template while this plan is applied."""
-
-
-class _Resolver:
-    """Finds the object that each reference means. Call :meth:`identify` once, and then :meth:`resolve_peers`.
-
-    A look-up that finds no peer raises one of the four errors above. They never leave this class.
-
-    Attributes:
-        rows: The source's records, with the identities that are known so far.
-        referenced: The nodes that references mean or depend on, each with a referring ``Kind.field``.
-        renamed_peers: The nodes that were found by a former name, by kind and that name.
+    An identity can contain peers, as that of an interface contains its device, so this works in rounds, peers first.
+    It does not report bad references, because ``_PeerResolver`` meets them again.
     """
 
-    def __init__(self, context: Context, records: Sequence[SourceRecord], problems: Problems) -> None:
-        self.rows = RowIndex(context.mapping, records)
-        self.referenced: dict[str, str] = {}
-        self.renamed_peers: dict[tuple[str, str], Node] = {}
+    def __init__(self, context: Context, rows: _RowIndex, nodes: _NodeIndex, problems: Problems) -> None:
         self._context = context
+        self._rows = rows
+        self._nodes = nodes
         self._problems = problems
-        self._records = records
-        self._nodes = NodeIndex(context)
-        self._unidentifiable: set[SourceRecord] = set()
-        self._list_concrete_kinds = cache(context.schema.concrete_kinds)
+        self._failed: set[SourceRecord] = set()
 
-    # Identities
+    def identify(self, records: Sequence[SourceRecord]) -> None:
+        """Identify every record that can be. Each round ends with fewer waiting records than it started with."""
+        while records:
+            # A unique id means a row rather than a node, so ignore the nodes of the kinds that still have records.
+            waiting = self._run_round(records, ignored_kinds={record.kind for record in records})
+            if len(waiting) == len(records):  # No record will get those unique ids, so try the nodes.
+                waiting = self._run_round(records, ignored_kinds=set())
+            if len(waiting) == len(records):
+                self._fail_stuck_records(waiting)
+            records = [record for record in waiting if record not in self._failed]
 
-    def identify(self) -> None:
-        """Add every record whose identity is complete to ``rows``."""
-        pending = self._records
-        while pending:
-            # The source comes first: a name is not looked up at the destination while a row may still get it.
-            waiting = self._run_round(pending, pending_kinds={record.kind for record in pending})
-            if len(waiting) == len(pending):  # No row will get those names, so try the destination.
-                waiting = self._run_round(pending, pending_kinds=set())
-            if len(waiting) == len(pending):  # That did not help either.
-                waiting = self._fail_stuck_records(waiting)
-            pending = waiting
-
-    def _run_round(self, records: Sequence[SourceRecord], pending_kinds: set[str]) -> list[SourceRecord]:
-        """Identify the records whose peers are known, and return those that must wait.
-
-        Peers of the ``pending_kinds`` are looked up only in the source.
-        """
+    def _run_round(self, records: Sequence[SourceRecord], ignored_kinds: set[str]) -> list[SourceRecord]:
+        """Identify the records whose peers are known, and return those that must wait."""
         waiting = []
         for record in records:
-            try:
-                self._identify_record(record, pending_kinds)
-            except _PeerPendingError:
+            result = self._build_ref(record, ignored_kinds)
+            if result is _Unidentified.WAITING:
                 waiting.append(record)
-            except (_PeerSkippedError, _PeerUnresolvedError):
-                self._unidentifiable.add(record)  # ``resolve_peers`` meets the same problem, and reports it.
+            elif result is _Unidentified.FAILED:
+                self._failed.add(record)
+            else:
+                self._rows.add(record, result)
         return waiting
 
-    def _identify_record(self, record: SourceRecord, pending_kinds: set[str]) -> None:
+    def _build_ref(self, record: SourceRecord, ignored_kinds: set[str]) -> ObjectRef | _Unidentified:
         mapped = self._context.mapping.kinds[record.kind]
         identity = {}
         for name in sorted(mapped.identifiers):
             if name in record.values:
                 identity[name] = record.values[name]
             elif record.references.get(name):
-                identity[name] = self._build_identity_part(record, name, pending_kinds)
-        missing = list_missing_identifiers(mapped, record)
-        if not missing:
-            ref = ObjectRef.build(record.kind, identity)
-            namesakes = self._context.destination.find(ref)
-            shared_ref = namesakes[0].ref if namesakes else None  # It is equal, and saves the memory of a second one.
-            self.rows.add(record, shared_ref or ref)
-            return
-        self._unidentifiable.add(record)
-        unreported = [name for name in missing if name not in record.invalid_fields]
-        if unreported:
-            self._problems.add_error(record, build_identifier_error(mapped, record, unreported), ", ".join(unreported))
+                part = self._build_peer_part(record, name, ignored_kinds)
+                if isinstance(part, _Unidentified):
+                    return part
+                identity[name] = part
 
-    def _build_identity_part(self, record: SourceRecord, name: str, pending_kinds: set[str]) -> Any:
+        if missing := list_missing_identifiers(mapped, record):
+            if unreported := [name for name in missing if name not in record.invalid_fields]:
+                error = build_identifier_error(mapped, record, unreported)
+                self._problems.add_error(record, error, subject=", ".join(unreported))
+            return _Unidentified.FAILED
+
+        ref = ObjectRef.build(record.kind, identity)
+        nodes = self._context.destination.find(ref)
+        return (nodes[0].ref or ref) if nodes else ref  # The node's ref is equal, and sharing it saves memory.
+
+    def _build_peer_part(self, record: SourceRecord, name: str, ignored_kinds: set[str]) -> Any:
+        """Return a relationship as a part of an identity, or ``_Unidentified`` if one of its peers is."""
         field = record.entry.get_field(name)
-        peers = [self._find_identity_peer(record, field, item, pending_kinds) for item in record.references[name]]
+        peer_kinds = self._context.mapping.kinds[record.kind].peer_kinds[name]
+        peers = []
+        for reference in record.references[name]:
+            if isinstance(reference, RowId):
+                peer = self._find_by_row_id(field, reference)
+            else:
+                peer = self._find_by_unique_id(peer_kinds, reference, ignored_kinds)
+            if isinstance(peer, _Unidentified):
+                return peer
+            peers.append(peer)
         if field.relationship is not None and field.relationship.cardinality == "many":
-            return [peer.to_json() for peer in sorted(set(peers))]
+            return [ref.to_json() for ref in sorted(set(peers))]
         return peers[0].to_json()
 
-    def _find_identity_peer(
-        self, record: SourceRecord, field: FieldMapping, reference: Reference, pending_kinds: set[str]
-    ) -> ObjectRef:
-        """Return the first object that fits. If others do too, ``resolve_peers`` reports that later."""
-        if isinstance(reference, UniqueId):
-            ref = self._find_named_peer(self._get_peer_kinds(record, field), reference, pending_kinds)
-        else:
-            peer = self._find_row(record, field, reference)
-            if peer in self._unidentifiable:
-                raise _PeerSkippedError(peer)
-            ref = self.rows.get_ref(peer)
-        if ref is None:
-            raise _PeerPendingError
-        return ref
+    def _find_by_row_id(self, field: FieldMapping, reference: RowId) -> ObjectRef | _Unidentified:
+        records = self._rows.find_by_row_id(field, reference)
+        if len(records) != 1 or records[0] in self._failed:
+            return _Unidentified.FAILED
+        return self._rows.get_ref(records[0]) or _Unidentified.WAITING
 
-    def _find_named_peer(self, kinds: Sequence[str], name: UniqueId, pending_kinds: set[str]) -> ObjectRef | None:
-        if refs := self.rows.find_by_unique_id(kinds, name.text):
+    def _find_by_unique_id(
+        self, kinds: Sequence[str], reference: UniqueId, ignored_kinds: set[str]
+    ) -> ObjectRef | _Unidentified:
+        """Return the first row that fits or, unless one of the kinds is ignored, the first node."""
+        if refs := self._rows.find_by_unique_id(kinds, reference.text):
             return refs[0]
-        if not pending_kinds.isdisjoint(kinds):
-            return None
-        nodes = self._nodes.find(kinds, name.text)
-        return nodes[0].ref if nodes else None
+        nodes = self._nodes.find(kinds, reference.text) if ignored_kinds.isdisjoint(kinds) else []
+        if nodes and nodes[0].ref is not None:
+            return nodes[0].ref
+        return _Unidentified.WAITING
 
-    def _fail_stuck_records(self, records: Sequence[SourceRecord]) -> list[SourceRecord]:
-        """Fail the records that keep the others from being identified, and return those others.
+    def _fail_stuck_records(self, records: Sequence[SourceRecord]) -> None:
+        """Fail the records that refer to an unknown unique id. If there are none, all wait for each other and fail."""
+        if with_unknown_peer := [record for record in records if self._has_unknown_peer(record)]:
+            self._failed.update(with_unknown_peer)
+            return
+        for record in records:
+            error = InvalidRowError(
+                f"The identity of {record.label} depends on itself.",
+                next_action="choose identifiers that do not refer back to the object",
+            )
+            self._problems.add_error(record, error, "circular identity")
+            self._failed.add(record)
 
-        Records that name an unknown peer fail first. If there are none, the records wait for each other.
-        """
-        failed = [record for record in records if self._names_unknown_peer(record)]
-        if not failed:
-            failed = list(records)
-            for record in failed:
-                error = InvalidRowError(
-                    f"The identity of {record.label} depends on itself.",
-                    next_action="choose identifiers that do not refer back to the object",
-                )
-                self._problems.add_error(record, error, "circular identity")
-        self._unidentifiable.update(failed)
-        return [record for record in records if record not in self._unidentifiable]
-
-    def _names_unknown_peer(self, record: SourceRecord) -> bool:
+    def _has_unknown_peer(self, record: SourceRecord) -> bool:
         mapped = self._context.mapping.kinds[record.kind]
         for name in mapped.identifiers:
-            for item in record.references.get(name, ()):
-                if not isinstance(item, UniqueId):
-                    continue
-                if self._find_named_peer(mapped.peer_kinds[name], item, pending_kinds=set()) is None:
-                    return True
+            for reference in record.references.get(name, ()):
+                if isinstance(reference, UniqueId):
+                    peer = self._find_by_unique_id(mapped.peer_kinds[name], reference, ignored_kinds=set())
+                    if peer is _Unidentified.WAITING:
+                        return True
         return False
 
-    # Peers
+
+# Peers
+
+
+class _PeerResolver:
+    """Finds the object that each reference means, given the identities in ``rows``.
+
+    Attributes:
+        referenced: The nodes that references mean, and their parents, each with a referring ``Kind.field``.
+        renamed_peers: The nodes that were found by a former unique id, by kind and that id.
+    """
+
+    def __init__(
+        self, context: Context, records: Sequence[SourceRecord], rows: _RowIndex, nodes: _NodeIndex, problems: Problems
+    ) -> None:
+        self.referenced: dict[str, str] = {}
+        self.renamed_peers: dict[tuple[str, str], Node] = {}
+        self._context = context
+        self._rows = rows
+        self._nodes = nodes
+        self._copies = _CopyIndex(context, rows, records)
+        self._problems = problems
 
     def resolve_peers(self, record: SourceRecord) -> dict[str, tuple[ObjectRef, ...]]:
-        """Return the distinct peers of each relationship in order.
+        """Return the distinct peers of each relationship in order, and record the problem of each bad reference.
 
         An optional list keeps its good peers. Any other relationship is left out if it has a bad one.
         """
@@ -271,7 +262,7 @@ class _Resolver:
             references = record.references.get(field.name)
             if references is None:
                 continue
-            results = [self._try_to_resolve(record, field, reference) for reference in references]
+            results = [self._resolve(record, field, reference) for reference in references]
             refs = [ref for ref in results if ref is not None]
             is_complete = len(refs) == len(references)
             # With no peer left, the field must be left out: an empty tuple would remove the existing links.
@@ -279,20 +270,65 @@ class _Resolver:
                 peers[field.name] = tuple(sorted(set(refs)) if len(refs) > 1 else refs)
         return peers
 
-    def _try_to_resolve(self, record: SourceRecord, field: FieldMapping, reference: Reference) -> ObjectRef | None:
-        """Return the object that a reference means, or else record the problem."""
-        try:
-            return self._resolve(record, field, reference)
-        except _PeerUnresolvedError as exc:
-            _add_error(self._context, record, exc.error, self._problems, subject=f"{field.name} {exc.check}")
-        except _PeerSkippedError as exc:
-            reason = f"{field.name} refers to {exc.peer.label}, which cannot be planned"
-            self._skip_link(record, field, reason, because=exc.peer)
-        except _PeerNotCopiedError:
+    def _resolve(self, record: SourceRecord, field: FieldMapping, reference: Reference) -> ObjectRef | None:
+        """Return the only object that fits a reference, or else record the problem and return None."""
+        if isinstance(reference, RowId):
+            return self._resolve_row_id(record, field, reference)
+        refs = self._rows.find_by_unique_id(self._get_peer_kinds(record, field), reference.text)
+        if refs:
+            return self._require_one_row(record, field, reference, refs)
+        return self._resolve_at_destination(record, field, reference)
+
+    def _resolve_row_id(self, record: SourceRecord, field: FieldMapping, reference: RowId) -> ObjectRef | None:
+        peers = self._rows.find_by_row_id(field, reference)
+        if len(peers) != 1:
+            self._report_unresolved(record, field, reference, [self._rows.describe(peer) for peer in peers])
+            return None
+        ref = self._rows.get_ref(peers[0])
+        if ref is None:  # The error to correct is the peer's, so this record gets none.
+            reason = f"{field.name} refers to {peers[0].label}, which cannot be planned"
+            self._skip_link(record, field, reason, because=peers[0])
+            return None
+        peer_kinds = self._get_peer_kinds(record, field)
+        if reference.object_type or peer_kinds == (ref.kind,):
+            return ref
+        # Without a type, the reference is ambiguous if a row of another possible kind has the same identity.
+        candidates = [replace(ref, kind=kind) for kind in peer_kinds]
+        return self._require_one_row(record, field, reference, [item for item in candidates if item in self._rows])
+
+    def _require_one_row(
+        self, record: SourceRecord, field: FieldMapping, reference: Reference, refs: Sequence[ObjectRef]
+    ) -> ObjectRef | None:
+        if len(refs) == 1:
+            return refs[0]
+        self._report_unresolved(record, field, reference, [self._rows.describe_ref(ref) for ref in refs])
+        return None
+
+    def _resolve_at_destination(self, record: SourceRecord, field: FieldMapping, name: UniqueId) -> ObjectRef | None:
+        peer_kinds = self._get_peer_kinds(record, field)
+        nodes = self._nodes.find(peer_kinds, name.text)
+        if not nodes and self._copies.is_expected(peer_kinds, name.text):
             self._problems.needs_second_pass = True
             reason = f"its {field.name} comes from a template, so it waits for a second pass"
             self._skip_link(record, field, reason, because=None)
-        return None
+            return None
+        if len(nodes) != 1 or nodes[0].ref is None:
+            self._report_unresolved(record, field, name, [node.label for node in nodes])
+            return None
+        (node,) = nodes
+        if not self._nodes.is_current_name(node.kind, name.text):
+            self.renamed_peers[node.kind, name.text] = node
+        self._mark_referenced(node, f"{record.kind}.{field.name}")
+        return node.ref
+
+    def _mark_referenced(self, node: Node, referrer: str) -> None:
+        """Keep a peer and its parents from being planned as deletes."""
+        self.referenced.setdefault(node.id, referrer)
+        for parent_id in node.parent_ids:
+            self._mark_referenced(self._context.destination.nodes[parent_id], referrer)
+
+    def _get_peer_kinds(self, record: SourceRecord, field: FieldMapping) -> tuple[str, ...]:
+        return self._context.mapping.kinds[record.kind].peer_kinds[field.name]
 
     def _skip_link(self, record: SourceRecord, field: FieldMapping, reason: str, because: SourceRecord | None) -> None:
         """Leave out a link, and the row too if it cannot do without the link."""
@@ -301,76 +337,13 @@ class _Resolver:
         else:
             self._problems.skip(record, reason, because=because)
 
-    @cached_property
-    def _copies(self) -> CopyIndex:
-        """Built on first use, which is after :meth:`identify`, because it needs the identities."""
-        return CopyIndex(self._context, self.rows, self._records)
-
-    def _resolve(self, record: SourceRecord, field: FieldMapping, reference: Reference) -> ObjectRef:
-        """Return the only object that fits a reference.
-
-        Raises:
-            _PeerUnresolvedError: No object fits, or several do.
-            _PeerSkippedError: The row that fits has no identity.
-            _PeerNotCopiedError: A template will create the object.
-        """
-        if isinstance(reference, RowId):
-            refs = self._resolve_row_id(record, field, reference)
-        else:
-            refs = self.rows.find_by_unique_id(self._get_peer_kinds(record, field), reference.text)
-            if not refs:
-                return self._resolve_at_destination(record, field, reference)
-        if len(refs) != 1:
-            raise self._build_error(record, field, reference, [self.rows.describe_ref(ref) for ref in refs])
-        return refs[0]
-
-    def _resolve_row_id(self, record: SourceRecord, field: FieldMapping, reference: RowId) -> list[ObjectRef]:
-        peer = self._find_row(record, field, reference)
-        ref = self.rows.get_ref(peer)
-        if ref is None:
-            raise _PeerSkippedError(peer)
-        peer_kinds = self._get_peer_kinds(record, field)
-        if reference.object_type or peer_kinds == (ref.kind,):
-            return [ref]
-        # Without a type, the reference is ambiguous if a row of another candidate kind has the same identity.
-        namesakes = [replace(ref, kind=kind) for kind in peer_kinds]
-        return [namesake for namesake in namesakes if namesake in self.rows]
-
-    def _find_row(self, record: SourceRecord, field: FieldMapping, reference: RowId) -> SourceRecord:
-        declared = field.reference or ""
-        records = self.rows.find_by_row_id(self._list_concrete_kinds(declared) or (declared,), reference)
-        if len(records) > 1:
-            records = _drop_derived(records)
-        if len(records) != 1:
-            raise self._build_error(record, field, reference, [self.rows.describe(found) for found in records])
-        return records[0]
-
-    def _resolve_at_destination(self, record: SourceRecord, field: FieldMapping, name: UniqueId) -> ObjectRef:
-        nodes = self._nodes.find(self._get_peer_kinds(record, field), name.text)
-        if not nodes and self._copies.is_expected(self._get_peer_kinds(record, field), name.text):
-            raise _PeerNotCopiedError
-        if len(nodes) != 1 or nodes[0].ref is None:
-            raise self._build_error(record, field, name, [node.label for node in nodes])
-        if not self._nodes.is_current_name(nodes[0].kind, name.text):
-            self.renamed_peers[nodes[0].kind, name.text] = nodes[0]
-        self._mark_referenced(nodes[0], f"{record.kind}.{field.name}")
-        return nodes[0].ref
-
-    def _mark_referenced(self, node: Node, referrer: str) -> None:
-        """Keep a peer, and the objects in its identity, from being planned as deletes."""
-        self.referenced.setdefault(node.id, referrer)
-        for parent_id in node.parent_ids:
-            self._mark_referenced(self._context.destination.nodes[parent_id], referrer)
-
-    def _get_peer_kinds(self, record: SourceRecord, field: FieldMapping) -> tuple[str, ...]:
-        return self._context.mapping.kinds[record.kind].peer_kinds[field.name]
-
-    # Errors
-
-    def _build_error(
+    def _report_unresolved(
         self, record: SourceRecord, field: FieldMapping, reference: Reference, found: Sequence[str]
-    ) -> _PeerUnresolvedError:
-        """Return the error for a reference that fits no object, or the several that ``found`` names."""
+    ) -> None:
+        """Add the error of a reference that fits no object, or the several that ``found`` names.
+
+        The references of one field that fail the same ``check`` share a root cause.
+        """
         peer_kinds = self._get_peer_kinds(record, field)
         kinds = " or ".join(peer_kinds) if len(peer_kinds) <= _MAX_LISTED_KINDS else field.reference
         target = repr(reference.text)
@@ -402,11 +375,13 @@ class _Resolver:
             check = "has an unmapped kind"
             problem = f"does not exist in the source, because no entry of this configuration is for {kinds}"
             advice = f"add an entry for {kinds}, or map the peer's name instead of its id to find it in Infrahub"
-        message = f"{self.rows.describe(record)} refers to {field.name} {target}, which {problem}."
-        return _PeerUnresolvedError(UnresolvedReferenceError(message, next_action=advice).about(field.name), check)
+        message = f"{self._rows.describe(record)} refers to {field.name} {target}, which {problem}."
+        error = UnresolvedReferenceError(message, next_action=advice).about(field.name)
+        _add_error(self._context, record, error, self._problems, subject=f"{field.name} {check}")
 
     def _find_excluded_row(self, kinds: Sequence[str], reference: Reference) -> ExcludedRow | None:
-        untyped = RowId(reference.text) if isinstance(reference, RowId) else reference
+        """Return the row that a reference would mean if a filter had not excluded it."""
+        untyped = RowId(reference.text) if isinstance(reference, RowId) else reference  # The index has no types.
         for kind in kinds:
             row = self._context.excluded_rows.get((kind, untyped))
             if row is None:
@@ -419,7 +394,7 @@ class _Resolver:
 # Indexes of the rows and nodes that a reference could mean
 
 
-def format_unique_id(mapping: CompiledMapping, kind: str, identity: Identity) -> str:
+def _format_unique_id(mapping: CompiledMapping, kind: str, identity: Identity) -> str:
     """Return an identity as a reference spells it: its parts in the order of the identifiers, joined by ``__``.
 
     ``("a__b", "c")`` and ``("a", "b__c")`` give the same text. A unique id is therefore only looked up, never split,
@@ -432,15 +407,16 @@ def format_unique_id(mapping: CompiledMapping, kind: str, identity: Identity) ->
 
 def _format_part(mapping: CompiledMapping, part: Any) -> str:
     if is_reference(part):
-        return format_unique_id(mapping, part["peer_kind"], part["identity"])
+        return _format_unique_id(mapping, part["peer_kind"], part["identity"])
     return str(part)
 
 
-class RowIndex:
+class _RowIndex:
     """The source's records by row id and, once they are identified, by identity and unique id."""
 
-    def __init__(self, mapping: CompiledMapping, records: Iterable[SourceRecord]) -> None:
-        self._mapping = mapping
+    def __init__(self, context: Context, records: Iterable[SourceRecord]) -> None:
+        self._mapping = context.mapping
+        self._list_concrete_kinds = cache(context.schema.concrete_kinds)
         self._refs: dict[SourceRecord, ObjectRef] = {}
         self._first_records: dict[ObjectRef, SourceRecord] = {}
         # Both indexes are by kind and text.
@@ -473,23 +449,41 @@ class RowIndex:
         """Return the name in messages of the first record that has an identity."""
         return self._first_records[ref].describe(ref)
 
-    def find_by_row_id(self, kinds: Iterable[str], reference: RowId) -> list[SourceRecord]:
-        """Return the records of some kinds that have the id and the type of a reference."""
+    def find_by_row_id(self, field: FieldMapping, reference: RowId) -> list[SourceRecord]:
+        """Return the records that a reference in a field can mean: those of the field's peer kind with that id."""
+        peer_kind = field.reference or ""
         records: list[SourceRecord] = []
-        for kind in kinds:
+        for kind in self._list_concrete_kinds(peer_kind) or (peer_kind,):
             records += self._by_row_id.get((kind, reference.text), ())
-        return [record for record in records if reference.accepts(record.url_type, record.entry.endpoint)]
+        records = [record for record in records if reference.accepts(record.url_type, record.entry.endpoint)]
+        return _drop_derived_records(records) if len(records) > 1 else records
 
     def find_by_unique_id(self, kinds: Iterable[str], text: str) -> list[ObjectRef]:
         """Return the distinct identities of some kinds that have a unique id, among the records identified so far."""
         # This index is filled on demand, because many sources refer to peers only by row id.
         for ref in self._unindexed:
-            self._by_unique_id[ref.kind, format_unique_id(self._mapping, ref.kind, ref.identity)].append(ref)
+            self._by_unique_id[ref.kind, _format_unique_id(self._mapping, ref.kind, ref.identity)].append(ref)
         self._unindexed.clear()
         return [ref for kind in kinds for ref in self._by_unique_id.get((kind, text), ())]
 
 
-class NodeIndex:
+def _drop_derived_records(records: list[SourceRecord]) -> list[SourceRecord]:
+    """Return the main ones among records that share a row id.
+
+    Several entries can map one row. The row of a rack may also give the room that the rack is in, and a constant site.
+    All three records have the row's id, but a reference to that id means the rack.
+    """
+    not_constant = [record for record in records if not record.entry.is_constant] or records
+    is_one_row = len({record.entry.endpoint for record in not_constant}) == 1
+    if not is_one_row:
+        return not_constant
+    derived_kinds: set[str | None] = set()  # The kinds that another of these records refers to, such as the room's.
+    for record in not_constant:
+        derived_kinds.update(field.reference for field in record.entry.fields if field.reference != record.kind)
+    return [record for record in not_constant if record.kind not in derived_kinds] or not_constant
+
+
+class _NodeIndex:
     """The destination's nodes by their current and former unique ids. Each kind is indexed on first use."""
 
     def __init__(self, context: Context) -> None:
@@ -532,24 +526,24 @@ class NodeIndex:
             identities = [{**current, **recorded} for recorded in context.claims.list_peer_identities(node.id)]
         if context.destination.is_in_default_namespace(node):  # A reference need not spell out that namespace.
             identities += [_drop_namespace(identity) for identity in identities]
-        return {format_unique_id(context.mapping, node.kind, identity) for identity in identities}
+        return {_format_unique_id(context.mapping, node.kind, identity) for identity in identities}
 
 
 def _drop_namespace(identity: Identity) -> Identity:
     return {name: part for name, part in identity.items() if name != NAMESPACE_FIELD}
 
 
-class CopyIndex:
+class _CopyIndex:
     """Tells which names can be those of components that Infrahub will copy from a template during this plan."""
 
-    def __init__(self, context: Context, rows: RowIndex, records: Iterable[SourceRecord]) -> None:
+    def __init__(self, context: Context, rows: _RowIndex, records: Iterable[SourceRecord]) -> None:
         self._parents: dict[str, set[str]] = defaultdict(set)  # The unique ids of new objects, by component kind.
         find_component_kinds = cache(context.schema.find_component_kinds)
         for record in records:
             ref = rows.get_ref(record) if record.references.get(TEMPLATE_FIELD) else None
             if ref is not None and not context.destination.find(ref):
                 for kind in find_component_kinds((record.kind,)):
-                    self._parents[kind].add(format_unique_id(context.mapping, ref.kind, ref.identity))
+                    self._parents[kind].add(_format_unique_id(context.mapping, ref.kind, ref.identity))
 
     def is_expected(self, kinds: Iterable[str], text: str) -> bool:
         """Return whether a unique id names a parent that is created from a template with components of these kinds.
@@ -589,10 +583,10 @@ def _encode_content(row: Row) -> Hashable:
 
 
 def _drop_borrowed_row_ids(groups: Sequence[Sequence[Row]]) -> None:
-    """Clear the row ids that belong to something else than the object that a group of rows gives.
+    """Clear the row id of each derived object, such as a zone that comes from the rows of its hosts.
 
-    If a zone kept the id of its first host, moving that host would rename the zone. An entry whose rows are mostly
-    merged derives its objects, so the same goes for its zones that have only one host today.
+    If the zone kept the id of its first host, moving that host would rename the zone. An object is derived if rows with
+    different ids give it. If that is true of most rows of an entry, so is a zone that has only one host today.
 
     The records are changed in place, because ``Problems`` already knows them by object identity.
     """

@@ -21,9 +21,9 @@ from ledger.plan.describe import format_object, is_reference
 from ledger.plan.errors import DestinationIdentityCollisionError
 from ledger.plan.model import NODE_ID, RemovedObject, collect_removed
 from producers.planner.claim_index import ClaimIndex
-from producers.planner.declared_planner import DeclaredPlanner
+from producers.planner.declared_planner import DeleteRequest, compute_declared_plan, delete_first, observe_destination
 from producers.planner.deletes import schedule_deletes
-from producers.planner.model import ComputedPlan, End, Row
+from producers.planner.model import ComputedPlan, Context, End, Row
 from producers.planner.run import PlannedRun, Run
 from producers.revert.changes import ChangedLinks, ChangeReader, RunChanges, StoredRun
 from producers.revert.inverse import Inverse
@@ -41,17 +41,23 @@ async def make_revert_plan(run: Run, stored: StoredRun, history: OwnershipHistor
     links = ChangedLinks(changes, schema)
 
     fields = _list_fields_to_read(changes, links, history, schema)
-    planner = await DeclaredPlanner.observe(run, fields, provider=_PROVIDERS.source)
-    nodes = planner.context.destination.nodes
+    observed = await observe_destination(run, fields, provider=_PROVIDERS.source)
+    nodes = observed.destination.nodes
     created = await read_graph(reader, schema, [node for node in changes.created if node.id in nodes])
     templates = await read_graph(reader, schema, {link.peer for link in changes.added if link.field == TEMPLATE_FIELD})
     await _fetch_ownership(history, changes, created)
 
     inverse = Inverse(changes, links, history, schema, nodes, list(templates.objects.values()))
-    computed = await _Revert(planner, inverse, created).compute()
+    revert = _Revert(observed, inverse, created)
+    computed = await revert.compute(run)
     run.details["reverts"] = manifest.run_id
-    return await planner.save(
-        computed, config_version=manifest.config_version, lineage=manifest.lineage, reverts=manifest.run_id
+    return await run.save(
+        revert.context,
+        computed,
+        source_snapshot=[],
+        config_version=manifest.config_version,
+        lineage=manifest.lineage,
+        reverts=manifest.run_id,
     )
 
 
@@ -78,32 +84,35 @@ async def _fetch_ownership(history: OwnershipHistory, changes: RunChanges, creat
 
 
 class _Revert:
-    """The computation of one revert. ``graph`` has the objects that the run created, and their cascades."""
+    """The computation of one revert. ``graph`` has the objects that the run created, and their cascades.
 
-    def __init__(self, planner: DeclaredPlanner, inverse: Inverse, graph: DeleteGraph) -> None:
-        self._planner = planner
+    After :meth:`compute`, the destination in ``context`` lacks the nodes that the revert deletes first.
+    """
+
+    def __init__(self, context: Context, inverse: Inverse, graph: DeleteGraph) -> None:
+        self.context = context
         self._inverse = inverse
         self._changes = inverse.changes
         self._history = inverse.history
         self._graph = graph
-        context = planner.context
         self._claims = ClaimIndex(self._history.source, self._history.now, context.mapping, context.destination)
         self._created = {node.id: node for node in self._changes.created if node.id in graph.objects}
         self._edits = {node_id: inverse.find_edits(graph.objects[node_id]) for node_id in self._created}
         # The planner's row for each declared object, by its old node id. It is empty until compute() has planned.
         self._rows: dict[str, Row] = {}
 
-    async def compute(self) -> ComputedPlan:
+    async def compute(self, run: Run) -> ComputedPlan:
         inverse = self._inverse
         blocked = self._find_blocked_deletes()
         inverse.restore_values()
         inverse.restore_links(kept=[self._created[node_id] for node_id in blocked])
 
         replaced = self._list_replaced_relationships()
-        first, last = self._split_deletes(self._created.keys() - blocked, replaced)
-        await self._planner.delete_first(first, self._explain_kept_member, replaced)
+        early, late = self._split_deletes(self._created.keys() - blocked, replaced)
+        first = await delete_first(run, self.context, DeleteRequest(early, self._explain_kept_member), replaced)
+        self.context = first.context
         objects = [inverse.objects[node] for node in sorted(inverse.objects)]
-        computed = await self._planner.compute(objects, last, self._explain_kept_member)
+        computed = await compute_declared_plan(run, first, objects, DeleteRequest(late, self._explain_kept_member))
 
         self._rows = {item.id: row for item, row in zip(objects, computed.matches.rows, strict=True)}
         computed = replace(computed, claims=self._restore_claims(computed))
@@ -167,7 +176,7 @@ class _Revert:
     def _get_name(self, node_id: str) -> str:
         """Return the name of an object in the plan: its node id, or the id of the operation that creates it."""
         row = self._rows.get(node_id)
-        if row is None or node_id in self._planner.context.destination.nodes:
+        if row is None or node_id in self.context.destination.nodes:
             return node_id
         return canonical_operation_id("create", row.kind, row.ref.identity)
 
@@ -257,7 +266,7 @@ class _Revert:
 
     def _build_coverage_line(self, node: PeerPointer, number: int) -> CoverageLine:
         """Return the line of an object without a write. It has an entry of its own, as its key may be used twice."""
-        entry = MappingEntry(index=len(self._planner.context.mapping.kinds) + number, name=node.kind)
+        entry = MappingEntry(index=len(self.context.mapping.kinds) + number, name=node.kind)
         identity = self._inverse.get_identity(node)
         return CoverageLine(
             kind=node.kind, identity=identity, action="none", destination_id=node.id, entry=entry, providers=_PROVIDERS
