@@ -26,10 +26,6 @@ class UnresolvedReferenceError(PlanningError):
     """A reference matches no object, or several."""
 
 
-class NotConvergingError(PlanningError):
-    """A value is written in every pass and does not stay."""
-
-
 class SourceUnreadableError(PlanningError):
     """A source endpoint is missing or has invalid content."""
 

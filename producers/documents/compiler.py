@@ -33,17 +33,21 @@ from producers.planner.extract.mapping import NAMESPACE_FIELD, has_namespace
 
 
 class _CompileError(Exception):
-    """A problem whose location is added when it is reported."""
+    """A problem whose location is added when it is reported, unless it ``may_follow`` from one that already is."""
 
-    def __init__(self, problem: str, next_action: str, error_class: type[PlanningError] = InvalidDocumentError) -> None:
+    def __init__(
+        self,
+        problem: str,
+        next_action: str,
+        error_class: type[PlanningError] = InvalidDocumentError,
+        *,
+        may_follow: bool = False,
+    ) -> None:
         super().__init__(problem)
         self.problem = problem
         self.next_action = next_action
         self.error_class = error_class
-
-
-class _UnknownClientIdError(_CompileError):
-    """A reference names an entry that comes later, or that has an error of its own."""
+        self.may_follow = may_follow
 
 
 def select_fields(operations: Sequence[Operation], schema: DestinationSchema) -> dict[str, set[str]]:
@@ -333,7 +337,9 @@ class Compiler:
         """Return the ids of all objects of some kinds that a reference could mean."""
         if isinstance(reference, ClientId):
             if reference.name not in self._object_ids:
-                raise _UnknownClientIdError(f"{reference} is needed for matching", "move it to an earlier operation")
+                # That entry comes later, or has an error of its own.
+                problem = f"{reference} is needed for matching"
+                raise _CompileError(problem, "move it to an earlier operation", may_follow=True)
             return [self._object_ids[reference.name]]
         if isinstance(reference, NodeId):
             node = self.graph.nodes.get(reference.id)
@@ -360,8 +366,8 @@ class Compiler:
         try:
             yield
         except _CompileError as exc:
-            if isinstance(exc, _UnknownClientIdError) and self._findings:
-                return  # This follows from the error of the entry that it names.
+            if exc.may_follow and self._findings:
+                return
             name = (entry or operation).kind
             if entry and entry.client_id:
                 name += f" #{entry.client_id}"

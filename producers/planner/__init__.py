@@ -1,8 +1,23 @@
 """The planner compares what a source wants with what the destination has, and saves the difference as a plan.
 
-It never writes to the destination. Start with ``pipeline``, which calls the stages in order, and ``model``, which has
-the types that they pass on. ``triage`` then sets aside what must wait. ``sync`` and ``document`` are the entry
-points, and ``extract`` reads both sides for them.
+It never writes to the destination. ``sync`` is the entry point, and ``extract`` reads both sides for it. ``pipeline``
+calls the first six stages, ``model`` has the types that they pass on, and ``problems`` collects what they leave out.
+
+==============  =============================================  =======================================================
+Stage           Question                                       Helped by
+==============  =============================================  =======================================================
+``references``  Which identity and which peers has each row?   ``checks``
+``match``       Which node does each row describe?             ``renames``
+``ownership``   Which of its values may this source write?     ``desired``, ``claim_index``
+``diff``        Which of those differ from the destination?    ``drift``, ``checks``
+``order``       In which order, and with which deletes?        ``dependencies``, ``deletes``, ``graph``, ``skipped``
+``claims``      What does the source claim afterwards?         ``coverage`` reports on every object
+``triage``      What is applied now, held, or left out?        ``guards``, ``decisions``, ``retries``, ``selection``
+``run``         How is the plan saved?                         ``needs``, ``templates``, ``lineage``
+==============  =============================================  =======================================================
+
+Documents and reverts enter through ``declared_planner``. They know their nodes, so ``declared`` replaces the first two
+stages.
 
 These terms recur in every module:
 
@@ -37,7 +52,7 @@ holder, release
     The object that has a unique value, a peer or a reference, and to give that up. A source also *releases* a claim.
 draft, operation, step
     A create or update that is still being planned, its form in the plan, and a second operation that writes the
-    fields which had to wait.
+    fields which had to wait. The first is then the *main* operation.
 tier
     The place of an operation in the plan. All operations of a tier run before those of the next.
 problem, root cause, fault
@@ -55,6 +70,8 @@ recorded delete, executed delete
 first deletes
     The deletes of a document's ``destroy`` operations. They run before its writes, which are therefore planned against
     a destination that already lacks those nodes.
+coverage, line
+    A plan's report, and its entry for one object, whether or not the plan changes that object.
 change, target
     Everything that a plan does to one object, and the node id or the id of the create by which it is named.
 need, dependant

@@ -2,6 +2,12 @@
 
 While the source asks for such a change, a waiting one stays held and a rejected one is left out. Once a pass sees that
 the source no longer does, its plan *withdraws* the change, which ends the request or the rejection.
+
+The *wanted* plan has all that the source asks for now, before triage. Each earlier change is in one of three states:
+
+1. The wanted plan *repeats* it. It stays held or rejected.
+2. The wanted plan lacks it, although this pass *could ask for* it. It is withdrawn.
+3. The wanted plan lacks it for another reason, such as an invalid row. It stays as it is.
 """
 
 from __future__ import annotations
@@ -71,8 +77,10 @@ class EarlierDecisions:
         # There are two sorts of rejection. Those in ``_rejected`` forbid a change. Those in ``_rebound`` concern
         # reassigned row ids, and only tell the matcher to go by key (see ``renames``).
         self._rejected = list_enforced_rejections(context.ledger.rejected)
-        binding = {(change.approval.run_id, change.target) for change in self._rejected}
-        self._rebound = [item for item in context.ledger.rejected if (item.approval.run_id, item.target) not in binding]
+        enforced = {(change.approval.run_id, change.target) for change in self._rejected}
+        self._rebound = [
+            change for change in context.ledger.rejected if (change.approval.run_id, change.target) not in enforced
+        ]
 
     def find_rejected(self) -> dict[str, str]:
         """Return why each wanted change that was rejected is left out, by target."""
@@ -245,8 +253,10 @@ class EarlierDecisions:
         """
         matches, claims = self._computed.matches, self._context.claims
         node = self._context.destination.nodes.get(earlier.target)
-        is_named_by_row = node is not None and node.ref in matches.refs  # That may be a bad row of another object.
-        if earlier.target not in self._unmatched_nodes and not is_named_by_row:
+        # An invalid row with the node's name keeps it out of ``unmatched``, but may describe another object.
+        is_named_by_row = node is not None and node.ref in matches.refs
+        is_gone_or_matched = earlier.target not in self._unmatched_nodes and not is_named_by_row
+        if is_gone_or_matched:
             return True
         node_ids = [earlier.target]
         if earlier.approval.rejection is None:  # A request must not take along a component whose row is back.
@@ -304,18 +314,19 @@ class EarlierDecisions:
 
 
 def _keep_holds_on_record(ended: Sequence[Earlier], replaced: Sequence[Earlier]) -> Withdrawals:
-    """Leave it to the held plan to withdraw changes that a change which stays held may need.
+    """Move withdrawals from the safe plan to the held one, if they could erase the hold of a change that stays held.
 
-    A withdrawal takes the dependants along. If the pass then failed before it commits the held plan, their holds would
-    be forgotten, and the next plan could apply them.
+    Suppose that a run waits with changes a and b, and b needs a. Now a has become safe, but b is still held. If the
+    safe plan withdrew a, that would withdraw b too. If the pass then failed before it commits the held plan, the hold
+    on b would be forgotten, and the next plan could apply it.
     """
-    runs = set()
+    runs = set()  # The runs that have such a change b.
     for change in replaced:
         is_held_dependant = isinstance(change, HeldChange) and change.hold is not None and change.is_dependant
         if is_held_dependant and change.approval.rejection is None:
             runs.add(change.approval.run_id)
-    postponed = [change for change in ended if change.approval.run_id in runs]
-    return Withdrawals([change for change in ended if change.approval.run_id not in runs], [*replaced, *postponed])
+    moved = [change for change in ended if change.approval.run_id in runs]
+    return Withdrawals([change for change in ended if change.approval.run_id not in runs], [*replaced, *moved])
 
 
 def group_by_run(changes: Iterable[Earlier]) -> dict[str, list[str]]:

@@ -113,7 +113,10 @@ def _explain_protected(context: Context, graph: DeleteGraph, node_id: str) -> st
 
 
 def _apply_drafts(graph: DeleteGraph, drafts: Iterable[Draft]) -> dict[str, set[str]]:
-    """Change the graph's links as the drafts do, and return the operations that must unlink each node first."""
+    """Change the graph's links as the drafts do, and return the ids of the writes that let go of each node.
+
+    If a device moves out of a rack, it no longer blocks the delete of that rack, but the delete must follow its update.
+    """
     unlinking_writes: dict[str, set[str]] = defaultdict(set)
     dropped: list[Link] = []
     for draft in drafts:
@@ -123,7 +126,7 @@ def _apply_drafts(graph: DeleteGraph, drafts: Iterable[Draft]) -> dict[str, set[
             ends = graph.links.get(holder.id, ())  # Both ends of each of its links.
             current = [link for link in ends if (link.holder, link.field) == (holder, name)]
             for link in current:
-                if link.peer.id in peers:
+                if link.peer.id in peers:  # The link stays.
                     continue
                 dropped.append(link)
                 end = graph.get_relationship(link)
@@ -219,7 +222,7 @@ def _find_blocked(graph: DeleteGraph, cascades: Mapping[str, Cascade], explain_k
         references = [link for link in graph.find_references(cascade) if link.holder.id not in removed]
         reasons += sorted(map(graph.describe_link, references))
         if len(reasons) > _MAX_LISTED_BLOCKERS:
-            reasons[_MAX_LISTED_BLOCKERS:] = [f"and {len(reasons) - _MAX_LISTED_BLOCKERS:,} more"]
+            reasons = [*reasons[:_MAX_LISTED_BLOCKERS], f"and {len(reasons) - _MAX_LISTED_BLOCKERS:,} more"]
         if reasons:
             blocked[root] = "; ".join(reasons)
     return blocked
@@ -353,8 +356,10 @@ def plan_prune(context: Context, diff: Diff, prune: Prune, problems: Problems) -
             return "was adopted (see --prune-adopted)"
         return None
 
-    # A node that a write waits for stays a root, so that the plan reports its delete as blocked.
-    roots = (prune.candidates - skipped) | (prune.replaced & diff.matches.displaced)
+    # A node that a skipped row may describe is not to be deleted. But if a rename waits for its key, it stays a root,
+    # so that the plan reports the delete as blocked and thereby explains why that rename is left out.
+    awaited_by_rename = prune.replaced & diff.matches.displaced
+    roots = (prune.candidates - skipped) | awaited_by_rename
     return plan_deletes(context, prune.graph, roots, explain_kept, diff.list_planned_drafts(problems))
 
 
@@ -426,7 +431,7 @@ def _is_made_by_peer(context: Context, graph: DeleteGraph, link: Link) -> bool:
     is_mapped_on_peer = _is_mapped(context, link.peer.kind, reverse.name)
     if is_mapped_on_holder or not is_mapped_on_peer:
         return False
-    sources: set[str] = set()
+    sources: set[str] = set()  # Those that claim the link, on either end.
     for holder, name, peer in link.list_ends(context.schema):
         if state := context.claims.get(holder.id):
             sources.update(state.list_linking_sources(name, peer.id))

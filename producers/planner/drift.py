@@ -286,6 +286,11 @@ class DriftJudge:
         return _Edit.REPAIR if self._wanted_peers.get(end) == claimed else _Edit.REPLACE
 
     def _find_list_edit(self, node: Node | None, name: str, peer: PeerPointer, *, is_added: bool) -> _Edit:
+        """Judge a link without a single end, such as a tag, that the write adds or removes.
+
+        If it adds a link that is claimed already, a person has removed it. If it removes one that nobody has claimed,
+        a person has added it, unless the source only now adopts the object.
+        """
         if node is None:
             return _Edit.NONE
         is_claimed_by_others = peer.id in self._claims.get_other_peers(node.id, name)
@@ -293,9 +298,9 @@ class DriftJudge:
         dropped = self._get_dropped_claim((node.id, name))
         if dropped is not None and peer.id in dropped.peers.get(name, ()):
             is_claimed = True
-        is_judged = dropped is not None or self._was_mapped(node)
+        is_adopted_earlier = dropped is not None or self._was_mapped(node)
         is_removed_by_hand = is_added and is_claimed
-        is_added_by_hand = not is_added and not is_claimed and is_judged
+        is_added_by_hand = not is_added and not is_claimed and is_adopted_earlier
         return _Edit.REPAIR if is_removed_by_hand or is_added_by_hand else _Edit.NONE
 
     def _get_claimed_value(self, end: End) -> Any:
@@ -307,7 +312,10 @@ class DriftJudge:
         return None if dropped is None else dropped.get(name)
 
     def _is_claim_in_force(self, end: End, updated: Node | None) -> bool:
-        """Return whether a field would have its claimed value, or else null, if nobody had edited it."""
+        """Return whether a field would have its claimed value, or else null, if nobody had edited it.
+
+        ``updated`` is the node whose write changes the field, which for a link may be the peer. A create has none.
+        """
         node_id, name = end
         state = self._claims.get(node_id)
         if state is None or name not in state.owners:

@@ -91,8 +91,9 @@ def _count_lost_objects(
 ) -> tuple[Counter[str], Counter[str]]:
     """Return how many objects the source loses and how many it had, for each kind that has a delete.
 
-    An object that stays because it is in use is lost too. Otherwise, an empty export could delete all the others.
-    Earlier losses that a person or a blocker has kept count for neither.
+    An object is lost if the plan deletes it, or only releases it because its delete is blocked. Without the latter, an
+    empty export could stay below the limit and delete all the others. An object whose delete was rejected or blocked
+    in an earlier pass is in neither count.
     """
     removed = {item.id: item.kind for delete in deletes for item in delete.cascade or ()}
     kinds = set(removed.values())

@@ -75,6 +75,7 @@ def record_needs(context: Context, computed: ComputedPlan) -> PlanContent:
 def _group_by_target(content: PlanContent, needs: Iterable[Need]) -> dict[str, list[str]]:
     """Return the sorted needs of each change. Needs of objects that the plan does not change are dropped."""
     targets = content.targets
+    # A ``Need`` may name a change by one of its operations, or by a member of its cascade. These give its target.
     aliases = {operation.operation_id: operation.target for operation in content.operations}
     grouped: dict[str, set[str]] = defaultdict(set)
     for operation in content.operations:
@@ -103,7 +104,11 @@ def _find_relinked_pairs(drafts: Sequence[Draft]) -> set[tuple[str, str]]:
 
 
 def _iter_link_needs(context: Context, content: PlanContent, relinked: set[tuple[str, str]]) -> Iterator[Need]:
-    """Yield that a claim on a link needs the change which makes or removes that link."""
+    """Yield that a claim on a link needs the change which makes or removes that link.
+
+    That may be the change to the peer. If a site's row lists a device, the site's update writes the link, but it is
+    claimed on the device. Recording that claim without the write would make the missing link look like a manual edit.
+    """
     created = {operation.target for operation in content.operations if operation.action == "create"}
     removed = collect_removed(content.operations)
     for change in content.claims or ():

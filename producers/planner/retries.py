@@ -18,7 +18,7 @@ from ledger.plan.describe import format_object
 from ledger.plan.model import PlannedOperation, is_placeholder
 from ledger.plan.split import PlanContent, find_dependants
 from ledger.retries import Attempts, FailedWrite, UnstableWrite, build_repeat_key
-from producers.errors import NotConvergingError
+from producers.errors import PlanningError
 from producers.planner.problems import Occurrence
 from producers.planner.request import PlanRequest
 
@@ -130,7 +130,7 @@ def _describe_repeats(line: CoverageLine, write: UnstableWrite) -> Occurrence:
     name = format_object(line.kind, line.identity)
     subject = name if write.field is None else f"The {write.field} of {name}"
     finding = Finding(
-        code=NotConvergingError.code,
+        code=PlanningError.code,
         message=f"{subject} does not stay, although {write.attempts.count:,} passes have written it.",
         next_action="stop whatever undoes the write, or map the value in the form that Infrahub stores; "
         f"`apply-ledger drift` shows what it has now. {_RETRY_ADVICE}",

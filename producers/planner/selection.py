@@ -39,6 +39,9 @@ _Verdict = tuple[SelectedOutcome, str]
 class Selection:
     """The kinds and objects that ``PlanOptions.only`` names.
 
+    An object is known by its *key*, which here means its target or, for a row without an identity, its place in the
+    source. See :func:`get_line_key`.
+
     Attributes:
         named: The objects of each term that is not a kind. There are none if it is in neither side.
 
@@ -70,23 +73,24 @@ class Selection:
             records.update(item.record for item in objects if item.record is not None)
         return replace(
             computed,
-            coverage=[line for line in computed.coverage if self._has_line(line)],
+            coverage=[line for line in computed.coverage if self._selects_line(line)],
             findings=computed.problems.list_errors(among=records),
             problems=computed.problems.narrow(records),
         )
 
     def narrow_changes(self, content: PlanContent) -> PlanContent:
         """Return the selected changes with those that they need, and the lines of the other selected objects."""
-        selected = {line.target for line in content.coverage if line.target and self._has_line(line)}
-        selected.update(claim.node for claim in content.claims or () if self._has(claim.kind, claim.node))
+        selected = {line.target for line in content.coverage if line.target and self._selects_line(line)}
+        selected.update(claim.node for claim in content.claims or () if self._selects(claim.kind, claim.node))
 
         reasons = self._find_excluded(content, selected)
         content = skip_changes(content, reasons)
         targets = find_needed(content, selected - reasons.keys())
         targets |= self._find_following_claims(content, targets)
 
-        coverage = [line for line in content.coverage if line.target in targets or self._has_line(line)]
-        kept_ids = {line.operation_id for line in coverage}  # A recorded delete has no node id for a target.
+        coverage = [line for line in content.coverage if line.target in targets or self._selects_line(line)]
+        # A recorded delete is not a change, so it is never among the targets. It stays if its line does.
+        kept_ids = {line.operation_id for line in coverage}
         operations = [item for item in content.operations if item.target in targets or item.operation_id in kept_ids]
         claims = None if content.claims is None else [claim for claim in content.claims if claim.node in targets]
         return PlanContent(operations, coverage, claims)
@@ -94,7 +98,9 @@ class Selection:
     def narrow_context(self, content: PlanContent) -> Context:
         """Return the context in which the narrowed plan ``content`` is divided into its safe and its held part.
 
-        It confirms no settings and ends no rejection, and it can withdraw only waiting changes of the selection.
+        A pass withdraws each earlier change that its plan lacks, but a narrowed plan lacks most. This context therefore
+        hides all rejections, and the waiting changes that are not selected. It also keeps the confirmed fingerprints,
+        because only a full pass can confirm new settings.
         """
         ledger, targets, shared_runs = self._context.ledger, content.targets, self._find_shared_runs()
         waiting = []
@@ -104,25 +110,32 @@ class Selection:
                 waiting.append(change)
         waiting_claims = []
         for held in ledger.waiting_claims:
-            if self._has(held.claim.kind, held.target) and held.approval.run_id not in shared_runs:
+            if self._selects(held.claim.kind, held.target) and held.approval.run_id not in shared_runs:
                 waiting_claims.append(held)
         narrowed = replace(ledger, waiting=waiting, waiting_claims=waiting_claims, rejected=())
         return replace(self._context, ledger=narrowed, fingerprints=ledger.fingerprints or None)
 
     def find_left_waiting(self) -> dict[str, str]:
-        """Return the waiting changes that this pass leaves to their request, each with its run id, by target."""
+        """Return the run id of each waiting change that this pass must not withdraw or replace, by target."""
         ledger, shared_runs = self._context.ledger, self._find_shared_runs()
         waiting: list[Earlier] = [*ledger.waiting, *ledger.waiting_claims]
         return {change.target: change.approval.run_id for change in waiting if change.approval.run_id in shared_runs}
 
     def _find_shared_runs(self) -> set[str]:
-        """Return the requests from which a withdrawal could take along changes that this pass does not ask for."""
+        """Return the waiting runs that this pass leaves alone, because they have a dependant which is not selected.
+
+        Withdrawing a change also withdraws its dependants, and this pass would not ask for that one again.
+        """
         waiting = self._context.ledger.waiting
         return {change.approval.run_id for change in waiting if change.is_dependant and not self.has_change(change)}
 
     def _find_excluded(self, content: PlanContent, selected: Set[str]) -> dict[str, str]:
-        """Return why some changes cannot be part of this pass, by target. Their dependants are among them."""
-        obstacles = {}  # What the dependants of each such change need.
+        """Return why some changes cannot be part of this pass, even if a selected change needs them, by target.
+
+        These are the deletes and releases that are not selected, the changes that wait in a run which this pass leaves
+        alone, and the dependants of both.
+        """
+        obstacles = {}  # For each excluded change, how the message about one of its dependants names it.
         for claim in content.claims or ():
             if claim.node not in selected and self._is_release(claim):
                 obstacles[claim.node] = f"the release of {claim.kind} {claim.node}, which is not selected"
@@ -158,19 +171,20 @@ class Selection:
         return following
 
     def _is_release(self, change: ClaimChange) -> bool:
+        """Return whether the source stops mapping an object. A claim without an identity has only links to it."""
         previous = self._context.claims.get_own_claim(change.node)
         was_mapped = previous is not None and previous.identity is not None
         return was_mapped and (change.claim is None or change.claim.identity is None)
 
-    def _has(self, kind: str, key: str) -> bool:
+    def _selects(self, kind: str, key: str) -> bool:
         return kind in self._kinds or key in self._keys
 
-    def _has_line(self, line: CoverageLine) -> bool:
-        return self._has(line.kind, get_line_key(line))
+    def _selects_line(self, line: CoverageLine) -> bool:
+        return self._selects(line.kind, get_line_key(line))
 
     def has_change(self, change: HeldChange) -> bool:
         """Return whether the object of an earlier change is selected."""
-        return self._has(change.operation.kind, change.target)
+        return self._selects(change.operation.kind, change.target)
 
 
 # Finding the objects that a user names
@@ -212,7 +226,7 @@ def find_named_objects(context: Context, matches: Matches, terms: Sequence[str])
     """
     if not terms:
         return {}
-    whole: dict[str, list[NamedObject]] = defaultdict(list)
+    whole: dict[str, list[NamedObject]] = defaultdict(list)  # By full name, with or without the kind, and by id.
     by_last_part: dict[str, list[NamedObject]] = defaultdict(list)
     for item in iter_objects(context, matches):
         for spelling in {*list_spellings(item.kind, item.name), *item.keys[:1]}:
@@ -268,7 +282,10 @@ def _get_last_part(name: str) -> str:
 
 
 def _match_in_part(name: str, objects: Sequence[NamedObject]) -> list[NamedObject]:
-    """Return the objects whose names end with ``name``. Failing that, those with an unknown parent that may have it."""
+    """Return the objects whose names end with ``name``, as ``ams / sw1 / eth0`` ends with ``sw1 / eth0``.
+
+    If there are none, return those that may have the name, such as an ``eth0`` whose device is unknown.
+    """
     ending = _SEPARATOR + name
     certain = [item for item in objects if (_SEPARATOR + item.name).endswith(ending)]
     if certain:
@@ -278,15 +295,18 @@ def _match_in_part(name: str, objects: Sequence[NamedObject]) -> list[NamedObjec
 
 
 def _choose_objects(term: str, objects: Sequence[NamedObject]) -> list[NamedObject]:
-    """Return each object once, or raise ``UsageError`` if they have different kinds or names."""
-    mapped = {item.keys[0]: item for item in objects if item.keys}
+    """Return each object once, or raise ``UsageError`` if they have different kinds or names.
+
+    Rows that a filter has excluded are returned only if no other row fits, because they then explain the term.
+    """
+    mapped = {item.keys[0]: item for item in objects if item.keys}  # By target. An excluded row has none.
     choices = sorted({f"{item.kind} {item.name}" for item in mapped.values()})
     if len(choices) > 1:
         raise UsageError(
             f"--only '{escape_text(term)}' fits {len(choices):,} objects.",
             next_action=f"use one of these instead: {shorten_text(', '.join(map(repr, choices)), 500)}",
         )
-    if any(item.record for item in mapped.values()):  # The entry of another kind may have excluded the same row.
+    if any(item.record for item in mapped.values()):
         return list(mapped.values())
     excluded = {(item.kind, item.name, item.excluded.filter): item for item in objects if item.excluded}
     return [*excluded.values(), *mapped.values()]

@@ -38,9 +38,10 @@ _PRECEDENCE: Mapping[HoldCause, int] = {
     "approval_rule": 1,
     "reassigned_ids": 2,
 }
-"""Which of several holds a change records: the highest, where other causes count as 0.
+"""A change can have several holds, but its line records one: that with the highest number. Other causes count as 0.
 
-Later passes go by that one. An option can release the lowest two, and rejecting the highest matches the row by key.
+Later passes know only the recorded cause. The two that an option can release are lowest, so that they never hide a hold
+which needs a person. ``reassigned_ids`` is highest, because its rejection must be recognised to match the row by key.
 """
 
 

@@ -1,6 +1,6 @@
 """What extraction gives to the planner: a record for each source row, and a node for each destination object.
 
-Extraction fills them in. The planner only reads them, except that ``merge`` clears the row ids of merged rows.
+Extraction fills them in. The planner only reads them, except that merging identical rows clears row ids.
 To save memory, they share equal texts and equal dictionaries of links with each other.
 """
 
