@@ -81,12 +81,13 @@ class Checks:
         self._sources_by_node: dict[str, set[str]] = defaultdict(set)
         self._names: dict[str, set[str]] = defaultdict(set)
         # By object: the ids of its nodes, each with the source that last synced it there.
-        self._known_nodes: dict[Item, dict[str | None, str]] = defaultdict(dict)
+        self._known_nodes: dict[Item, dict[str | None, str | None]] = defaultdict(dict)
         # Each object that has had the key of another object's node while that had no row, with the node id.
         self._successors: set[tuple[Identity, str]] = set()
 
     def check_writes(self, writes: Writes) -> None:
         """Check that writes have harmed no object, and that none of them lacked a decision."""
+        self._forget_former_sources()
         self._note_sources(writes.source, writes.before)
         self._note_sources(writes.source, writes.after)
         for node in writes.before.values():
@@ -167,6 +168,13 @@ class Checks:
                 self._sources_by_node[node.id].add(source)
             if has_key and node.identity not in identities:
                 self._successors.add((item.identity, node.id))
+
+    def _forget_former_sources(self) -> None:
+        """Note that an object which has left a source will have a new row id if it returns, and so only its key."""
+        for item, sources in self._known_nodes.items():
+            for node_id, source in sources.items():
+                if source != item.source:
+                    sources[node_id] = None
 
     def _note_known_nodes(self, source: str, nodes: Nodes) -> None:
         for item in self._model.export(source):
