@@ -263,6 +263,7 @@ def run() -> None:
     """Run the console script."""
     _prepare_streams()
     gc.set_threshold(*GC_THRESHOLDS)
+    os.environ.setdefault("ARROW_DEFAULT_MEMORY_POOL", "system")  # Arrow's own allocator keeps 10 MiB per thread.
     code = main()
     try:
         sys.stdout.flush()
