@@ -39,7 +39,7 @@ from tests.support.fakes.scripted_infrahub import RUN_ID, Guard
 from tests.support.harness.real_writer import build_writer_settings
 from tests.support.plans.committed import commit_of, in_order, save
 from tests.support.plans.planning import build_request, write_config
-from tests.support.servers.postgres import get_shared_dsns
+from tests.support.servers.postgres import get_shared_dsns, get_shared_ledger
 from tests.support.servers.sandbox import RunningSandbox, build_settings_lookup, dump_store
 
 Rows = Mapping[str, Sequence[Mapping[str, Any]]]
@@ -139,12 +139,12 @@ class Pipeline:
     @asynccontextmanager
     async def open_ledger(self, role: str = "writer") -> AsyncIterator[Ledger]:
         """Yield a connection to the shared ledger, and bring ``log`` up to date afterwards."""
-        async with await Ledger.open(get_shared_dsns()[role], allow_unsafe_fsync=True) as ledger:
-            self.binding_id = self.binding_id or await ledger.register_binding(self.binding)
-            try:
-                yield ledger
-            finally:
-                self.log += [event async for event in ledger.iter_events(self.binding_id, after=len(self.log))]
+        ledger = await get_shared_ledger(role)
+        self.binding_id = self.binding_id or await ledger.register_binding(self.binding)
+        try:
+            yield ledger
+        finally:
+            self.log += [event async for event in ledger.iter_events(self.binding_id, after=len(self.log))]
 
     def build_commit(self, run: PlannedRun | Path, *, policy: Policy | None = None, **commit: Any) -> PlanCommit:
         """Return the commit of a plan. ``commit`` overrides its fields."""

@@ -10,7 +10,7 @@ import signal
 import tempfile
 import time
 import uuid
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -24,6 +24,7 @@ import filelock
 import psutil
 
 from ledger.store.embedded import SUPERUSER, Cluster, find_bundled_binaries, get_server_account
+from ledger.store.ledger import Ledger
 from ledger.store.migrate import migrate
 
 Version = Literal["15", "18"]
@@ -182,3 +183,29 @@ def get_shared_dsns() -> dict[str, str]:
     """Return the DSNs of the ledger that the tests of this process share."""
     server = get_shared_server()
     return server.get_dsns(server.create_ledger())
+
+
+_shared_ledgers: dict[tuple[asyncio.AbstractEventLoop, str], tuple[Ledger, AsyncIterator[Ledger]]] = {}
+
+
+async def get_shared_ledger(role: str) -> Ledger:
+    """Return a connection to the shared ledger, which stays open until the running event loop ends.
+
+    A new session must load the catalogue and plan every query, which costs more than most tests do.
+    """
+    key = (asyncio.get_running_loop(), role)
+    if key not in _shared_ledgers:
+        holder = _hold_ledger(key)
+        _shared_ledgers[key] = (await anext(holder), holder)
+    ledger, _ = _shared_ledgers[key]
+    return ledger
+
+
+async def _hold_ledger(key: tuple[asyncio.AbstractEventLoop, str]) -> AsyncIterator[Ledger]:
+    """Yield a ledger once. An event loop closes its unfinished generators when it ends, and so closes the ledger."""
+    _, role = key
+    async with await Ledger.open(get_shared_dsns()[role], allow_unsafe_fsync=True) as ledger:
+        try:
+            yield ledger
+        finally:
+            _shared_ledgers.pop(key, None)
