@@ -157,7 +157,7 @@ def format_duration(seconds: float) -> str:
     if seconds < 10:
         return f"{seconds:.1f} s"
     rest = round(seconds)
-    counts = []
+    counts: list[tuple[int, str]] = []
     for size, unit in _UNITS:
         count, rest = divmod(rest, size)
         if count or counts:  # Start at the largest unit that is needed.

@@ -39,7 +39,7 @@ async def restore_ledger(release: Path, admin_dsn: str, scratch: Path) -> None:
 
 
 def test_every_kind_of_event_is_recorded() -> None:
-    recorded = set()
+    recorded: set[str] = set()
     for path in RELEASES.rglob(EVENTS_FILE):
         recorded.update(json.loads(line)["kind"] for line in path.read_bytes().splitlines())
     assert recorded == BODIES.keys(), (
