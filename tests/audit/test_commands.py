@@ -23,6 +23,7 @@ def apply_source(cli: CommandLine, description: str, reason: str) -> None:
     cli.summary(cli.apply(cli.plan(), "--reason", reason), 0)
 
 
+@pytest.mark.slow
 @pytest.mark.rules("C40", "C47")
 def test_history_blame_and_replay_show_who_changed_what(cli: CommandLine) -> None:
     apply_source(cli, "warm", "first import")

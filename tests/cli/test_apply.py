@@ -123,6 +123,7 @@ def test_lost_response_exits_5_and_can_be_resumed(cli: CommandLine, planned: dic
     assert cli.sandbox.store.count("BuiltinTag", branch=cli.branch) == 2
 
 
+@pytest.mark.slow
 def test_stale_plan_exits_6_until_it_is_allowed(cli: CommandLine, planned: dict[str, Any]) -> None:
     cli.source(*make_tags("abc"))
     cli.sync()
@@ -176,6 +177,7 @@ def test_read_only_login_sees_runs_that_the_projections_lack(cli: CommandLine, p
     assert cli.expect(0, "runs", "show", planned["run"], **auditor) == cli.expect(0, "runs", "show", planned["run"])
 
 
+@pytest.mark.slow
 @pytest.mark.rules("C27", "A64")
 def test_plan_goes_to_another_destination_only_with_the_flag(
     cli: CommandLine, planned: dict[str, Any], other: RunningSandbox
@@ -190,6 +192,7 @@ def test_plan_goes_to_another_destination_only_with_the_flag(
     assert "--url and --branch" in cli.expect(64, "stop", planned["run"])
 
 
+@pytest.mark.slow
 @pytest.mark.rules("C28", "A65")
 def test_plan_without_a_binding_goes_to_the_named_destination(
     cli: CommandLine, planned: dict[str, Any], other: RunningSandbox

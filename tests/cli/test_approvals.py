@@ -34,6 +34,7 @@ def waiting(cli: CommandLine) -> str:
     return str(run["run_id"])
 
 
+@pytest.mark.slow
 def test_waiting_plan_is_applied_by_its_approval(cli: CommandLine, waiting: str, approver: dict[str, str]) -> None:
     again = cli.sync(*PRUNE, code=7)
     assert (again["outcome"], again["run"]["run_id"]) == ("duplicate", waiting)
@@ -59,6 +60,7 @@ def test_pass_without_prune_mentions_the_deletes_that_wait(cli: CommandLine, wai
     assert mention not in cli.expect(7, *SYNC, *PRUNE)
 
 
+@pytest.mark.slow
 def test_rejected_change_is_skipped_until_the_rejection_is_lifted(
     cli: CommandLine, waiting: str, approver: dict[str, str]
 ) -> None:
@@ -72,6 +74,7 @@ def test_rejected_change_is_skipped_until_the_rejection_is_lifted(
     assert cli.sync(*PRUNE)["run"]["state"] == "applied"
 
 
+@pytest.mark.slow
 def test_committer_rejects_one_change_and_releases_the_rest(cli: CommandLine) -> None:
     cli.source(*make_tags("abc"))
     cli.sync()
@@ -88,6 +91,7 @@ def test_committer_rejects_one_change_and_releases_the_rest(cli: CommandLine) ->
     assert (applied["state"], applied["approved_by"], cli.mutations()) == ("applied", "ada", 4)
 
 
+@pytest.mark.slow
 def test_pass_without_writes_supersedes_a_waiting_delete(cli: CommandLine, waiting: str) -> None:
     cli.source(*make_tags("abc"))
     output = " ".join(cli.expect(0, *SYNC, *PRUNE).split())

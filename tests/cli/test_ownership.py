@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.support.harness.cli import (
     SYNC,
     CommandLine,
@@ -26,6 +28,7 @@ def test_conflict_is_listed_until_the_sources_agree(cli: CommandLine) -> None:
     assert cli.read(0, "conflicts", "--all", "--branch", cli.branch) == []
 
 
+@pytest.mark.slow
 def test_effects_of_precedence_are_explained(cli: CommandLine) -> None:
     cli.declare('precedence.fields.BuiltinTag.description = ["netbox"]')
     assert "Did you mean this sync, 'netbx'?" in sync_as(cli, "netbx", "a")
@@ -36,6 +39,7 @@ def test_effects_of_precedence_are_explained(cli: CommandLine) -> None:
     assert "applying this plan removes the recorded one" in sync_as(cli, "library", "b")
 
 
+@pytest.mark.slow
 def test_field_that_is_changed_back_is_not_converging(cli: CommandLine) -> None:
     node = cli.sandbox.store.create("BuiltinTag", {"name": "a"}, branch=cli.branch)
     sync_as(cli, "tags", "lukewarm")
@@ -45,6 +49,7 @@ def test_field_that_is_changed_back_is_not_converging(cli: CommandLine) -> None:
     assert "not converging" in cli.expect(0, "drift", "--branch", cli.branch)
 
 
+@pytest.mark.slow
 def test_transfer_and_release_change_who_may_write(cli: CommandLine) -> None:
     options = ("--branch", cli.branch, "--yes")
     sync_as(cli, "old", "a")

@@ -95,6 +95,7 @@ def test_schema_is_fetched_once_and_then_cached(cli: CommandLine, monkeypatch: p
     assert len(fetched) == 2
 
 
+@pytest.mark.slow
 def test_read_only_login_plans_with_ownership(cli: CommandLine) -> None:
     cli.sync()
     cli.source(*make_tags("abc", "other"), name="second")

@@ -53,6 +53,7 @@ def answer(cli: CommandLine, answers: str, *arguments: str) -> subprocess.Comple
     return run_main(arguments, cwd=cli.folder, env=cli.environment, stdin="\n".join(answers), terminal=True)
 
 
+@pytest.mark.slow
 def test_second_question_releases_what_a_guard_holds(cli: CommandLine) -> None:
     cli.source(*make_tags("abc"))
     cli.sync()
@@ -65,6 +66,7 @@ def test_second_question_releases_what_a_guard_holds(cli: CommandLine) -> None:
     assert cli.read(0, "runs", "show", unattended["held_run"]["run_id"])["approved_by"] == "ada"
 
 
+@pytest.mark.slow
 def test_second_question_is_not_asked_for_what_a_rule_holds(cli: CommandLine) -> None:
     cli.declare("require_approval = { deletes = true }")
     cli.source(*make_tags("abc"))
@@ -76,6 +78,7 @@ def test_second_question_is_not_asked_for_what_a_rule_holds(cli: CommandLine) ->
     assert "Once committed" not in answer(cli, "y", *SYNC[:-1], "--prune").stdout  # It already waits.
 
 
+@pytest.mark.slow
 def test_second_question_does_not_release_other_changes_than_it_shows(cli: CommandLine) -> None:
     cli.source(*make_tags("abcde"))
     cli.sync()
@@ -97,6 +100,7 @@ def test_document_deletes_only_with_prune(
     assert cli.mutations() == mutations
 
 
+@pytest.mark.slow
 def test_deletes_need_room_in_the_limit(cli: CommandLine) -> None:
     cli.source(*make_tags("abc"))
     cli.sync()
@@ -134,6 +138,7 @@ def test_address_in_the_environment_overrides_the_file_with_a_warning(cli: Comma
     assert "although the file has http://other.invalid" in cli.expect(0, *PLAN)
 
 
+@pytest.mark.slow
 def test_revert_needs_only_the_ledger(cli: CommandLine) -> None:
     cli.source(*make_tags("abc"))
     cli.sync()
@@ -147,6 +152,7 @@ def test_revert_needs_only_the_ledger(cli: CommandLine) -> None:
     assert cli.read(0, "apply", *reviewed(plan))["applied"] == 3
 
 
+@pytest.mark.slow
 def test_run_that_is_queued_or_never_started_cannot_be_reverted(cli: CommandLine) -> None:
     cli.source(*make_tags("a"))
     planned = cli.plan()

@@ -90,6 +90,7 @@ async def destination(tmp_path: Path) -> AsyncIterator[InfrahubReader]:
             yield reader
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck))
 @given(file=st.randoms(use_true_random=True).map(build_file))
 async def test_damaged_document_gives_a_plan_or_errors(

@@ -27,6 +27,7 @@ async def test_destroy_removes_what_its_filter_selects(lab: DocumentLab) -> None
     assert [lab.list_names(kind) for kind in ("Site", "Host", "Tag")] == [[], ["c"], []]
 
 
+@pytest.mark.slow
 @pytest.mark.rules("S7", "S31")
 async def test_destroy_runs_first_so_that_an_upsert_recreates(lab: DocumentLab) -> None:
     document = upsert("Host", "a", b={"uplink": "#p"}), upsert("Port", p={"host": "#a"})
@@ -59,6 +60,7 @@ async def test_entry_cannot_refer_to_a_deleted_object(lab: DocumentLab) -> None:
     assert "(plan reference #a) refers to" in (await lab.refuse(host, reconcile("Site")))[0]
 
 
+@pytest.mark.slow
 @pytest.mark.rules("S35", "S41", "S51", "S66")
 async def test_reconcile_deletes_last_and_dependants_first(lab: DocumentLab) -> None:
     await lab.run(upsert("Site", "old"), upsert("Rack", kept={"site": "#old"}, dropped={"site": "#old"}))
@@ -76,6 +78,7 @@ async def test_changed_entry_collides_when_reconciled_by_value(lab: DocumentLab)
     assert "already exists with the same name, but the entry is matched by value" in message
 
 
+@pytest.mark.slow
 @pytest.mark.rules("S24", "S40", "S47", "S48", "S49")
 async def test_reconcile_covers_all_variants_unless_scoped(lab: DocumentLab) -> None:
     await lab.run(upsert("Tag", "t"), upsert("Role", "r"))
@@ -102,6 +105,7 @@ async def test_reconcile_spares_what_other_operations_match(lab: DocumentLab) ->
     assert (run.counts["remove"], lab.list_names("Host")) == (1, list("abce"))
 
 
+@pytest.mark.slow
 @pytest.mark.rules("S67")
 async def test_reconcile_does_not_cascade_to_a_matched_object(lab: DocumentLab) -> None:
     await lab.run(upsert("Host", "a"), upsert("Port", p={"host": "#a"}, q={"host": "#a"}))
@@ -119,6 +123,7 @@ async def test_cascade_stays_inside_the_scope(lab: DocumentLab) -> None:
     assert "is outside the scope, because it has another tenant" in message
 
 
+@pytest.mark.slow
 async def test_teardown_keeps_the_claims_on_other_objects(lab: DocumentLab) -> None:
     await lab.run(upsert("Host", "a", "b"), source="other")
     await lab.converge(destroy("Host", name="a"), source="other")

@@ -93,6 +93,7 @@ async def snapshot(pipeline: Pipeline, *kinds: str) -> Snapshot:
         return await take_snapshot(reader, kinds)
 
 
+@pytest.mark.slow
 @pytest.mark.rules("S4", "S13", "S69", "S76")
 async def test_snapshot_restores_equal_content_and_deletes_nothing(pipeline: Pipeline) -> None:
     await sync(pipeline, NETWORK)
@@ -128,6 +129,7 @@ async def test_partial_snapshot_refers_to_peers_of_other_kinds(pipeline: Pipelin
     assert (await plan(pipeline, text)).counts["none"] == 4
 
 
+@pytest.mark.slow
 async def test_snapshot_lists_what_it_cannot_restore(pipeline: Pipeline) -> None:
     await sync(pipeline, upsert("LabLogin", a={"user": "a", "next": "#b"}, b={"user": "b", "next": "#a"}))
     for _ in range(2):
@@ -140,6 +142,7 @@ async def test_snapshot_lists_what_it_cannot_restore(pipeline: Pipeline) -> None
     assert (await snapshot(copy, "LabLogin")).text == result.text
 
 
+@pytest.mark.slow
 @pytest.mark.rules("G3")
 async def test_keyless_object_is_created_once_and_can_be_created_again(lab: Lab) -> None:
     pipeline, text = lab.pipeline, upsert("LabNote", note={"name": "memo"})

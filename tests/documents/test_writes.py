@@ -162,6 +162,7 @@ async def test_update_claims_only_its_fields(lab: DocumentLab) -> None:
     assert (await lab.get_state("p")).owners == {"note": "git"}
 
 
+@pytest.mark.slow
 async def test_document_yields_to_the_owner_of_a_field(lab: DocumentLab) -> None:
     await lab.run(upsert("Host", a={"serial": "1"}), upsert("Port", p={"host": "#a"}), source="other")
     document = upsert("Host", on=["serial"], b={"serial": "1", "note": "x"}), update("Port", ["b", "p"], note="y")

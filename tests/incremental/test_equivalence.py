@@ -20,6 +20,7 @@ def main() -> Iterator[LiveBranch]:
         yield LiveBranch(LiveInfrahub(sandbox.url, TOKEN), "main")
 
 
+@pytest.mark.slow
 @pytest.mark.rules("A63", "C38")
 @pytest.mark.parametrize("on_main", [True, False])
 async def test_plans_agree_after_random_edits(main: LiveBranch, tmp_path: Path, on_main: bool) -> None:
@@ -46,6 +47,7 @@ async def test_plans_agree_after_edits_arrive_from_another_branch(
     await hand.assert_plans_agree(read)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("on_main", [True, False])
 async def test_every_edit_moves_the_revision(main: LiveBranch, tmp_path: Path, on_main: bool) -> None:
     hand = HandEdits(main if on_main else main.infrahub.new_branch(), tmp_path, is_sandbox=True)

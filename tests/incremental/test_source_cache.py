@@ -257,6 +257,7 @@ async def test_removal_of_old_entries_does_not_hide_a_late_one(source: SourceEdi
     assert (await source.plan()).source_read_detail == GAP
 
 
+@pytest.mark.slow
 async def test_failed_read_loses_no_change(source: SourceEdits, server: LoggedServer) -> None:
     source.views["dcim.devices"] = "name"
     await source.plan()

@@ -43,6 +43,7 @@ async def test_owner_keeps_its_field_and_tags_are_merged(lab: Lab) -> None:
     assert lab.get_peers("h", "tags") == {"both", "blue"}
 
 
+@pytest.mark.slow
 async def test_conflict_follows_node_across_identifiers(lab: Lab) -> None:
     await lab.sync("a", host(place="north", note="a1"), by_place=True)
     early = await lab.plan("b", host(note="b"))
@@ -54,6 +55,7 @@ async def test_conflict_follows_node_across_identifiers(lab: Lab) -> None:
     assert review(run)["conflicts"] == [{"kind": "LabHost", "identity": {"name": "h"}, **values}]
 
 
+@pytest.mark.slow
 @pytest.mark.rules("G12")
 async def test_conflict_can_refuse_plan_or_be_forced_without_showing_secrets(lab: Lab) -> None:
     await lab.sync("a", host(community="hunter1"))
@@ -68,6 +70,7 @@ async def test_conflict_can_refuse_plan_or_be_forced_without_showing_secrets(lab
     assert "hunter" not in f"{refusal.value}{text}{review(run)}"
 
 
+@pytest.mark.slow
 async def test_precedence_resolves_known_conflict_despite_force(lab: Lab) -> None:
     await lab.sync("a", host(note="a"))
     await lab.sync("b", host(note="b"))
@@ -78,6 +81,7 @@ async def test_precedence_resolves_known_conflict_despite_force(lab: Lab) -> Non
         assert run.counts["update"] == review(run)["plan"]["claims_count"] == int(first == "b")
 
 
+@pytest.mark.slow
 async def test_null_clears_only_what_no_other_source_asserts(lab: Lab) -> None:
     lab.pipeline.add("LabHost", name="h", community="by hand")
     await lab.sync("a", host(note="a", mtu=1, place="north"))
@@ -88,6 +92,7 @@ async def test_null_clears_only_what_no_other_source_asserts(lab: Lab) -> None:
     assert (await lab.get_state("h")).owners == {"name": "a", "mtu": "b"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("later", [host(), {"Host": {}}, {"Tag": {}}], ids=["field", "row", "kind"])
 async def test_source_releases_what_it_no_longer_maps(lab: Lab, later: Inventory) -> None:
     await lab.sync("a", host(note="a", tags=["red"]))
@@ -96,6 +101,7 @@ async def test_source_releases_what_it_no_longer_maps(lab: Lab, later: Inventory
     assert (lab.find("h").read("note"), lab.get_peers("h", "tags")) == ("b", set())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", [{"mtu": "large"}, {"place": "nowhere"}, {"name": None}])
 async def test_skipped_row_releases_nothing(lab: Lab, fault: dict[str, Any]) -> None:
     fields = {"place": "north", "note": "a", "tags": ["red"]}
@@ -107,11 +113,13 @@ async def test_skipped_row_releases_nothing(lab: Lab, fault: dict[str, Any]) -> 
     assert get_deletes(run) == {}
 
 
+@pytest.mark.slow
 async def test_skipped_row_keeps_links_recorded_on_its_peers(lab: Lab) -> None:
     await lab.sync("a", host() | {"Campus": {"north": {"hosts": ["h"]}}})
     assert is_settled(await lab.plan("a", host() | {"Campus": {"north": {"hosts": ["x"]}}}, continue_on_error=True))
 
 
+@pytest.mark.slow
 async def test_node_deleted_by_hand_is_released_and_created_again(lab: Lab) -> None:
     await lab.sync("a", host(tags=["red"]))
     old = lab.find("red").id
@@ -122,6 +130,7 @@ async def test_node_deleted_by_hand_is_released_and_created_again(lab: Lab) -> N
     assert not (await lab.read_ownership()).objects[old].claims
 
 
+@pytest.mark.slow
 async def test_both_ends_of_link_share_one_owner(lab: Lab) -> None:
     await lab.sync("a", host(place="north", tags=["red"]))
     other: Inventory = {
@@ -137,6 +146,7 @@ async def test_both_ends_of_link_share_one_owner(lab: Lab) -> None:
     assert (lab.get_peers("h", "place"), lab.get_peers("h", "tags")) == ({"south"}, {"red", "blue"})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_moved_by_hand", [False, True])
 async def test_forced_request_lasts_until_the_source_gives_the_link_up(lab: Lab, is_moved_by_hand: bool) -> None:
     await lab.sync("a", host(place="north"))
@@ -166,6 +176,7 @@ async def test_lost_one_to_one_link_does_not_claim_its_free_end(lab: Lab) -> Non
     assert (lab.get_peers("y", "twin"), (await lab.get_state("z")).owners) == ({"x"}, {"name": "b"})
 
 
+@pytest.mark.slow
 async def test_forced_one_to_one_link_unlinks_previous_peer(lab: Lab) -> None:
     first: Inventory = {"Host": {"x": {"twin": "y"}, "y": {}}}
     await lab.sync("a", first)
@@ -174,6 +185,7 @@ async def test_forced_one_to_one_link_unlinks_previous_peer(lab: Lab) -> None:
     assert (lab.get_peers("x", "twin"), lab.get_peers("y", "twin")) == (set(), {"z"})
 
 
+@pytest.mark.slow
 async def test_lost_key_names_object_and_children_by_current_key(lab: Lab) -> None:
     await lab.sync("a", host(place="north") | {"Port": {"p": {"host": "north__h"}}}, by_place=True)
     ports: Inventory = {"Port": {name: {"host": "south__h"} for name in "pq"}}
@@ -192,6 +204,7 @@ async def test_keyless_peer_of_unmapped_kind_is_kept_by_node_id(lab: Lab) -> Non
     assert "LabNote" not in render_text(run.run_dir, detail=True)
 
 
+@pytest.mark.slow
 async def test_deletes_are_orphans_and_unclaimed_objects(lab: Lab) -> None:
     lab.pipeline.add("LabTag", name="by hand")
     await lab.sync("a", {"Tag": {"dropped": {}, "shared": {}, "listed": {}}})

@@ -36,6 +36,7 @@ async def test_overwrite_says_which_edits_it_undoes(lab: Lab) -> None:
     assert lab.find("h").values["note"] == "a"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("before", ["a", None])
 async def test_kept_edit_stays_until_the_source_changes_and_then_waits(lab: Lab, before: str | None) -> None:
     await lab.sync("a", hosts(note=before, mtu=1), **KEEP)
@@ -56,6 +57,7 @@ async def test_policy_of_a_field_beats_that_of_the_file(lab: Lab) -> None:
     assert list_holds(await lab.plan("a", hosts(note="a", mtu=1), **options)) == ["manual_edit"]
 
 
+@pytest.mark.slow
 async def test_row_that_returns_finds_the_edits_and_nothing_else(lab: Lab) -> None:
     await lab.sync("a", hosts(note="a", mtu=1, place="ams", tags=["red"]), **KEEP)
     lab.edit("h", note="mine", place=lab.find("ber").id, tags=[lab.find("blue").id])
@@ -65,6 +67,7 @@ async def test_row_that_returns_finds_the_edits_and_nothing_else(lab: Lab) -> No
     assert (lab.get_peers("h", "place"), lab.get_peers("h", "tags")) == ({"ber"}, {"blue"})
 
 
+@pytest.mark.slow
 async def test_link_that_a_peer_has_dropped_while_a_row_was_away_is_no_edit(lab: Lab) -> None:
     linked: Inventory = {"Campus": {"ams": {"hosts": ["h"]}}, "Host": {"h": {"place": "ams"}}}
     await lab.sync("a", linked, **KEEP)
@@ -87,6 +90,7 @@ async def test_adopting_an_object_finds_no_edits(lab: Lab) -> None:
     assert lab.get_peers("h", "tags") == {"red"}
 
 
+@pytest.mark.slow
 async def test_peers_added_or_removed_by_hand_stay_while_the_source_changes_others(lab: Lab) -> None:
     await lab.sync("a", hosts(tags=["red"]), **KEEP)
     lab.edit("h", tags=[lab.pipeline.add("LabTag", name="mine")])
@@ -96,6 +100,7 @@ async def test_peers_added_or_removed_by_hand_stay_while_the_source_changes_othe
     assert lab.get_peers("h", "tags") == {"mine"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ends", [{"place"}, {"hosts"}, {"place", "hosts"}])
 async def test_move_by_hand_is_kept_whichever_end_is_mapped(lab: Lab, ends: set[str]) -> None:
     def place_in(campus: str) -> Inventory:
@@ -112,6 +117,7 @@ async def test_move_by_hand_is_kept_whichever_end_is_mapped(lab: Lab, ends: set[
     assert (list_holds(moved), moved.held) == (["manual_edit"], None)
 
 
+@pytest.mark.slow
 async def test_rename_by_hand_is_kept_and_children_follow(lab: Lab) -> None:
     await lab.sync("a", {"Host": {"h": {"mtu": 1}}, "Port": {"p1": {"host": "h"}}}, **KEEP)
     lab.edit("h", name="mine")
@@ -128,6 +134,7 @@ async def test_object_deleted_by_hand_waits_together_with_its_old_claim(lab: Lab
     assert (list_holds(run), run.held) == (["manual_edit"], None)
 
 
+@pytest.mark.slow
 async def test_value_left_behind_by_another_source_is_no_edit(lab: Lab) -> None:
     await lab.sync("a", hosts(note="a"))
     await lab.sync("b", hosts(note="b"), **KEEP)
@@ -138,6 +145,7 @@ async def test_value_left_behind_by_another_source_is_no_edit(lab: Lab) -> None:
     assert is_settled(await lab.plan("b", hosts(note="b"), **KEEP))
 
 
+@pytest.mark.slow
 async def test_create_only_sets_a_first_value_that_anybody_may_change(lab: Lab) -> None:
     options: dict[str, Any] = {"settings": {name: {"create_only": True} for name in ("note", "place", "tags")}}
     await lab.sync("a", hosts(note="first", place="ams", tags=["red"]), **options)
@@ -150,6 +158,7 @@ async def test_create_only_sets_a_first_value_that_anybody_may_change(lab: Lab) 
     assert (lab.find("h").values["note"], run.findings) == ("b", ())
 
 
+@pytest.mark.slow
 async def test_link_that_is_left_out_undoes_no_edit(lab: Lab) -> None:
     await lab.sync("a", hosts(place="ams", mtu=1), **HOLD)
     lab.edit("h", place=lab.find("ber").id)

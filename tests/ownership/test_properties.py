@@ -277,6 +277,7 @@ class History:
             assert is_settled((await self.plan(source)).run)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 async def test_random_history_matches_model_and_settles(lab: Lab, seed: int, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO, __name__)
@@ -295,6 +296,7 @@ async def test_random_history_matches_model_and_settles(lab: Lab, seed: int, cap
     assert {cell: values.get(cell) for cell in expected} == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 async def test_one_to_one_links_settle_by_precedence(lab: Lab, seed: int, caplog: pytest.LogCaptureFixture) -> None:
     """Such a link has two owned ends, and taking one of them frees the other."""

@@ -107,12 +107,14 @@ async def test_dependants_go_first_even_around_a_cycle(lab: Lab) -> None:
     assert (create, first, sorted(cycle), last) == ("create fra", "delete w", ["delete h c", "delete ip"], "delete ams")
 
 
+@pytest.mark.slow
 async def test_cascades_that_require_each_other_are_taken_apart(lab: Lab) -> None:
     slots = {"s": {"pair": "p", "backup": "q"}, "t": {"pair": "q", "backup": "p"}}
     await load(lab, {"Pair": {"p": {}, "q": {}}, "Slot": slots})
     assert (await prune(lab, {"Pair": {}, "Slot": {}})).deletes_count == 4
 
 
+@pytest.mark.slow
 @pytest.mark.rules("G12")
 async def test_adopted_object_needs_its_option_and_is_stored_without_passwords(lab: Lab) -> None:
     campus = lab.pipeline.add("LabCampus", name="ams")
@@ -126,6 +128,7 @@ async def test_adopted_object_needs_its_option_and_is_stored_without_passwords(l
     assert item.links == {"place": {campus: "LabCampus"}}
 
 
+@pytest.mark.slow
 async def test_only_the_last_claimant_prunes(lab: Lab) -> None:
     await load(lab, {"Tag": {"mine": {}, "theirs": {}, "shared": {}}}, "b")
     await load(lab, {"Tag": {"mine": {}, "shared": {}}})
@@ -142,6 +145,7 @@ async def test_prune_after_a_doubtful_read_is_held(lab: Lab, monkeypatch: pytest
     assert [hold.cause for hold in run.held.manifest.holds or ()] == ["incomplete_source"]
 
 
+@pytest.mark.slow
 @pytest.mark.rules("C55")
 async def test_prune_of_most_of_a_kind_is_held_unless_allowed(lab: Lab) -> None:
     for names in ("pqrs", "pq"):  # Rows that earlier passes dropped count too.
@@ -158,6 +162,7 @@ async def test_prune_of_most_of_a_kind_is_held_unless_allowed(lab: Lab) -> None:
     assert (await prune(lab, replaced, allow_rowcount_drop=True)).deletes_count == 3
 
 
+@pytest.mark.slow
 async def test_objects_in_use_count_toward_a_mass_delete(lab: Lab) -> None:
     await lab.sync("a", {"Campus": {"ams": {}, "ber": {}, "unused": {}}})
     await lab.sync("b", {"Host": {"x": {"place": "ams"}, "y": {"place": "ber"}}})
@@ -166,6 +171,7 @@ async def test_objects_in_use_count_toward_a_mass_delete(lab: Lab) -> None:
     assert (list_writes(run), list_writes(run.held)) == ([], ["delete unused"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("confirmed", "reason"), [({"token": "old"}, "the token of a changed"), (None, "not know")])
 async def test_prune_is_held_until_the_settings_are_confirmed(
     lab: Lab, confirmed: dict[str, str] | None, reason: str
@@ -180,6 +186,7 @@ async def test_prune_is_held_until_the_settings_are_confirmed(
     assert (run.manifest.source_fingerprints or {}, run.held.manifest.source_fingerprints) == (earlier, current)
 
 
+@pytest.mark.slow
 async def test_foreign_child_blocks_its_parent_and_what_that_needs(lab: Lab) -> None:
     inventory = HOST | {"Tag": {"t": {}, "free": {}}, "Host": {"h": {"tags": ["t"]}}}
     await load(lab, inventory)
@@ -193,17 +200,20 @@ async def test_foreign_child_blocks_its_parent_and_what_that_needs(lab: Lab) -> 
     }
 
 
+@pytest.mark.slow
 async def test_claim_of_another_source_blocks_the_cascade(lab: Lab) -> None:
     await load(lab, HOST)
     await load(lab, {"Card": {"c": {}}}, "b")
     assert get_blocked(await prune(lab, empty(HOST))) == {"h": "it cascades to LabCard 'c', which is claimed by b"}
 
 
+@pytest.mark.slow
 async def test_cascade_within_a_kind_would_reach_the_parent(lab: Lab) -> None:
     await load(lab, {"Folder": {"top": {}, "sub": {"above": "top"}}})
     assert "cascades to LabFolder 'top'" in get_blocked(await prune(lab, {"Folder": {"top": {}}}))["sub"]
 
 
+@pytest.mark.slow
 async def test_agnostic_kind_is_pruned_only_on_the_default_branch(lab: Lab, tmp_path: Path) -> None:
     main = Lab(Pipeline(tmp_path / "main", lab.pipeline.sandbox, "main"))
     await load(lab, {"Pool": {"p": {}}})
@@ -212,6 +222,7 @@ async def test_agnostic_kind_is_pruned_only_on_the_default_branch(lab: Lab, tmp_
     assert list_writes(await prune(main, {"Pool": {}})) == ["delete q"]
 
 
+@pytest.mark.slow
 async def test_child_that_moves_away_survives_unless_its_row_is_skipped(lab: Lab) -> None:
     await load(lab, HOST)
     run = await prune(lab, {"Host": {"g": {}}, "Card": {"c": {"host": "g", "mtu": "x"}}}, continue_on_error=True)
@@ -219,11 +230,13 @@ async def test_child_that_moves_away_survives_unless_its_row_is_skipped(lab: Lab
     assert list_writes(await prune(lab, {"Host": {"g": {}}, "Card": {"c": {"host": "g"}}})) == ["update c", "delete h"]
 
 
+@pytest.mark.slow
 async def test_row_without_a_usable_key_protects_its_kind(lab: Lab) -> None:
     await load(lab, {"Tag": {"t": {}}})
     assert list_writes(await prune(lab, {"Tag": {"t": {"name": None}}}, continue_on_error=True)) == []
 
 
+@pytest.mark.slow
 async def test_unique_value_is_freed_between_two_writes(lab: Lab) -> None:
     spare = {"spare": {"serial": "0"}}
     await load(lab, {"Asset": spare | {"old": {"serial": "1"}}, "Lease": {"l": {"asset": "old"}}})
@@ -236,11 +249,13 @@ async def test_unique_value_is_freed_between_two_writes(lab: Lab) -> None:
     assert list_writes(run) == ["update l", "delete old", "create new"]
 
 
+@pytest.mark.slow
 async def test_cable_is_deleted_before_its_replacement_takes_the_card(lab: Lab) -> None:
     await load(lab, HOST | {"Cable": {"old": {"cards": ["c"]}}})
     assert list_writes(await prune(lab, HOST | {"Cable": {"new": {"cards": ["c"]}}})) == ["delete old", "create new"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("was_dropped_earlier", [False, True])
 async def test_links_that_an_object_made_do_not_block_its_delete(lab: Lab, was_dropped_earlier: bool) -> None:
     hosts: Inventory = {"Host": {"g": {}, "h": {}}}
@@ -253,6 +268,7 @@ async def test_links_that_an_object_made_do_not_block_its_delete(lab: Lab, was_d
     assert (list_writes(run), list(get_blocked(run))) == (["delete old", "create new", "delete spare"], ["kept"])
 
 
+@pytest.mark.slow
 async def test_row_that_changes_its_kind_is_held_without_prune(lab: Lab) -> None:
     await load(lab, {"Single": {"po1": {}, "gone": {}, "e1": {"mtu": 1}}, "Bundle": {}})
     run = await lab.plan("a", {"Single": {"e1": {"mtu": 2}}, "Bundle": {"po1": {}}})
@@ -260,6 +276,7 @@ async def test_row_that_changes_its_kind_is_held_without_prune(lab: Lab) -> None
     assert (list_writes(run), list_writes(run.held)) == (["update e1"], ["delete po1", "create po1"])
 
 
+@pytest.mark.slow
 async def test_child_that_its_parent_lists_is_pruned(lab: Lab) -> None:
     await load(lab, HOST | {"Host": {"h": {"cards": ["c"]}}})
     run = await prune(lab, {"Host": {"h": {"cards": ["d"]}}, "Card": {"d": {"host": "h"}}})

@@ -62,6 +62,7 @@ async def test_owners_follow_fields_that_swap_names(lab: Lab) -> None:
     assert (await lab.get_state("a")).owners == {"name": "inventory", "mtu": "inventory", "note": "second"}
 
 
+@pytest.mark.slow
 async def test_plan_from_before_a_rename_claims_the_new_name(lab: Lab) -> None:
     await lab.sync("inventory", {"Host": {"a": {"note": "x"}}})
     run = await lab.plan("inventory", {"Host": {"a": {"note": "x", "mtu": "1500"}}})
@@ -71,6 +72,7 @@ async def test_plan_from_before_a_rename_claims_the_new_name(lab: Lab) -> None:
     assert (await lab.get_state("a")).owners.keys() == {"name", "community", "mtu"}
 
 
+@pytest.mark.slow
 async def test_writer_refuses_to_overwrite_a_renamed_field(lab: Lab) -> None:
     await lab.sync("inventory", {"Host": {"a": {"note": "x"}}})
     change_schema(lab, community="1", mtu="2")

@@ -69,6 +69,7 @@ async def test_rename_keeps_node_id_and_children(lab: Lab) -> None:
     assert (lab.find("new").id, lab.find("eth0").id) == before
 
 
+@pytest.mark.slow
 async def test_untracked_rename_warns_if_a_value_identifies_the_old_object(lab: Lab) -> None:
     others = {"spare": {"note": "in stock"}}
     await lab.sync("a", {"Host": others | {"old": {"note": "SN-1"}, "gone": {"note": "in stock"}}})
@@ -78,6 +79,7 @@ async def test_untracked_rename_warns_if_a_value_identifies_the_old_object(lab: 
     assert not (await lab.plan("a", {"Host": others | {"old": {"note": "SN-1"}, "x": {"note": "SN-1"}}})).warnings
 
 
+@pytest.mark.slow
 async def test_other_source_does_not_create_old_name_again(lab: Lab) -> None:
     await lab.sync("a", numbered("old"), config=TRACKED)
     await lab.sync("b", numbered("old"))
@@ -87,6 +89,7 @@ async def test_other_source_does_not_create_old_name_again(lab: Lab) -> None:
     assert (conflict.field, conflict.source, conflict.value) == ("name", "b", "old")
 
 
+@pytest.mark.slow
 async def test_old_name_finds_renamed_peer_for_source_that_links_to_it(lab: Lab) -> None:
     def peers(suffix: str) -> Inventory:
         return {name: {name + suffix: {"id": 1}} for name in ("Campus", "Tag", "Host")}
@@ -105,12 +108,14 @@ async def test_old_name_finds_renamed_peer_for_source_that_links_to_it(lab: Lab)
     assert lab.get_peers("h", "place") == {"Campus1"}
 
 
+@pytest.mark.slow
 async def test_row_with_new_id_and_same_key_keeps_its_node(lab: Lab) -> None:
     await lab.sync("a", numbered("old"), config=TRACKED)
     assert count_changes(await lab.sync("a", numbered("old", first_id=7), config=TRACKED)) == {}
     assert count_changes(await lab.sync("a", numbered("new", first_id=7), config=TRACKED)) == {"update": 1}
 
 
+@pytest.mark.slow
 async def test_row_that_was_away_is_renamed_when_it_returns(lab: Lab) -> None:
     await lab.sync("a", numbered("x", "y"), config=TRACKED)
     await lab.sync("b", {"Host": {"y": {}}})
@@ -124,6 +129,7 @@ async def test_row_that_was_away_is_renamed_when_it_returns(lab: Lab) -> None:
 # Keys that pass to another object
 
 
+@pytest.mark.slow
 async def test_objects_that_met_under_one_name_can_be_separated_as_advised(lab: Lab) -> None:
     await lab.sync("a", {"Host": {"x": {"id": 1}}}, config=TRACKED)
     await lab.sync("b", {"Host": {"x": {"id": 7}}}, config=TRACKED)  # Source a has not yet reported the rename.
@@ -145,6 +151,7 @@ async def test_rename_that_waits_for_the_correction_of_a_nameless_row_is_a_probl
     assert (problem.examples, run.deletes_count) == (["LabHost 'old'"], 0)
 
 
+@pytest.mark.slow
 async def test_new_object_takes_the_name_of_a_renamed_one(lab: Lab) -> None:
     await lab.sync("a", numbered("x"), config=TRACKED)
     await lab.sync("b", {"Host": {"x": {"note": "old"}}, "Port": {"mgmt": {"host": "x"}}})
@@ -170,6 +177,7 @@ async def test_name_of_a_bad_row_is_not_taken_over(lab: Lab, known: dict[str, An
     assert [problem.held_back for problem in run.findings] == [1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("is_adopted", "prune"), [(False, False), (False, True), (True, True)])
 async def test_replacement_takes_the_name_of_a_deleted_object(lab: Lab, is_adopted: bool, prune: bool) -> None:
     if is_adopted:
@@ -196,6 +204,7 @@ async def test_replacement_takes_the_name_of_a_deleted_object(lab: Lab, is_adopt
 REASSIGNED = {"swapped": "yxz", "line removed": "yz", "line inserted": "nxyz", "shifted": "nxz"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("names", REASSIGNED.values(), ids=REASSIGNED)
 async def test_rejected_renames_match_by_key(lab: Lab, names: str) -> None:
     await lab.sync("a", numbered(*"xyz"), config=TRACKED)
@@ -211,6 +220,7 @@ async def test_rejected_renames_match_by_key(lab: Lab, names: str) -> None:
     assert is_settled(await lab.plan("a", numbered(*names), config=TRACKED))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("names", ["yzx", "yz"], ids=["rotated", "line removed"])
 async def test_approved_renames_follow_the_ids(lab: Lab, names: str) -> None:
     await lab.sync("a", numbered(*"xyz"), config=TRACKED)
@@ -220,6 +230,7 @@ async def test_approved_renames_follow_the_ids(lab: Lab, names: str) -> None:
     assert is_settled(await lab.plan("a", numbered(*names), config=TRACKED))
 
 
+@pytest.mark.slow
 async def test_one_rejected_rename_binds_its_whole_chain_by_key(lab: Lab) -> None:
     await lab.sync("a", numbered(*"xyz"), config=TRACKED)
     rejected = await reject(lab, await lab.plan("a", numbered(*"yzx"), config=TRACKED))
@@ -227,6 +238,7 @@ async def test_one_rejected_rename_binds_its_whole_chain_by_key(lab: Lab) -> Non
     assert (count_changes(run), list_causes(run)) == ({}, [])
 
 
+@pytest.mark.slow
 async def test_ordinary_rename_is_not_held_with_a_swap(lab: Lab) -> None:
     await lab.sync("a", numbered(*"abcdef"), config=TRACKED)
     run = await lab.plan("a", numbered(*"bacdez"), config=TRACKED)
@@ -234,6 +246,7 @@ async def test_ordinary_rename_is_not_held_with_a_swap(lab: Lab) -> None:
     assert (run.counts["update"], run.held.counts["update"]) == (1, 2)
 
 
+@pytest.mark.slow
 async def test_renaming_most_objects_is_held(lab: Lab) -> None:
     await lab.sync("a", numbered(*"abcdefghij"), config=TRACKED)
     run = await lab.plan("a", numbered(*"klmnopqrst"), config=TRACKED)
@@ -248,6 +261,7 @@ def move_source(lab: Lab, folder: str) -> None:
     lab.pipeline.folder.mkdir()
 
 
+@pytest.mark.slow
 async def test_ids_of_another_system_rename_nothing(lab: Lab) -> None:
     await lab.sync("a", numbered("x", "y", "z"), config=TRACKED)
     move_source(lab, "other")
@@ -263,6 +277,7 @@ async def test_ids_of_another_system_rename_nothing(lab: Lab) -> None:
     assert lab.pipeline.count("LabHost") == 4
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("limit", [0, 100], ids=["large", "small"])
 async def test_ids_still_count_after_a_move(lab: Lab, monkeypatch: pytest.MonkeyPatch, limit: int) -> None:
     monkeypatch.setattr(renames, "MAX_REISSUED_IDS", limit)
@@ -293,6 +308,7 @@ async def test_transfer_moves_ids_only_to_a_source_without_any(lab: Lab, has_own
 # Keys that look alike
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "config"), [("fir ", {}), ("fir\u00a0", {}), ("f\u200bir", TRACKED)])
 async def test_key_that_only_looks_the_same_is_held(lab: Lab, name: str, config: dict[str, bool]) -> None:
     await lab.sync("a", numbered("fir", "oak", "yew"), config=config)
@@ -310,6 +326,7 @@ async def test_of_two_new_keys_the_odd_one_is_held(lab: Lab) -> None:
 # Other sources
 
 
+@pytest.mark.slow
 async def test_row_that_fits_two_nodes_is_skipped_with_its_dependants(lab: Lab) -> None:
     await lab.sync("a", numbered("x"), config=TRACKED)
     await lab.sync("b", {"Host": {"y": {}}})
@@ -321,6 +338,7 @@ async def test_row_that_fits_two_nodes_is_skipped_with_its_dependants(lab: Lab) 
     assert lab.find("y").id in problem.message
 
 
+@pytest.mark.slow
 async def test_plan_is_stale_if_another_source_renames_its_peer(lab: Lab) -> None:
     await lab.sync("a", numbered("old"), config=TRACKED)
     early = await lab.plan("b", {"Campus": {"north": {}}, "Tag": {"red": {"hosts": ["old"]}}})

@@ -105,6 +105,7 @@ async def test_unusual_values_are_keys_and_a_repeated_create_finds_them(pipeline
     assert (pipeline.count("LabTag"), pipeline.count("LabUnit")) == (len(texts), 1)
 
 
+@pytest.mark.slow
 @pytest.mark.rules("A47", "A48", "P70")
 async def test_identities_with_the_same_joined_text_stay_distinct(pipeline: Pipeline) -> None:
     rows = parts(("x__y", "z"), ("x", "y__z"), ("x,y", "z"), ("x", "y,z"))

@@ -172,6 +172,7 @@ async def test_primary_address_cycle_converges_in_one_run(pipeline: Pipeline, or
     assert [operation.step for operation in operations(run) if operation.action == "update"] == [1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ordered", [False, True])
 async def test_peer_is_released_before_it_is_taken(pipeline: Pipeline, ordered: bool) -> None:
     await sync(pipeline, ports(p=["a"], q=[]))
@@ -185,6 +186,7 @@ async def test_unique_values_shift_along_a_chain(pipeline: Pipeline) -> None:
     assert len(operations(await sync(pipeline, numbered("Segment", [2, 3, 4, 1])))) == 4
 
 
+@pytest.mark.slow
 async def test_swaps_of_unique_values_take_turns_at_null(pipeline: Pipeline) -> None:
     await sync(pipeline, numbered("Asset", [1, 2, 3, 4]))
     assert len(operations(await sync(pipeline, numbered("Asset", [2, 1, 4, 3])))) == 6

@@ -67,6 +67,7 @@ async def test_only_the_rejected_change_of_an_object_is_skipped(lab: DocumentLab
     assert [(await lab.get_state(name)).claims["git"].values["note"] for name in "ab"] == ["1", "3"]
 
 
+@pytest.mark.slow
 async def test_rejected_value_stays_rejected_while_other_fields_flow(lab: DocumentLab) -> None:
     sites: Inventory = {"Site": {"s": {}}}
     await lab.sync("git", sites | {"Host": {"h": {"note": "1", "site": None}}})
@@ -81,6 +82,7 @@ async def test_rejected_value_stays_rejected_while_other_fields_flow(lab: Docume
     assert run.manifest.withdraws is None
 
 
+@pytest.mark.slow
 async def test_rejected_link_stays_while_other_fields_flow(lab: DocumentLab) -> None:
     await lab.sync("git", {"Site": {"s": {}}, "Host": {"h": {"note": "1", "site": "s"}}})
     sites: Inventory = {"Site": {"s": {}, "t": {}}}
@@ -100,6 +102,7 @@ async def test_rejected_repair_does_not_hold_other_fields(lab: DocumentLab) -> N
     assert (lab.find("h").values["note"], lab.get_peers("h", "site")) == ("by hand", {"s"})
 
 
+@pytest.mark.slow
 async def test_waiting_update_outlasts_a_conflict_only_if_it_is_forced(lab: DocumentLab) -> None:
     async def request(**options: Any) -> list[HeldChange]:
         run = await lab.plan("git", ours, **options)
@@ -130,6 +133,7 @@ async def test_dependants_of_a_rejected_create_are_skipped(lab: DocumentLab) -> 
     assert get_skips(await lab.plan("git", HOST, rejected=rejected)).keys() == {"s", "h", "p"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kept", [[], ["Site", "Host"]])
 async def test_rejected_prune_keeps_claims_and_blocks_larger_deletes(lab: DocumentLab, kept: list[str]) -> None:
     await lab.sync("git", extend(**HOST))
@@ -139,6 +143,7 @@ async def test_rejected_prune_keeps_claims_and_blocks_larger_deletes(lab: Docume
     assert "rejected by grace" in skips["h"]
 
 
+@pytest.mark.slow
 async def test_rejected_move_blocks_the_prune_of_the_old_peer(lab: DocumentLab) -> None:
     await lab.sync("git", {"Site": {"s": {}, "t": {}}, "Host": {"h": {"site": "s"}}})
     moved: Inventory = {"Site": {"s": {}, "t": {}}, "Host": {"h": {"site": "t"}}}
@@ -162,6 +167,7 @@ DOCUMENTS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("document", DOCUMENTS.values(), ids=DOCUMENTS)
 async def test_rejected_document_is_idle_and_additions_are_applied(lab: DocumentLab, document: list[Operation]) -> None:
     await lab.run(*BASE)
@@ -172,18 +178,21 @@ async def test_rejected_document_is_idle_and_additions_are_applied(lab: Document
     assert [item.identity for item in operations(run)] == [{"name": "new"}]
 
 
+@pytest.mark.slow
 async def test_create_does_not_overwrite_the_object_of_a_rejected_destroy(lab: DocumentLab) -> None:
     await lab.run(*BASE)
     rejected = await reject(lab, await lab.compile(*DOCUMENTS["destroy"]))
     assert get_skips(await lab.compile(*DOCUMENTS["replace"], rejected=rejected)).keys() == {"h"}
 
 
+@pytest.mark.slow
 async def test_destroy_that_needs_a_rejected_update_is_skipped(lab: DocumentLab) -> None:
     await lab.run(*BASE)
     rejected = await reject(lab, await lab.compile(BASE[0], *DOCUMENTS["unlink"][1:]))
     assert get_skips(await lab.compile(*DOCUMENTS["unlink"], rejected=rejected)).keys() == {"s", "h"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("hosts", "is_ended"),
     [

@@ -106,6 +106,7 @@ async def test_template_or_profile_supplies_mandatory_field(
         await pipeline.plan({"hosts": [*rows["hosts"], {"name": "c", field: None}]}, [hosts])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", KEYED)
 async def test_object_is_created_and_found_without_its_whole_human_friendly_id(pipeline: Pipeline, name: str) -> None:
     owners = entry(f"Lab{name}", "owners", ["code"], mapped("code"), *[mapped("name", "code")] * (name == "System"))
@@ -134,6 +135,7 @@ async def test_partial_match_of_a_pattern_gives_a_warning(pipeline: Pipeline) ->
     assert any("LabHost.note: the schema's pattern matches only the start of 1 value." in text for text in run.warnings)
 
 
+@pytest.mark.slow
 async def test_group_has_members_of_mixed_kinds(pipeline: Pipeline) -> None:
     pipeline.add("LabSystem", name="a", code="a")
     mapping = [HOSTS, entry("LabGroup", "groups", ["name"], mapped("name"), mapped("members", reference="CoreNode"))]

@@ -199,6 +199,7 @@ async def test_row_links_to_a_component_in_the_second_pass(lab: DocumentLab) -> 
     assert lab.get_peers("a", "port") == {"e1"}
 
 
+@pytest.mark.slow
 def test_sync_makes_the_second_pass(lab: DocumentLab, cli_database: Path) -> None:
     pipeline = lab.pipeline
     cli = CommandLine(pipeline.folder, pipeline.sandbox, pipeline.branch, cli_database)

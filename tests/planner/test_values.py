@@ -118,6 +118,7 @@ async def test_numbers_reach_the_destination_exactly(pipeline: Pipeline) -> None
 # Null and absent
 
 
+@pytest.mark.slow
 @pytest.mark.rules("A35", "P19", "H30")
 async def test_null_clears_a_field_and_an_absent_field_is_left_alone(pipeline: Pipeline) -> None:
     peers = {"parent": pipeline.add("LabSite", name="top", asset="top"), "tags": [pipeline.add("LabTag", name="t")]}

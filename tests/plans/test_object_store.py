@@ -107,6 +107,7 @@ def test_missing_bucket_is_not_a_missing_plan(store: ObjectStore, s3: S3Server, 
     assert s3.environment["AWS_SECRET_ACCESS_KEY"] not in str(caught.value)
 
 
+@pytest.mark.slow
 @pytest.mark.rules("G1")
 def test_writer_applies_the_stored_copy_and_waits_while_the_store_is_unavailable(
     cli: CommandLine, store: ObjectStore, s3: S3Server

@@ -248,6 +248,7 @@ def replace_a_value(data: st.DataObject, value: Any) -> Any:
     return value
 
 
+@pytest.mark.slow
 @pytest.mark.rules("G11")
 @settings(max_examples=200, derandomize=True)
 @given(data=st.data())

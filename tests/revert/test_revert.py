@@ -38,6 +38,7 @@ async def test_later_edits_are_conflicts_and_the_rest_is_restored(lab: RevertLab
     assert [item.payload for item in operations(revert) if item.kind == "LabHost"] == [{"name": "h", "mtu": None}]
 
 
+@pytest.mark.slow
 async def test_later_run_keeps_its_values_and_claims(lab: RevertLab) -> None:
     await lab.load("a", host(note="1", mtu=1))
     run = await lab.load("a", host(note="2", mtu=2))
@@ -46,6 +47,7 @@ async def test_later_run_keeps_its_values_and_claims(lab: RevertLab) -> None:
     assert is_settled(await lab.plan("a", host(note="3", mtu=1)))
 
 
+@pytest.mark.slow
 async def test_what_another_source_has_claimed_since_stays(lab: RevertLab) -> None:
     await lab.load("a", host())
     shared = host(note="x", place="north", tags=["red"]) | {"Port": {"e0": {"host": "h"}}}
@@ -56,6 +58,7 @@ async def test_what_another_source_has_claimed_since_stays(lab: RevertLab) -> No
     assert "delete blocked: it is claimed by b" in list_reasons(revert)
 
 
+@pytest.mark.slow
 async def test_forced_fields_return_to_their_owner_and_can_be_taken_again(lab: RevertLab) -> None:
     await lab.load("a", host(note="a", place="north"))
     await lab.load("b", host(note="b", place="south"))
@@ -68,6 +71,7 @@ async def test_forced_fields_return_to_their_owner_and_can_be_taken_again(lab: R
     assert await lab.dump() == after
 
 
+@pytest.mark.slow
 async def test_taking_a_field_back_from_an_agreeing_owner_is_forced(lab: RevertLab) -> None:
     await lab.load("a", host(note="same"))
     await lab.load("b", host(note="same"))
@@ -76,6 +80,7 @@ async def test_taking_a_field_back_from_an_agreeing_owner_is_forced(lab: RevertL
     assert await lab.dump() == before
 
 
+@pytest.mark.slow
 async def test_adopted_object_is_not_left_as_an_orphan(lab: RevertLab) -> None:
     lab.pipeline.add("LabHost", name="h", note="manual")
     before = await lab.dump()
@@ -83,6 +88,7 @@ async def test_adopted_object_is_not_left_as_an_orphan(lab: RevertLab) -> None:
     assert await lab.dump() == before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("edit", ["value", "unmapped value", "link", "child"])
 async def test_created_object_stays_if_it_has_changed(lab: RevertLab, edit: str) -> None:
     run = await lab.load("a", host(note="a", tags=["red"]))
@@ -99,6 +105,7 @@ async def test_created_object_stays_if_it_has_changed(lab: RevertLab, edit: str)
     assert lab.get_peers("h", "tags") == {"red"}
 
 
+@pytest.mark.slow
 async def test_links_written_from_the_reverse_end_are_restored(lab: RevertLab) -> None:
     await lab.load("a", {"Host": {"g": {}, "h": {}}, "Campus": {"north": {"hosts": ["g", "h"]}}})
     before = await lab.dump()
@@ -107,6 +114,7 @@ async def test_links_written_from_the_reverse_end_are_restored(lab: RevertLab) -
     assert await lab.dump() == before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("renamed", ["north", "south"])
 async def test_link_is_restored_although_a_peer_was_renamed_and_its_name_taken(lab: RevertLab, renamed: str) -> None:
     await lab.load("a", host(place="north"))
@@ -119,6 +127,7 @@ async def test_link_is_restored_although_a_peer_was_renamed_and_its_name_taken(l
     assert [lab.find(name).id for name in lab.get_peers("h", "place")] == [old_peer]
 
 
+@pytest.mark.slow
 async def test_created_object_stays_if_another_source_only_lists_it(lab: RevertLab) -> None:
     lab.pipeline.add("LabHost", name="h")
     run = await lab.load("a", {"Tag": {"red": {}}})
@@ -140,6 +149,7 @@ async def test_recreated_object_lists_what_is_lost_and_stays_unclaimed(lab: Reve
     assert (await lab.get_state("h")).model_dump(exclude_defaults=True) == {"kind": "LabHost", "former_ids": [old]}
 
 
+@pytest.mark.slow
 async def test_key_that_was_taken_since_is_not_overwritten(lab: RevertLab) -> None:
     await lab.run(upsert("Host", h={"note": "old"}), upsert("Port", e0={"host": "h"}))
     run = await lab.run(destroy("Host"))
@@ -149,6 +159,7 @@ async def test_key_that_was_taken_since_is_not_overwritten(lab: RevertLab) -> No
     assert (operations(revert), revert.counts["skip"]) == ([], 2)
 
 
+@pytest.mark.slow
 async def test_objects_that_were_deleted_since_are_reported(lab: RevertLab) -> None:
     await lab.run(upsert("Host", h={"note": "old"}), upsert("Port", e0={"host": "h"}))
     run = await lab.run(destroy("Port"), upsert("Host", "g", h={"note": "new"}))
@@ -159,6 +170,7 @@ async def test_objects_that_were_deleted_since_are_reported(lab: RevertLab) -> N
     assert "not restorable: it has been deleted since the run" in list_reasons(revert)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("write", [True, False])
 @pytest.mark.parametrize("kind", ["Host", "Cable"])
 async def test_create_with_unknown_outcome_is_deleted_if_it_exists(lab: RevertLab, kind: str, write: bool) -> None:
@@ -166,12 +178,14 @@ async def test_create_with_unknown_outcome_is_deleted_if_it_exists(lab: RevertLa
     assert lab.pipeline.content() == []
 
 
+@pytest.mark.slow
 async def test_create_that_a_later_run_made_instead_is_kept(lab: RevertLab) -> None:
     run = await lab.execute(await lab.compile(upsert("Host", "h")), fail_at=1, write=False)
     await lab.run(upsert("Host", "h"))
     assert operations(await lab.plan_revert(run)) == []
 
 
+@pytest.mark.slow
 async def test_plan_in_the_form_of_version_0_1_0_is_reverted(lab: RevertLab) -> None:
     await lab.load("a", host(note="old", place="north", tags=["red"]), ownership=None)
     before = await lab.dump()
@@ -213,6 +227,7 @@ async def test_run_must_have_started_and_ended(lab: RevertLab) -> None:
         await lab.plan_revert(run)
 
 
+@pytest.mark.slow
 async def test_copied_values_are_no_conflict_and_template_is_not_copied_again(lab: RevertLab) -> None:
     template = lab.pipeline.add("TemplateLabHost", note="copied")
     run = await lab.run(upsert("Host", h={"object_template": {"id": template}}))
@@ -221,6 +236,7 @@ async def test_copied_values_are_no_conflict_and_template_is_not_copied_again(la
     assert (restored.field_values["note"], restored.relationships) == ("copied", None)
 
 
+@pytest.mark.slow
 async def test_component_of_a_template_stays_if_it_was_linked_by_hand(lab: RevertLab) -> None:
     add = lab.pipeline.add
     add("TemplateLabFan", name="fan", host=(template := add("TemplateLabHost", name="base")))
@@ -232,6 +248,7 @@ async def test_component_of_a_template_stays_if_it_was_linked_by_hand(lab: Rever
     assert lab.list_names("Host") == ["b"]
 
 
+@pytest.mark.slow
 async def test_label_that_infrahub_derived_is_not_an_edit(lab: RevertLab) -> None:
     groups = upsert("Group", "edited", edge_routers={"label": None})
     run = await lab.run(groups)
@@ -242,6 +259,7 @@ async def test_label_that_infrahub_derived_is_not_an_edit(lab: RevertLab) -> Non
     assert lab.list_names("Group") == ["edited"]
 
 
+@pytest.mark.slow
 async def test_number_from_the_pool_of_a_template_is_not_an_edit(lab: RevertLab) -> None:
     template = lab.pipeline.add("TemplateLabHost", mtu_from_resource_pool=lab.pipeline.add("LabTag", name="pool"))
     run = await lab.run(upsert("Host", h={"object_template": {"id": template}}))

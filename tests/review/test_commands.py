@@ -91,6 +91,7 @@ def test_unknown_kind_is_usage_error(cli: CommandLine) -> None:
     assert cli.run("show", run, "--kind", "BuiltinTag").returncode == 0
 
 
+@pytest.mark.slow
 def test_review_shows_conflicts(cli: CommandLine) -> None:
     cli.source({"name": "a", "description": "ours"}, {"name": "b"})
     first = cli.plan()

@@ -19,6 +19,7 @@ from tests.support.servers.rest_source import load_inventory
 SOURCES = ["netbox", "nautobot"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("source", SOURCES)
 def test_example_is_what_init_writes(trial: Trial, source: str) -> None:
     """After a change to ``init``, run this test with ``UPDATE_EXAMPLES=1`` and review the difference."""

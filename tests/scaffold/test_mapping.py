@@ -53,6 +53,7 @@ def test_one_kind_serves_several_tables_if_their_links_ask_for_it(trial: Trial) 
     assert trial.list_creates("AcmeCircuit") == {"C1": {"provider": "Colt"}}
 
 
+@pytest.mark.slow
 def test_field_is_left_out_rather_than_filled_wrongly(trial: Trial) -> None:
     model = row("dcim.device-types", 1, "MX480")
     rows = [
@@ -70,6 +71,7 @@ def test_field_is_left_out_rather_than_filled_wrongly(trial: Trial) -> None:
     assert "dcim.devices: device_type, serial, site" in output
 
 
+@pytest.mark.slow
 def test_units_are_converted_only_if_the_schema_states_them(trial: Trial) -> None:
     machine = row("virtualization.virtual-machines", 1, "vm1", memory=65536, disk=40000)
     model = row("dcim.device-types", 1, None, model="MX", weight=10.0, weight_unit=choice("lb"))
@@ -153,6 +155,7 @@ def test_missing_choice_is_added_or_else_approximated(trial: Trial, options: tup
     assert trial.list_creates("AcmeDevice") == {"sw1": {"status": "Active"}, "sw2": {"status": status}}
 
 
+@pytest.mark.slow
 def test_mandatory_peers_get_placeholders_up_the_hierarchy(trial: Trial) -> None:
     trial.serve_source({"dcim.sites": [AMS], "dcim.devices": [device(1, "sw1")]})
     mandatory = [attribute("shortname"), attribute("tier"), attribute("floors", "Number")]
@@ -170,6 +173,7 @@ def test_mandatory_peers_get_placeholders_up_the_hierarchy(trial: Trial) -> None
     assert trial.list_creates("AcmeDevice") == {"sw1": {"location": "AMS"}}  # The placeholders come from its row too.
 
 
+@pytest.mark.slow
 def test_rack_below_placeholders_stays_in_its_site(trial: Trial) -> None:
     racks = [row("dcim.racks", 1, "R1", site=AMS), row("dcim.racks", 2, "R2", site=FRA)]
     trial.serve_source(SITES | {"dcim.racks": racks, "dcim.devices": [device(1, "sw1", rack=racks[0])]})
@@ -199,6 +203,7 @@ def test_row_without_a_peer_of_its_key_arrives_only_if_it_has_another_key(trial:
     assert expected in trial.run("init")
 
 
+@pytest.mark.slow
 def test_optional_unique_attribute_is_not_left_to_collide(trial: Trial) -> None:
     trial.serve_source(SITES)
     trial.serve_kinds(kind("Site", attribute("site_id", optional=True, unique=True)))
@@ -226,6 +231,7 @@ def test_lag_and_virtual_machine_take_the_nearest_kind(trial: Trial) -> None:
     assert {operation.kind for operation in trial.plan()} == {"AcmeLagInterfaceL3", "AcmeVirtualDevice"}
 
 
+@pytest.mark.slow
 def test_kind_without_a_key_gets_one_unless_it_has_objects(trial: Trial) -> None:
     devices = [device(1, "sw1"), device(2, "sw2")]
     ports = [row("dcim.interfaces", item["id"], "eth0", device=item, enabled=True) for item in devices]
@@ -245,6 +251,7 @@ def test_kind_without_a_key_gets_one_unless_it_has_objects(trial: Trial) -> None
     assert len(trial.plan()) == 4
 
 
+@pytest.mark.slow
 def test_made_up_values_do_not_replace_real_ones(trial: Trial) -> None:
     trial.serve_source({"dcim.sites": [AMS]})
     site = kind("Site", relationship("parent", "AcmeMetro", optional=False), attribute("tier"))
@@ -287,6 +294,7 @@ def test_endpoint_of_a_plug_in_is_matched_by_name(trial: Trial) -> None:
     assert trial.list_creates("AcmeContract") == {"C1": {"term": 36, "site": "FRA"}}
 
 
+@pytest.mark.slow
 def test_custom_fields_of_every_type_get_a_home(trial: Trial) -> None:
     region = row("dcim.regions", 1, "Europe")
     values = {
@@ -344,6 +352,7 @@ def test_custom_fields_of_every_type_get_a_home(trial: Trial) -> None:
 # Twins
 
 
+@pytest.mark.slow
 def test_only_twins_and_unnamed_devices_are_qualified_and_a_later_twin_is_a_problem(trial: Trial) -> None:
     rows = [device(1, "con"), device(2, "con", FRA), device(3, None), device(4, "sw1")]
     trial.serve_source(SITES | {"dcim.devices": rows})
@@ -382,6 +391,7 @@ def test_qualifying_never_creates_an_object_again(trial: Trial, existing: dict[s
     }
 
 
+@pytest.mark.slow
 def test_names_are_not_qualified_if_the_key_includes_the_site(trial: Trial) -> None:
     racks = [row("dcim.racks", 1, "R1", site=AMS), row("dcim.racks", 2, "R1", site=FRA)]
     trial.serve_source(SITES | {"dcim.racks": racks})

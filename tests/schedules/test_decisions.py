@@ -21,6 +21,7 @@ async def hold_deletes(site: Installation) -> str:
     return str((await site.sync()).waiting_run)
 
 
+@pytest.mark.slow
 async def test_update_flows_while_a_delete_waits_and_after_it_is_rejected(site: Installation) -> None:
     run = await hold_deletes(site)
     site.write("abc", "new")
@@ -46,6 +47,7 @@ async def test_returned_row_leaves_its_request_although_another_row_is_invalid(s
     assert ((await site.app.get_run(run)).state, [item.target for item in waiting]) == ("superseded", [site.find("e")])
 
 
+@pytest.mark.slow
 async def test_request_shows_its_age_once_a_pass_has_failed(site: Installation, private_dsns: dict[str, str]) -> None:
     run = await hold_deletes(site)
     assert (await site.app.review(run)).ledger.outdated is None
@@ -59,6 +61,7 @@ async def test_request_shows_its_age_once_a_pass_has_failed(site: Installation, 
     assert "old and may be out of date" in " ".join(output.split())
 
 
+@pytest.mark.slow
 async def test_operator_decides_on_a_guard_in_their_own_name(site: Installation, private_dsns: dict[str, str]) -> None:
     await site.sync(approve_deletes=False)
     site.write("a")

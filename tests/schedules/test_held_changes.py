@@ -74,6 +74,7 @@ async def test_changed_settings_hold_only_deletes_until_they_are_approved(site: 
     assert sorted(site.read()) == ["a", "b", "c"]
 
 
+@pytest.mark.slow
 async def test_pass_that_sees_every_known_row_confirms_new_settings(site: Installation) -> None:
     await site.sync(approve_deletes=False)
     for names in ("abc", "ab"):
@@ -104,6 +105,7 @@ async def test_wrong_export_is_held_and_withdrawn_when_the_right_one_is_back(sit
     assert (status.state, await describe_waiting(site), sorted(site.read())) == ("in_sync", {}, ["a", "b", "c"])
 
 
+@pytest.mark.slow
 @pytest.mark.rules("C55")
 async def test_mass_delete_stays_held_below_the_threshold_until_the_option_releases_it(site: Installation) -> None:
     await site.sync(approve_deletes=False)
@@ -128,6 +130,7 @@ async def test_delete_of_a_document_is_held_without_prune(site: Installation) ->
     assert (await describe_waiting(site), sorted(site.read())) == ({}, ["a", "b"])
 
 
+@pytest.mark.slow
 async def test_runs_that_the_ledger_lacks_hold_the_whole_pass(site: Installation, ledger_dsns: dict[str, str]) -> None:
     site.cli.expect(ExitCode.DONE, *SYNC, APPLY_LEDGER_DSN=ledger_dsns["writer"])  # The ledger that is then lost.
     claims_only = await site.sync()
@@ -200,6 +203,7 @@ async def test_guards_ignore_what_was_applied_to_another_destination(
 # Earlier decisions
 
 
+@pytest.mark.slow
 async def test_updates_flow_while_a_delete_waits_and_after_it_is_rejected(site: Installation) -> None:
     await site.sync()
     site.write("ab")
@@ -214,6 +218,7 @@ async def test_updates_flow_while_a_delete_waits_and_after_it_is_rejected(site: 
     assert site.read() == {"a": "later", "b": "later", "c": "still in service"}
 
 
+@pytest.mark.slow
 async def test_request_is_withdrawn_when_its_row_is_back_beside_a_bad_one(site: Installation) -> None:
     await site.sync()
     site.write("ab")
@@ -225,6 +230,7 @@ async def test_request_is_withdrawn_when_its_row_is_back_beside_a_bad_one(site: 
     assert await describe_waiting(site) == {}
 
 
+@pytest.mark.slow
 async def test_bad_row_that_takes_the_name_of_a_kept_object_ends_no_rejection(site: Installation) -> None:
     for names in ("abc", "ab"):
         write_tracked(site, *make_tags(names))
@@ -234,6 +240,7 @@ async def test_bad_row_that_takes_the_name_of_a_kept_object_ends_no_rejection(si
     assert ((await site.sync()).state, await list_rejected(site)) == ("problems", ["c"])
 
 
+@pytest.mark.slow
 async def test_hold_survives_a_failed_run_that_withdraws_what_it_needed(site: Installation) -> None:
     for names in ("abcde", "abced"):
         write_tracked(site, *make_tags(names))
@@ -273,6 +280,7 @@ async def test_row_whose_write_keeps_failing_gets_its_new_id(site: Installation)
     assert (site.find("z"), await list_rejected(site)) == (node_of_b, [])
 
 
+@pytest.mark.slow
 async def test_rejection_ends_only_when_a_pass_sees_the_row_again(site: Installation) -> None:
     await site.sync()
     site.write("ab")

@@ -75,6 +75,7 @@ async def test_waiting_plan_is_reported_once(app: Application, webhook: Webhook)
     assert sent["message"].endswith(f"{DASHBOARD}/bindings/1/runs/{run.run_id}/review")
 
 
+@pytest.mark.slow
 async def test_backlog_leaves_out_superseded_request(app: Application, webhook: Webhook) -> None:
     destination = DestinationSettings(**dict(app.settings.destination[0].binding), require_approval="always")
     webhook.status = 503
@@ -91,6 +92,7 @@ async def test_backlog_leaves_out_superseded_request(app: Application, webhook: 
     ]
 
 
+@pytest.mark.slow
 async def test_old_and_repeated_run_failures_are_not_reported(app: Application, webhook: Webhook) -> None:
     await fail_run(app)
     await poll(app)
@@ -104,6 +106,7 @@ async def test_old_and_repeated_run_failures_are_not_reported(app: Application, 
     ]
 
 
+@pytest.mark.slow
 async def test_only_new_conflicts_are_reported_without_values(app: Application, webhook: Webhook) -> None:
     await app.sync(write_source("netbox", a="1", b="1", c="1"))
     for b, c in (("private", "1"), ("changed", "1"), ("changed", "2")):
@@ -116,6 +119,7 @@ async def test_only_new_conflicts_are_reported_without_values(app: Application, 
     ]
 
 
+@pytest.mark.slow
 async def test_problem_is_reported_once_while_it_is_open(site: Installation, webhook: Webhook) -> None:
     await poll(site.app)
     for _occurrence in range(2):
@@ -130,6 +134,7 @@ async def test_problem_is_reported_once_while_it_is_open(site: Installation, web
         await poll(site.app)
 
 
+@pytest.mark.slow
 async def test_failing_sync_is_reported_once_per_outage(app: Application, webhook: Webhook) -> None:
     await poll(app)
     for _outage in range(2):

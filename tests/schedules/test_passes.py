@@ -57,6 +57,7 @@ async def test_idle_passes_grow_neither_log_nor_cache(site: Installation) -> Non
     assert last.last_success != first.last_success
 
 
+@pytest.mark.slow
 async def test_delete_waits_in_one_request(site: Installation) -> None:
     await site.sync()
     site.write("ab")
@@ -73,6 +74,7 @@ async def test_delete_waits_in_one_request(site: Installation) -> None:
     assert (await site.app.wait(copy)).duplicate_of == waiting.waiting_run
 
 
+@pytest.mark.slow
 async def test_delete_is_applied_if_sync_opts_out(site: Installation) -> None:
     await site.sync(approve_deletes=False)
     site.write("ab")
@@ -80,6 +82,7 @@ async def test_delete_is_applied_if_sync_opts_out(site: Installation) -> None:
     assert len(site.read()) == 2
 
 
+@pytest.mark.slow
 async def test_schedule_makes_the_deletes_of_a_manual_sync_wait(site: Installation) -> None:
     await site.sync()
     site.write("ab")
@@ -92,6 +95,7 @@ async def test_schedule_makes_the_deletes_of_a_manual_sync_wait(site: Installati
     assert policy.get_approval_policy("another source") == "never"
 
 
+@pytest.mark.slow
 async def test_changed_source_holds_only_deletes_and_no_command_gets_around_the_approval(site: Installation) -> None:
     await site.sync()
     config = site.cli.folder / "config.yml"
@@ -114,6 +118,7 @@ async def test_child_process_never_becomes_the_writer(site: Installation) -> Non
     assert ((await site.get_status()).applying, site.read()) == (True, {})
 
 
+@pytest.mark.slow
 async def test_status_says_why_run_was_refused(site: Installation) -> None:
     await site.sync()
     site.write(description="new")
@@ -123,6 +128,7 @@ async def test_status_says_why_run_was_refused(site: Installation) -> None:
     assert f"was refused. {run.findings[0].message}" in str((await site.get_status()).error)
 
 
+@pytest.mark.slow
 async def test_rejected_plan_is_pending_until_next_pass(site: Installation) -> None:
     await site.sync()
     site.write("ab")
@@ -133,6 +139,7 @@ async def test_rejected_plan_is_pending_until_next_pass(site: Installation) -> N
     assert (await site.sync()).state == "in_sync"
 
 
+@pytest.mark.slow
 async def test_invalid_row_is_an_open_problem_until_it_is_corrected(site: Installation) -> None:
     site.cli.source({"name": "a"}, {"name": "b"}, {"description": "has no name"})
     first = await site.sync()
@@ -145,6 +152,7 @@ async def test_invalid_row_is_an_open_problem_until_it_is_corrected(site: Instal
     assert (await site.sync()).state == "in_sync"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("file", ["config.yml", "data/tags.jsonl"])
 async def test_broken_input_fails_until_it_is_fixed(site: Installation, file: str) -> None:
     (site.cli.folder / file).write_text("{")
@@ -158,6 +166,7 @@ async def test_broken_input_fails_until_it_is_fixed(site: Installation, file: st
     assert [status.state for status in await list_syncs(site.app)] == ["in_sync"]
 
 
+@pytest.mark.slow
 async def test_next_pass_heals_interrupted_run(site: Installation) -> None:
     site.cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.DROP, nth=2, count=None))
     assert "interrupted" in str((await site.sync()).error)
@@ -189,6 +198,7 @@ async def test_stop_that_is_not_stored_does_not_pause(site: Installation, monkey
     assert not (await site.get_status()).paused_by
 
 
+@pytest.mark.slow
 async def test_revert_pauses_sync(site: Installation, caplog: pytest.LogCaptureFixture) -> None:
     await site.sync()
     site.write(description="new")
@@ -205,6 +215,7 @@ async def test_revert_pauses_sync(site: Installation, caplog: pytest.LogCaptureF
     assert ((await site.sync()).state, site.read()["a"]) == ("in_sync", "newer")
 
 
+@pytest.mark.slow
 async def test_pass_that_commits_after_revert_is_stale(site: Installation, monkeypatch: pytest.MonkeyPatch) -> None:
     revert = await site.app.revert(str((await site.sync(approve_deletes=False)).last_run))
 
@@ -238,6 +249,7 @@ async def test_status_counts_the_warnings_that_it_omits(site: Installation) -> N
     assert (len(warnings), warnings[-1].split(".")[0]) == (20, "6 more warnings")
 
 
+@pytest.mark.slow
 async def test_conflict_is_a_problem(site: Installation) -> None:
     other = site.cli.folder / "other.yml"
     other.write_text((site.cli.folder / "config.yml").read_text().replace("name: tags", "name: other"))
@@ -265,6 +277,7 @@ async def test_misspelt_approval_kind_fails_the_pass(site: Installation) -> None
     assert "did you mean BuiltinTag?" in str(status.error)
 
 
+@pytest.mark.slow
 async def test_only_an_operator_sees_the_text_of_a_problem(site: Installation, private_dsns: dict[str, str]) -> None:
     site.cli.source({"name": "a"}, {"description": "has no name"})
     [problem] = (await site.sync()).problems
@@ -276,6 +289,7 @@ async def test_only_an_operator_sees_the_text_of_a_problem(site: Installation, p
             assert (shown["message"] == problem.message) is (role is Role.OPERATOR)
 
 
+@pytest.mark.slow
 async def test_operator_sees_warnings_until_they_are_fixed(site: Installation, private_dsns: dict[str, str]) -> None:
     warning = "schema_mapping.0 (BuiltinTag).description: no row of tags has description"
     site.cli.source({"name": "a", "descripton": "misspelt"})
@@ -290,6 +304,7 @@ async def test_operator_sees_warnings_until_they_are_fixed(site: Installation, p
     assert (await site.sync()).warnings == ()
 
 
+@pytest.mark.slow
 async def test_manual_sync_has_status(site: Installation) -> None:
     config = site.cli.folder / "config.yml"
     await site.app.sync(config)
@@ -308,6 +323,7 @@ async def test_manual_sync_has_status(site: Installation) -> None:
     assert (await list_syncs(site.app))[1].state == "in_sync"
 
 
+@pytest.mark.slow
 async def test_retention_keeps_what_can_be_applied(site: Installation) -> None:
     site.cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.UNAUTHORISED_401, count=None))
     await site.sync()  # The next pass replaces the failed run of a schedule.

@@ -66,6 +66,7 @@ async def test_rejected_write_is_a_problem_and_backs_off(site: Installation, clo
     assert ((await site.sync()).state, site.read()["b"]) == ("in_sync", "poison")
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("clock")
 async def test_corrected_write_is_tried_at_once(site: Installation) -> None:
     write(site, a="poison")
@@ -76,6 +77,7 @@ async def test_corrected_write_is_tried_at_once(site: Installation) -> None:
     assert ((await site.sync()).state, site.read()) == ("in_sync", {"a": "corrected"})
 
 
+@pytest.mark.slow
 async def test_retries_come_last_and_take_turns(site: Installation) -> None:
     write(site, a="poison a", b="poison b", c="poison c")
     reject(site, "poison")
@@ -88,6 +90,7 @@ async def test_retries_come_last_and_take_turns(site: Installation) -> None:
     assert [(run.applied, run.failed_operation) for run in runs if run] == [(3, first), (0, second), (0, third)]
 
 
+@pytest.mark.slow
 async def test_pass_plans_again_only_so_often(site: Installation, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ledger.app.sync.MAX_REPLANS", 1)
     write(site, a="poison", b="poison", c="poison")
@@ -99,12 +102,14 @@ async def test_pass_plans_again_only_so_often(site: Installation, monkeypatch: p
     assert (status.state, fault.fired, status.problems[0].count) == ("problems", 3, 3)
 
 
+@pytest.mark.slow
 async def test_missing_permission_leaves_out_all_such_writes(site: Installation) -> None:
     reject(site, "old", FaultAnswer.PERMISSION_DENIED)
     status = await site.sync()
     assert (status.state, status.problems[0].count, len(await site.app.list_runs())) == ("problems", 3, 1)
 
 
+@pytest.mark.slow
 async def test_rejected_token_is_not_held_against_a_write(site: Installation) -> None:
     reject(site, "old", FaultAnswer.UNAUTHORISED_401)
     for _ in range(2):
@@ -114,6 +119,7 @@ async def test_rejected_token_is_not_held_against_a_write(site: Installation) ->
     assert (await site.sync()).state == "in_sync"
 
 
+@pytest.mark.slow
 async def test_unattended_pass_plans_again_if_another_source_wrote_first(site: Installation) -> None:
     other = site.cli.folder / "other.yml"
     other.write_text((site.cli.folder / "config.yml").read_text().replace("name: tags", "name: other"))
@@ -125,6 +131,7 @@ async def test_unattended_pass_plans_again_if_another_source_wrote_first(site: I
     assert (result.exit_code, site.read()) == (ExitCode.DONE, {"a": "old", "b": "old", "c": "old", "d": "new"})
 
 
+@pytest.mark.slow
 async def test_value_that_does_not_stay_is_a_problem(site: Installation, clock: Clock) -> None:
     async def edit_and_sync() -> tuple[str, str]:
         site.edit("a", "edited")
@@ -143,6 +150,7 @@ async def test_value_that_does_not_stay_is_a_problem(site: Installation, clock: 
     assert await edit_and_sync() == ("in_sync", "old")
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("clock")
 async def test_object_that_is_deleted_after_every_pass_is_a_problem(site: Installation) -> None:
     states = []
@@ -162,6 +170,7 @@ async def test_document_that_creates_is_not_planned_again_after_a_write(site: In
     assert result["earlier_runs"] == []
 
 
+@pytest.mark.slow
 def test_sync_gets_past_an_address_that_is_in_use(site: Installation) -> None:
     cli, store = site.cli, site.cli.sandbox.store
     write_ports(cli.folder, "old", with_address=False)

@@ -103,6 +103,7 @@ async def test_shortcut_reads_no_objects_and_leaves_no_files(site: Installation)
     assert status.last_success != before.last_success
 
 
+@pytest.mark.slow
 async def test_problems_and_held_changes_are_repeated_until_they_are_decided(site: Installation) -> None:
     site.write("abcde")
     await site.app.sync("config.yml")
@@ -147,6 +148,7 @@ def test_command_says_which_pass_it_made_and_does_not_import_the_planner(cli: Co
 # What ends the shortcut
 
 
+@pytest.mark.slow
 async def test_change_of_either_side_is_applied(site: Installation) -> None:
     await settle(site)
     path = site.cli.folder / "data/tags.jsonl"

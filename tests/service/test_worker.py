@@ -18,6 +18,7 @@ from tests.support.harness.cli import CommandLine
 OUTAGE = UnavailableError("The database is down.", next_action="wait")
 
 
+@pytest.mark.slow
 def test_worker_applies_and_counts_while_it_reports_unreachable_brokers(cli: CommandLine) -> None:
     cli.source({"name": "a"}, {"name": "b"})
     planned = cli.plan()

@@ -52,6 +52,7 @@ async def _create_token(dsns: dict[str, str], name: str, seconds: float | None =
     return token.token_id, token.text
 
 
+@pytest.mark.slow
 async def test_each_endpoint_admits_exactly_its_roles(writable: WritableSite) -> None:
     paths = writable.server.app.openapi()["paths"]
     endpoints = [(next(iter(methods)).upper(), path) for path, methods in paths.items() if path.startswith(BASE)]
@@ -88,6 +89,7 @@ async def test_each_page_admits_exactly_its_roles(writable: WritableSite) -> Non
                     assert (await user.send(url, form | {"csrf_token": "other"})).status_code == 403, path
 
 
+@pytest.mark.slow
 async def test_revoking_a_token_ends_its_requests_and_sessions(site: Served, scenario_dsns: dict[str, str]) -> None:
     token_id, token = await _create_token(scenario_dsns, "short-lived")
     headers = {"Authorization": f"Bearer {token}"}

@@ -47,6 +47,7 @@ async def test_every_page_escapes_recorded_text(writable: WritableSite) -> None:
             assert categories.isdisjoint({"Cc", "Cf", "Zl", "Zp"}), path
 
 
+@pytest.mark.slow
 async def test_reader_gets_no_link_to_a_forbidden_page(site: Served) -> None:
     async with visitor(site, Role.READER) as user:
         for path in ("/", "/objects", PAGES["search"], "/status", PAGES["run-failed"], PAGES["operation"]):
@@ -137,6 +138,7 @@ async def test_chart_counts_the_operations_of_its_period(
     assert len(activity.bars) <= MAX_BARS + 1
 
 
+@pytest.mark.slow
 async def test_empty_ledger_has_every_page(private_dsns: dict[str, str]) -> None:
     async with served(private_dsns) as site:
         pages = [await _read(site, PAGES[name]) for name in EMPTY_PAGES]
@@ -195,6 +197,7 @@ async def test_error_is_a_page_with_a_next_action(site: Served, path: str, statu
     assert "Next" in response.text
 
 
+@pytest.mark.slow
 @pytest.mark.rules("G8")
 async def test_verification_reports_an_edited_event(postgres: PostgresServer) -> None:
     with copy_database(postgres) as dsns:

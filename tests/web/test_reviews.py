@@ -63,6 +63,7 @@ async def test_local_mode_decides_only_with_an_approvers_token(writable: Writabl
             assert (response.status_code == 303) == accepted, response.text
 
 
+@pytest.mark.slow
 @pytest.mark.rules("G1")
 async def test_saved_plan_is_shown_unless_altered(site: Served) -> None:
     folder = site.service.settings.cache_dir

@@ -140,6 +140,7 @@ async def test_only_an_explicit_setting_lifts_the_policy(lab: Lab) -> None:
     ]
 
 
+@pytest.mark.slow
 async def test_resume_of_a_stopped_commit_still_needs_approval(lab: Lab) -> None:
     plan = await lab.plan("netbox", hosts(a="1"), **PRUNE)
     run = await commit(lab, plan, Policy(allow_deletes=True))
@@ -147,6 +148,7 @@ async def test_resume_of_a_stopped_commit_still_needs_approval(lab: Lab) -> None
     assert (await drain(lab, run), await resume(lab, run)) == (ExitCode.INTERRUPTED, WAITING)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("appends", "ending"), [(1, "run.stopped"), (2, "run.interrupted")])
 async def test_tightened_policy_holds_a_run_at_takeover(lab: Lab, appends: int, ending: str) -> None:
     seen = count()
@@ -164,6 +166,7 @@ async def test_tightened_policy_holds_a_run_at_takeover(lab: Lab, appends: int, 
     assert (await approve(lab, run), get_note(lab)) == (ExitCode.DONE, "2")
 
 
+@pytest.mark.slow
 async def test_equal_plan_makes_no_second_request_unless_observed_values_differ(lab: Lab) -> None:
     first, second = [await submit(lab, hosts(a="2")) for _ in range(2)]
     assert get_states(lab, first, second) == ["waiting", "superseded"]
@@ -172,6 +175,7 @@ async def test_equal_plan_makes_no_second_request_unless_observed_values_differ(
     assert get_states(lab, first, await submit(lab, hosts(a="2"))) == ["waiting", "waiting"]
 
 
+@pytest.mark.slow
 async def test_rejected_change_is_refused_in_any_plan_until_the_rejection_is_lifted(lab: Lab) -> None:
     run = await submit(lab, hosts(a="2", b="2"))
     await lab.pipeline.decide("plan.rejected", run)
@@ -185,6 +189,7 @@ async def test_rejected_change_is_refused_in_any_plan_until_the_rejection_is_lif
     assert await resume(lab, again) is ExitCode.DONE
 
 
+@pytest.mark.slow
 async def test_no_option_skips_freshness_after_approval(lab: Lab) -> None:
     run = await submit(lab, hosts(a="2"), policy=Policy(freshness="none"))
     lab.find("a").values["note"] = "by hand"
@@ -193,6 +198,7 @@ async def test_no_option_skips_freshness_after_approval(lab: Lab) -> None:
     assert get_states(lab, run, await submit(lab, hosts(a="2"))) == ["refused", "waiting"]
 
 
+@pytest.mark.slow
 async def test_plan_without_coverage_waits_with_a_warning(lab: Lab) -> None:
     change = update("LabHost", {"name": "a"}, {"name": "a", "note": "2"}, destination_id=lab.find("a").id)
     outcome = await lab.pipeline.apply(save(lab.pipeline.root, "bare", [change], source="netbox", binding=None))
@@ -210,6 +216,7 @@ async def test_approval_does_not_cover_a_field_that_the_coverage_hides(lab: Lab)
     assert (await approve(lab, "forged"), get_note(lab)) == (ExitCode.STALE, "1")
 
 
+@pytest.mark.slow
 async def test_run_refused_midway_owns_its_writes_and_keeps_its_approval(lab: Lab) -> None:
     lab.pipeline.freshness_batch_size = 1
     run = await submit(lab, hosts(a="1", b="1", c="1", d="1"))
@@ -231,6 +238,7 @@ async def test_request_warns_about_a_misnamed_node(lab: Lab) -> None:
     assert node in lab.pipeline.body("approval.requested")["warnings"][-1]
 
 
+@pytest.mark.slow
 async def test_resume_of_an_approved_run_cannot_allow_a_stale_plan(lab: Lab) -> None:
     lab.pipeline.require_approval = ApprovalRules(more_than=1)
     run = await submit(lab, hosts(a="2", b="2"))

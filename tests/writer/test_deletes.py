@@ -190,6 +190,7 @@ async def test_deleted_peer_is_not_resolved_from_cache(lab: Pipeline) -> None:
     assert found == get_id(lab, "red")
 
 
+@pytest.mark.slow
 @pytest.mark.rules("G4", "G5", "G6")
 @pytest.mark.parametrize("written", [True, False])
 async def test_lost_response_is_unknown_until_repeated(lab: Pipeline, written: bool) -> None:

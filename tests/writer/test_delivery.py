@@ -75,6 +75,7 @@ async def test_direct_run_cannot_go_on_once_delivery_is_enforced(lab: DeliveryLa
     assert (lab.pipeline.count("LabHost"), lab.branches) == (1, [])
 
 
+@pytest.mark.slow
 async def test_approval_on_the_default_branch_is_enough(lab: DeliveryLab) -> None:
     lab.pipeline.require_approval = "always"
     waiting = await lab.propose(hosts(a="1"))
@@ -131,6 +132,7 @@ async def test_foreign_branch_of_the_same_name_is_neither_used_nor_removed(lab: 
     assert (lab.on_branch(plan.run_id).count("LabHost"), lab.changes) == (0, [])
 
 
+@pytest.mark.slow
 async def test_source_has_one_open_proposal(lab: DeliveryLab) -> None:
     await lab.propose(hosts(a="1"))
     second = await lab.propose(hosts(b="1"))
@@ -141,6 +143,7 @@ async def test_source_has_one_open_proposal(lab: DeliveryLab) -> None:
 # Failures on the branch
 
 
+@pytest.mark.slow
 async def test_failed_write_belongs_to_the_source_and_can_be_resumed(lab: DeliveryLab) -> None:
     lab.fail(kind="LabHost", nth=2, answer=FaultAnswer.PERMISSION_DENIED)
     outcome = await lab.propose(hosts(a="1", b="1"))
@@ -201,6 +204,7 @@ async def test_delivery_waits_for_a_merge_in_progress(lab: DeliveryLab) -> None:
 # The end of a proposal
 
 
+@pytest.mark.slow
 async def test_closing_by_a_person_is_a_rejection_that_can_be_lifted(lab: DeliveryLab) -> None:
     run_id = (await lab.propose(hosts(a="1"))).run_id
     lab.close()
@@ -214,6 +218,7 @@ async def test_closing_by_a_person_is_a_rejection_that_can_be_lifted(lab: Delive
     await lab.verify()
 
 
+@pytest.mark.slow
 async def test_merge_of_the_branch_alone_is_no_rejection(lab: DeliveryLab) -> None:
     run_id = (await lab.propose(hosts(a="1"))).run_id
     lab.pipeline.sandbox.store.merge_branch(get_branch_name(run_id))

@@ -125,6 +125,7 @@ async def test_stale_batch_ends_run_and_resume_checks_again(lab: Pipeline) -> No
     assert lab.body("run.resumed")["freshness"] == {"mode": "objects", "result": "fresh"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("written", [False, True])
 async def test_unknown_outcomes_of_steps_and_reverse_links_are_expected(lab: Pipeline, written: bool) -> None:
     await sync(lab, ports(p=["a"], q=["b"]))
@@ -139,6 +140,7 @@ async def test_unknown_outcomes_of_steps_and_reverse_links_are_expected(lab: Pip
     assert outcome.ending == "run.applied"
 
 
+@pytest.mark.slow
 @pytest.mark.rules("G4")
 async def test_read_outage_leaves_run_open_with_nothing_in_doubt(lab: Pipeline) -> None:
     run = await plan_two_updates(lab)
@@ -165,6 +167,7 @@ async def test_stop_ends_run_whose_read_hangs(lab: Pipeline) -> None:
     lab.sandbox.faults.clear()
 
 
+@pytest.mark.slow
 async def test_reads_are_batched_and_narrow(lab: Pipeline, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("consumers.freshness.MAX_AGE", 1e9)
     lab.freshness_batch_size = 10
@@ -176,6 +179,7 @@ async def test_reads_are_batched_and_narrow(lab: Pipeline, monkeypatch: pytest.M
     assert "place" not in reads[0]["query"]
 
 
+@pytest.mark.slow
 async def test_slow_run_checks_only_what_it_will_send_soon(lab: Pipeline, monkeypatch: pytest.MonkeyPatch) -> None:
     await sync(lab, hosts(a="old", b="old", c="old"))
     lab.freshness_batch_size = 100

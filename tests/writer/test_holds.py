@@ -148,12 +148,14 @@ async def test_committer_cannot_lift_the_rejection_of_an_approver(lab: Lab) -> N
         await decide_as_committer(lab, "rejection.lifted", run)
 
 
+@pytest.mark.slow
 async def test_safe_plans_neither_supersede_a_request_nor_make_it_stale(lab: Lab) -> None:
     run = await submit(lab, hosts(a="2"), held=True)
     await submit(lab, hosts(b="2"))
     assert (await release(lab, run), get_notes(lab)) == (ExitCode.DONE, "221")
 
 
+@pytest.mark.slow
 async def test_held_plan_is_stale_if_it_arrives_after_a_newer_plan(lab: Lab) -> None:
     sibling = await plan(lab, hosts(b="2"))
     held, late = await plan(lab, hosts(a="2"), held=True), await plan(lab, hosts(c="2"), held=True)
@@ -163,6 +165,7 @@ async def test_held_plan_is_stale_if_it_arrives_after_a_newer_plan(lab: Lab) -> 
     assert (await lab.pipeline.apply(late)).exit_code is ExitCode.STALE
 
 
+@pytest.mark.slow
 @pytest.mark.rules("G1", "G8")
 async def test_remainder_of_a_rejection_still_needs_an_approver(lab: Lab) -> None:
     lab.pipeline.require_approval = ApprovalRules(more_than=2)
@@ -179,6 +182,7 @@ async def test_remainder_of_a_rejection_still_needs_an_approver(lab: Lab) -> Non
     await require_intact(lab)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("held", [False, True], ids=["safe plan", "held plan"])
 async def test_smaller_plan_does_not_take_a_change_past_a_rule(lab: Lab, held: bool) -> None:
     lab.pipeline.require_approval = ApprovalRules(more_than=1)
@@ -196,6 +200,7 @@ async def test_rejection_also_removes_the_changes_that_need_it(lab: Lab) -> None
     assert (await list_names(lab, "rejected"), await list_names(lab, "waiting")) == (["ams"], ["a"])
 
 
+@pytest.mark.slow
 async def test_withdrawals_follow_a_request_until_nothing_is_left(lab: Lab) -> None:
     run = await submit(lab, hosts(a="2", b="2"), held=True)
     await submit(lab, hosts(), withdraws={run: [lab.find("a").id]})
@@ -205,6 +210,7 @@ async def test_withdrawals_follow_a_request_until_nothing_is_left(lab: Lab) -> N
     await require_intact(lab)
 
 
+@pytest.mark.slow
 async def test_withdrawal_voids_an_approval_that_has_not_started(lab: Lab) -> None:
     run = await submit(lab, hosts(a="2"), held=True)
     await decide_as_committer(lab, "plan.approved", run)
@@ -212,12 +218,14 @@ async def test_withdrawal_voids_an_approval_that_has_not_started(lab: Lab) -> No
     assert ((await lab.pipeline.drain(run)).exit_code, get_notes(lab)) == (ExitCode.STALE, "111")
 
 
+@pytest.mark.slow
 async def test_plan_withdraws_nothing_from_another_source(lab: Lab) -> None:
     run = await submit(lab, hosts(a="2"), held=True)
     await submit(lab, hosts(), source="other", withdraws={run: [lab.find("a").id]})
     assert await list_names(lab, "waiting") == ["a"]
 
 
+@pytest.mark.slow
 async def test_rejection_ends_change_by_change(lab: Lab) -> None:
     run = await submit(lab, hosts(a="2", b="2"), held=True)
     await decide_as_committer(lab, "plan.rejected", run)
@@ -228,6 +236,7 @@ async def test_rejection_ends_change_by_change(lab: Lab) -> None:
     await require_intact(lab)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("kind", "state"), [("plan.approved", "superseded"), ("plan.rejected", "rejected")])
 async def test_decision_races_with_a_withdrawal(lab: Lab, kind: str, state: str) -> None:
     run = await submit(lab, hosts(a="2"), held=True)

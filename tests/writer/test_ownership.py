@@ -114,6 +114,7 @@ async def test_key_is_free_after_delete_by_hand_or_rename(sources: Sources, real
     assert (await sources.write("second", rename, manufacturer("N", description="ours"))).ending == "run.applied"
 
 
+@pytest.mark.slow
 async def test_link_is_protected_from_both_ends(sources: Sources) -> None:
     model, platform = device_type("M", "T"), link("DcimPlatform", "P", one("manufacturer", MAKER, name="M"))
     await sources.write("first", manufacturer("M"), manufacturer("N"), model, platform)
@@ -146,6 +147,7 @@ async def test_second_create_of_constraint_keyed_kind_is_refused(sources: Source
     assert len(sources.real.sent()) == 3
 
 
+@pytest.mark.slow
 async def test_resume_checks_remaining_operations(sources: Sources, real: RealWriter) -> None:
     done = [manufacturer("N"), device_type("N", "T"), interface_template("N", "T", "xe-0")]
     failed = await sources.write("second", *done, device_type("M", "T", slug="ours"))
@@ -155,6 +157,7 @@ async def test_resume_checks_remaining_operations(sources: Sources, real: RealWr
     assert_refused(await real.writer().drain(failed.run_id, actor="ada"), "slug")
 
 
+@pytest.mark.slow
 async def test_conflict_must_be_the_reviewed_one(sources: Sources) -> None:
     await sources.sync("first", "a1")
     skipping, forcing = await sources.plan("second", "b"), await sources.plan("second", "b", force_conflicts=True)
@@ -165,6 +168,7 @@ async def test_conflict_must_be_the_reviewed_one(sources: Sources) -> None:
     assert sources.description == "a1"
 
 
+@pytest.mark.slow
 async def test_run_that_changes_only_claims_makes_older_plan_stale(sources: Sources) -> None:
     await sources.sync("first", "a")
     older = await sources.plan("second", "b")
@@ -172,6 +176,7 @@ async def test_run_that_changes_only_claims_makes_older_plan_stale(sources: Sour
     assert_refused(await sources.apply(older), code="StalePlanError")
 
 
+@pytest.mark.slow
 async def test_precedence_of_writer_decides_and_is_recorded_once(sources: Sources, real: RealWriter) -> None:
     await sources.sync("first", "a")
     precedence = Precedence(sources=["second"])

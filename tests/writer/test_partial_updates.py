@@ -112,6 +112,7 @@ async def test_every_identity_finds_the_node(real: RealWriter) -> None:
     }
 
 
+@pytest.mark.slow
 async def test_drift_lists_only_changes_from_outside(
     real: RealWriter, private_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -129,6 +129,7 @@ async def test_problem_of_the_worker_refuses_no_plan_and_is_logged_once(harness:
     assert (await harness.row()).writer_epoch == 1
 
 
+@pytest.mark.slow
 async def test_writer_that_keeps_crashing_is_reported_and_backs_off(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
