@@ -249,7 +249,7 @@ class _Explanations:
         if node is None:
             return False
         if item is None:
-            return self._may_have_bad_row(node)
+            return self._may_have_bad_row(node) or self._waits_with_parent(node)
         is_about_parent = difference.field == PARENT_FIELDS.get(item.kind)
         return is_about_parent and self._has_contested_parent(item, node)
 
@@ -258,6 +258,13 @@ class _Explanations:
         lines = self._find_lines(Difference(item.parent, None))
         contested = [line for line in lines if line.conflicts and line.destination_id == node.parent_id]
         return any(map(self._is_skipped_for_listed_reason, contested))
+
+    def _waits_with_parent(self, node: Node) -> bool:
+        """Return whether a node's parent waits for a proposal. A delete has one line for its whole cascade."""
+        if not self._proposed or node.parent_id is None or self._find_lines(Difference(None, node)):
+            return False
+        reasons = [line.reason or "" for line in self._coverage if line.destination_id == node.parent_id]
+        return any(words in reason for reason, words in product(reasons, _WAITING_REASONS))
 
     def _may_have_bad_row(self, node: Node) -> bool:
         """Return whether a row with a listed problem has the name of a node, or has none. The node then stays."""
