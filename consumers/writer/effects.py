@@ -76,6 +76,9 @@ class PlanEffects:
     async def load(self, reader: NodeReader | None) -> None:
         """Add the operations in order, so that an identity means what it will mean at that point of the run.
 
+        Each step of a batch needs the one before it. Matching the creates tells which node each operation writes. Its
+        links are then resolved, and only afterwards do its nodes become known by the identities that it gives them.
+
         Without a ``reader``, only the attributes of updates become known.
         """
         writes = [operation for operation in self._operations[self._history.done :] if operation.action != "delete"]
@@ -87,6 +90,7 @@ class PlanEffects:
                     await self._add_links(batch, lookup)
                 for operation in batch:
                     self._add_values(operation)
+                    self._add_identity(operation)
                 await asyncio.sleep(0)  # Let the lease be renewed.
 
     def _get_known_node(self, kind: str, identity: Mapping[str, Any]) -> str | None:
@@ -108,6 +112,9 @@ class PlanEffects:
             for name, value in (operation.payload or {}).items():
                 if name in sent and name in attributes:
                     self.values[NodeField(node, name)] = value
+
+    def _add_identity(self, operation: PlannedOperation) -> None:
+        node = self.get_node(operation.target)
         self.names[node] = (operation.kind, operation.identity)
         self._nodes_by_key[object_key(operation.kind, operation.identity)] = node
 

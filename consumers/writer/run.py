@@ -156,6 +156,7 @@ class _Run:
         self._session = session
         self._command = command
         self._history = history
+        self._signals = signals
         self._ledger = session.ledger
         self._keeper = session.keeper
         self._log = RunLog(session.keeper, history)
@@ -163,7 +164,6 @@ class _Run:
         self._control = RunControl(session.ledger, session.keeper, command.run_id, signals)
         self._freshness = FreshnessMonitor(history, batch_size=session.keeper.settings.freshness_batch_size)
         self._base: BindingRow | None = None  # On a branch: the default branch's binding, as admission found it.
-        self._signals = signals
         self._origin: RecordedDelivery | None = None  # On a run's own branch: the delivery that has sent it here.
 
     async def execute(self, commit: PlanCommit, policy: Policy) -> RunOutcome:
@@ -234,7 +234,11 @@ class _Run:
     async def _admit(
         self, commit: PlanCommit, policy: Policy, resources: AsyncExitStack
     ) -> tuple[AdmittedPlan, GateResult, bool]:
-        """Return the plan, what it has to wait for, and whether it is to be delivered through a branch."""
+        """Return the plan, what it has to wait for, and whether it is to be delivered through a branch.
+
+        This also records the policy, and closes the proposals that the plan withdraws or conflicts with. The source's
+        own is closed before ``check_delivery``, which refuses a plan while that is open.
+        """
         self._keeper.hooks.on_failpoint(Failpoint.BEFORE_ADMISSION)
         settings, binding_id = self._keeper.settings, self._session.binding_id
         raw = await self._read_plan(commit, resources)

@@ -135,7 +135,8 @@ class _Supervisor:
         self.permanent_error: ApplyLedgerError | None = None
         self._log = _log.bind(url=writer.binding.url, branch=writer.binding.branch)
         self._is_temporary = is_temporary
-        self._has_published_policy = is_temporary  # Its first admission records the policy that it inherits.
+        # A temporary writer has nothing to publish: its first admission records the policy that it inherits.
+        self._must_publish_policy = not is_temporary
         self._forward_progress = writer.hooks.on_progress
         writer.hooks = replace(writer.hooks, on_progress=self._note_progress)
 
@@ -171,7 +172,7 @@ class _Supervisor:
                     return True  # The first claim registers it.
                 notified = listener.subscribe(row.id)
                 notified.clear()
-                has_work = not self._has_published_policy or bool(await ledger.list_open_commands(row.id))
+                has_work = self._must_publish_policy or bool(await ledger.list_open_commands(row.id))
                 if has_work and not row.has_live_lease:
                     return True
                 if self._is_temporary:
@@ -184,7 +185,7 @@ class _Supervisor:
 
     async def _work(self, session: WriterSession, stop: asyncio.Event) -> None:
         """Execute commands until the inbox is empty."""
-        if not self._has_published_policy:
+        if self._must_publish_policy:
             await self._publish_policy(session)
         while not stop.is_set():
             session.keeper.raise_if_lost()
@@ -210,7 +211,7 @@ class _Supervisor:
             raise
         except ApplyLedgerError as error:  # The next run tries again.
             self._log.error("policy not recorded", error=str(error))
-        self._has_published_policy = True
+        self._must_publish_policy = False
         self.problem = ""
 
     def _note_progress(self, progress: WriterProgress) -> None:

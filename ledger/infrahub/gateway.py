@@ -30,6 +30,9 @@ from ledger.core.text import shorten_text
 from ledger.infrahub.errors import DestinationReadError, DestinationUnavailableError
 from ledger.infrahub.responses import Exchange, FailedExchange, RequestEnd, ResponseBody, Shape, classify, parse_body
 
+if TYPE_CHECKING:
+    from ledger.infrahub.sdk import SdkClient
+
 
 class InfrahubSettings(BaseModel):
     """The settings of a declared Infrahub destination. None of them is read from the environment.
@@ -219,7 +222,7 @@ class Transport:
         except TimeoutError:
             ending = RequestEnd.CONNECT_TIMEOUT if tracker.provably_unsent else RequestEnd.TIMED_OUT
             return Exchange(ending, detail=f"after {self._timeout:g} s")
-        except httpx.RequestError as error:
+        except (httpx.RequestError, ssl.SSLError) as error:  # httpx wraps a TLS error only during the handshake.
             return Exchange(_classify_http_error(error), detail=f"{type(error).__name__}: {error}")
 
 
@@ -253,7 +256,7 @@ async def _read_response(response: httpx.Response) -> Exchange:
     return Exchange(RequestEnd.RESPONDED, response.status_code, response.headers, parse_body(bytes(content)))
 
 
-def _classify_http_error(error: httpx.RequestError) -> RequestEnd:
+def _classify_http_error(error: httpx.RequestError | ssl.SSLError) -> RequestEnd:
     if isinstance(error, httpx.ConnectError):
         return RequestEnd.REFUSED
     if isinstance(error, httpx.ConnectTimeout | httpx.PoolTimeout):
@@ -296,9 +299,6 @@ def create_destination_tls_context(settings: InfrahubSettings) -> ssl.SSLContext
 
 
 # The gateway
-
-if TYPE_CHECKING:
-    from ledger.infrahub.sdk import SdkClient
 
 MASK = "[redacted]"
 

@@ -54,6 +54,7 @@ async def call_brokers(settings: KafkaSettings, action: str) -> AsyncIterator[No
         UnavailableError: The brokers are unreachable, rejected a request or did not answer in time.
     """
     # A wrong password, a bad certificate and a closed port raise the same error. Only aiokafka's log has the reason.
+    # All clients of a process share that log, so its message is quoted as a hint and not as the cause.
     client_log = _LastMessage()
     logging.getLogger("aiokafka").addHandler(client_log)
     try:
@@ -67,7 +68,7 @@ async def call_brokers(settings: KafkaSettings, action: str) -> AsyncIterator[No
     except _CLIENT_ERRORS as exc:
         reason = type(exc).__name__
         if client_log.message:
-            reason += f": {client_log.message}"
+            reason += f"; last Kafka warning in this process: {client_log.message}"
         raise UnavailableError(
             f"Could not {action} at the Kafka brokers {settings.brokers} ({reason}).",
             next_action="check the brokers, the topic and the [kafka] settings; it is safe to try again",
@@ -129,7 +130,9 @@ async def open_admin(settings: KafkaSettings) -> AsyncIterator[AIOKafkaAdminClie
             await admin.start()
         yield admin
     finally:
-        await admin.close()
+        with suppress(*_CLIENT_ERRORS):
+            async with asyncio.timeout(_CLOSE_TIMEOUT):
+                await admin.close()
 
 
 class _LastMessage(logging.Handler):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import gzip
+import ssl
 import traceback
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -145,6 +146,15 @@ async def test_read_is_retried_until_its_attempts_run_out() -> None:
     async with script(*failures, SUCCESS, *failures, REFUSED, attempts=3) as (_, gateway):
         assert await gateway.fetch(QUERY, {}, "x") == {"x": 1}
         with pytest.raises(DestinationUnavailableError):
+            await gateway.fetch(QUERY, {}, "x")
+
+
+@pytest.mark.rules("G5")
+async def test_tls_error_after_the_handshake_is_a_lost_connection() -> None:
+    alert = ssl.SSLError(1, "tlsv13 alert certificate required")
+    async with script(alert, alert, attempts=1) as (_, gateway):
+        assert (await gateway.write(MUTATION, {})).sent
+        with pytest.raises(DestinationUnavailableError, match="certificate required"):
             await gateway.fetch(QUERY, {}, "x")
 
 
