@@ -166,10 +166,19 @@ class ObjectOwnership(BaseModel):
 
     # Changes
 
-    def set_claim(self, source: str, claim: Claim | None, precedence: Precedence, forced: Collection[str] = ()) -> None:
+    def set_claim(
+        self,
+        source: str,
+        claim: Claim | None,
+        precedence: Precedence,
+        forced: Collection[str] = (),
+        *,
+        protected: Collection[str] = (),
+    ) -> None:
         """Replace the claim of a source, or release the object if ``claim`` is None.
 
         The source becomes the owner of each claimed field that has none, is ``forced``, or is its own by precedence.
+        It takes none of the ``protected`` fields from their owners.
         """
         previous = self.claims.pop(source, Claim())
         claimed_fields = []
@@ -184,12 +193,13 @@ class ObjectOwnership(BaseModel):
 
         for field in claimed_fields:
             owner = self.owners.get(field)
-            if owner is None or field in forced or precedence.outranks(source, owner, self.kind, field):
+            may_take = owner is None or field in forced or precedence.outranks(source, owner, self.kind, field)
+            if may_take and field not in protected:
                 self.owners[field] = source
         for field in previous.fields:
             # A field has no owner if only a null was claimed, which a plan from elsewhere can do.
             if field not in claimed_fields and self.owners.get(field) == source:
-                self._release(field, previous.get(field), precedence)
+                self._release(field, previous, precedence)
 
         if self.claimants:
             self.orphan_of = None
@@ -217,9 +227,8 @@ class ObjectOwnership(BaseModel):
             for field in self.owners
             if field in fields and not same_bytes(self.get_value(field), claim.get(field))
         ]
-        other_owners = _omit(self.owners, fields)
-        self.set_claim(source, claim, precedence, overwritten)
-        self.owners.update(other_owners)  # Undoes any takeover by precedence of a field that was not written.
+        # Precedence alone takes over no field here, because the destination still has the value of its owner.
+        self.set_claim(source, claim, precedence, overwritten, protected=self.owners.keys() - set(fields))
 
     def restore(self, source: str, earlier: Restoration, *, is_new: bool) -> None:
         """Return fields of ``source`` to their earlier owners, after :meth:`set_claim` has applied its revert.
@@ -241,7 +250,7 @@ class ObjectOwnership(BaseModel):
         self.claims = {source: _remove_peers(claim, removed) for source, claim in self.claims.items()}
         for field, owner in list(self.owners.items()):
             if self.claims[owner].get(field) is None:
-                self._release(field, None, precedence)
+                self._release(field, self.claims[owner], precedence)
         self.claims = {source: claim for source, claim in self.claims.items() if claim != Claim()}
 
     def transfer(self, source: str, to: str, *, issuers: Collection[str] = ()) -> None:
@@ -271,6 +280,7 @@ class ObjectOwnership(BaseModel):
         self.claims = {source: claim.rename_fields(names) for source, claim in self.claims.items()}
         self.dropped_rows = {source: claim.rename_fields(names) for source, claim in self.dropped_rows.items()}
         self.owners = rename_keys(self.owners, names)
+        self.former_identities = [rename_keys(identity, names) for identity in self.former_identities]
 
     def _remember_rename(self, previous: Claim, claim: Claim) -> None:
         if not previous.identity or not claim.identity:
@@ -278,8 +288,12 @@ class ObjectOwnership(BaseModel):
         if previous.identity != claim.identity and previous.identity not in self.former_identities:
             self.former_identities.append(previous.identity)
 
-    def _release(self, field: str, value: Any, precedence: Precedence) -> None:
-        """Pass a field to another source that claims it: by precedence, then to one that has the same ``value``."""
+    def _release(self, field: str, former: Claim, precedence: Precedence) -> None:
+        """Pass a field to another source that claims it: by precedence, then to one that agrees with ``former``.
+
+        ``former`` is the claim of the owner that lets go.
+        """
+        value = former.get(field)
 
         def rank(source: str) -> tuple[Any, ...]:
             disagrees = not same_bytes(self.claims[source].get(field), value)
@@ -292,7 +306,7 @@ class ObjectOwnership(BaseModel):
         heir = min(candidates, key=rank)
         self.owners[field] = heir
         claim = self.claims[heir]
-        if not same_bytes(claim.get(field), value):
+        if field in former.unwritten or not same_bytes(claim.get(field), value):
             self.claims[heir] = claim.model_copy(update={"unwritten": sorted({*claim.unwritten, field})})
 
 
@@ -306,6 +320,21 @@ class ObjectOwnership(BaseModel):
 # claims use the same names on all branches, and can be inherited and merged.
 
 
+@dataclass(slots=True)
+class _KindHistory:
+    """The fields of one kind.
+
+    Attributes:
+        names: The present name of each field, by field id.
+        ids: The id of the field that had each name last, by name.
+        former_names: See :meth:`FieldHistory.get_former_names`.
+    """
+
+    names: dict[str, str] = dataclasses.field(default_factory=dict)
+    ids: dict[str, str] = dataclasses.field(default_factory=dict)
+    former_names: dict[str, str | None] = dataclasses.field(default_factory=dict)
+
+
 class FieldHistory:
     """The ``schema.recorded`` events of one destination. A kind that was renamed is known by all of its names.
 
@@ -316,14 +345,11 @@ class FieldHistory:
     def __init__(self) -> None:
         self.count = 0
         self._kind_ids: dict[str, str] = {}  # By name.
-        # The others are by the id of a kind.
-        self._fields: dict[str, dict[str, str]] = {}  # The present name of each field, by field id.
-        self._field_ids: dict[str, dict[str, str]] = {}  # The field that had each name last, by name.
-        self._former_names: dict[str, dict[str, str | None]] = {}
+        self._kinds: dict[str, _KindHistory] = {}  # By id.
 
     def get_former_names(self, kind: str) -> Mapping[str, str | None]:
         """Return the names that no field of a kind has any more, each with the field's name now, or None if removed."""
-        return self._former_names[self._kind_ids[kind]] if kind in self._kind_ids else {}
+        return self._kinds[self._kind_ids[kind]].former_names if kind in self._kind_ids else {}
 
     def list_kind_names(self, kind_id: str) -> list[str]:
         """Return every name under which a kind was recorded."""
@@ -334,10 +360,10 @@ class FieldHistory:
         added = set(new_kinds)
         changes = []
         for name, kind in sorted(schema.kinds.items()):
-            is_tracked = name in added or kind.id in self._fields
+            is_tracked = name in added or kind.id in self._kinds
             if kind.id is None or not is_tracked:
                 continue
-            recorded = self._fields.get(kind.id, {})
+            recorded = self._kinds[kind.id].names if kind.id in self._kinds else {}
             if recorded == kind.field_names and self._kind_ids.get(name) == kind.id:
                 continue
             renamed = {}
@@ -352,14 +378,12 @@ class FieldHistory:
         """Take account of the next event."""
         self.count += 1
         self._kind_ids[record.kind] = record.kind_id
-        fields = dict(record.fields)
-        if is_from_branch:
-            fields.update(self._fields.get(record.kind_id, {}))
-        self._fields[record.kind_id] = fields
-        field_ids = self._field_ids.setdefault(record.kind_id, {})
-        field_ids.update({name: field_id for field_id, name in record.fields.items()})
-        former_names = sorted(field_ids.keys() - fields.values())
-        self._former_names[record.kind_id] = {name: fields.get(field_ids[name]) for name in former_names}
+        kind = self._kinds.setdefault(record.kind_id, _KindHistory())
+        kind.names = {**record.fields, **kind.names} if is_from_branch else dict(record.fields)
+        # A branch's own names are noted too, so that its plans' claims can be translated to those of the default one.
+        kind.ids.update({name: field_id for field_id, name in record.fields.items()})
+        former_names = sorted(kind.ids.keys() - kind.names.values())
+        kind.former_names = {name: kind.names.get(kind.ids[name]) for name in former_names}
 
 
 @dataclass(frozen=True, slots=True)
@@ -432,6 +456,16 @@ def resolve_precedence(precedence: Precedence, schema: DestinationSchema) -> Pre
     Raises:
         ConfigurationError: An entry names an unknown kind or field, or a field that cannot have an owner.
     """
+    # A link to a generic has more than two ends. An entry for Port.address reaches Address.interface in one round, and
+    # Vlan.address in the next. This ends, because ends are only added, and only yield to entries that sort earlier.
+    while True:
+        resolved = _expand_entries(precedence, schema)
+        if resolved == precedence:
+            return resolved
+        precedence = resolved
+
+
+def _expand_entries(precedence: Precedence, schema: DestinationSchema) -> Precedence:
     kinds: dict[str, list[str]] = {}
     for name in _sort_by_specificity(precedence.kinds, schema):
         for kind in _list_node_kinds(name, schema):
@@ -445,10 +479,9 @@ def resolve_precedence(precedence: Precedence, schema: DestinationSchema) -> Pre
         for relationship in schema.kinds[kind].relationships.values():
             ends = list(_iter_owned_ends(kind, relationship.name, schema))
             if relationship.cardinality == "one" and len(ends) > 1:
-                fields = dict.fromkeys(ends, order) | fields  # An existing entry for an end wins.
-    resolved = Precedence(sources=precedence.sources, kinds=kinds, fields=fields)
-    # An entry that was added for one end of a link still has to reach the link's other ends.
-    return resolved if resolved == precedence else resolve_precedence(resolved, schema)
+                for end in ends:
+                    fields.setdefault(end, order)
+    return Precedence(sources=precedence.sources, kinds=kinds, fields=fields)
 
 
 def _sort_by_specificity(names: Iterable[str], schema: DestinationSchema) -> list[str]:

@@ -466,7 +466,7 @@ async def save_revert_plan(
     state = LedgerState(position=ownership.now.position, revision=revision)
     request = replace(request, options=PlanOptions(continue_on_error=True), ledger=state)
     with open_run(artifact.source, request) as run:
-        run.details["configuration"] = configuration
+        run.details.configuration = configuration
         if history.in_doubt:
             run.warnings.append("One outcome of the run is unknown. If that write arrives late, revert the run again.")
         return await make_revert_plan(run, stored, ownership)

@@ -8,6 +8,12 @@ A link is judged on each of its single ends, whichever end the source maps, beca
 without a single end, like a tag, is judged by itself.
 
 An edit changes no claim. The source goes on claiming its own value, so every pass comes to the same verdict.
+
+:class:`DriftJudge` is asked at three moments:
+
+1. Before the diff, ``ownership`` asks which keys stay, because a kept key changes the names of objects.
+2. After the diff, :func:`keep_edits` takes out the other differences that stay.
+3. Once the writes are final, :func:`report_undone_edits` notes or holds those that still undo an edit.
 """
 
 from __future__ import annotations
@@ -35,6 +41,9 @@ _RowKey = tuple[str, str, str | None]
 
 _HOLD = Hold(cause="manual_edit", reason="it undoes manual edits that on_drift protects")
 
+_UNKNOWN = object()
+"""Stands for the expected value of a field if the claims do not tell it. No edit can be found in such a field."""
+
 
 class _Edit(Enum):
     """What a write does to a manual edit."""
@@ -50,7 +59,7 @@ class _Verdict(IntEnum):
     WRITE = auto()  # It has nothing to do with an edit.
     UNDO = auto()  # It is written, and the review says that this undoes an edit.
     HOLD = auto()  # Likewise, but only after a decision.
-    KEEP = auto()  # It is not written.
+    KEEP = auto()  # It is not written. An identifier whose key could not be kept must be, so that write is held.
 
 
 def _decide(edit: _Edit, policy: DriftPolicy) -> _Verdict:
@@ -163,7 +172,6 @@ def report_undone_edits(context: Context, matches: Matches, drafts: Sequence[Dra
         for edit, verdict in verdicts.items():
             if verdict is not _Verdict.WRITE:
                 problems.undo_edit(draft.record, edit)
-            # A difference that should be kept is still written only if it is in an identifier, so a person decides.
             if verdict in (_Verdict.HOLD, _Verdict.KEEP):
                 problems.hold(draft.record, _HOLD)
     return needs
@@ -266,24 +274,24 @@ class DriftJudge:
     # Edits
 
     def _find_value_edit(self, node: Node, name: str, wanted: Any) -> _Edit:
-        end = (node.id, name)
-        if not self._is_claim_in_force(end, node):
+        expected = self._find_expected_value((node.id, name), node)
+        if expected is _UNKNOWN:
             return _Edit.NONE
-        claimed = self._get_claimed_value(end)
-        is_default = claimed is None and name in node.inherited  # That includes the value of a profile.
-        if is_default or same_bytes(node.values.get(name), claimed):
+        is_default = expected is None and name in node.inherited  # That includes the value of a profile.
+        if is_default or same_bytes(node.values.get(name), expected):
             return _Edit.NONE
-        return _Edit.REPAIR if same_bytes(wanted, claimed) else _Edit.REPLACE
+        return _Edit.REPAIR if same_bytes(wanted, expected) else _Edit.REPLACE
 
     def _find_link_edit(self, end: End, updated: Node | None) -> _Edit:
         """Compare a single end with its claim. The write of ``updated``, or else a create, would change that end."""
-        if not self._is_claim_in_force(end, updated):
+        expected = self._find_expected_value(end, updated)
+        if expected is _UNKNOWN:
             return _Edit.NONE
-        claimed, current = self._get_claimed_value(end), self._find_current_peer(end)
-        is_lost_with_peer = current is None and claimed not in self._nodes  # The deletion is the edit, not this.
-        if current == claimed or is_lost_with_peer:
+        current = self._find_current_peer(end)
+        is_lost_with_peer = current is None and expected not in self._nodes  # The deletion is the edit, not this.
+        if current == expected or is_lost_with_peer:
             return _Edit.NONE
-        return _Edit.REPAIR if self._wanted_peers.get(end) == claimed else _Edit.REPLACE
+        return _Edit.REPAIR if self._wanted_peers.get(end) == expected else _Edit.REPLACE
 
     def _find_list_edit(self, node: Node | None, name: str, peer: PeerPointer, *, is_added: bool) -> _Edit:
         """Judge a link without a single end, such as a tag, that the write adds or removes.
@@ -303,35 +311,33 @@ class DriftJudge:
         is_added_by_hand = not is_added and not is_claimed and is_adopted_earlier
         return _Edit.REPAIR if is_removed_by_hand or is_added_by_hand else _Edit.NONE
 
-    def _get_claimed_value(self, end: End) -> Any:
-        node_id, name = end
-        state = self._claims.get(node_id)
-        if state is not None and name in state.owners:
-            return state.get_value(name)
-        dropped = self._get_dropped_claim(end)
-        return None if dropped is None else dropped.get(name)
-
-    def _is_claim_in_force(self, end: End, updated: Node | None) -> bool:
-        """Return whether a field would have its claimed value, or else null, if nobody had edited it.
+    def _find_expected_value(self, end: End, updated: Node | None) -> Any:
+        """Return the value or peer id that a field would have if nobody had edited it: None for null, or ``_UNKNOWN``.
 
         ``updated`` is the node whose write changes the field, which for a link may be the peer. A create has none.
         """
         node_id, name = end
         state = self._claims.get(node_id)
-        if state is None or name not in state.owners:
-            return self._get_dropped_claim(end) is not None or (updated is not None and self._was_mapped(updated))
-        # A field that has just passed to its owner still has the value of the former one.
-        return name not in state.claims[state.owners[name]].unwritten
+        if state is not None and name in state.owners:
+            # A field that has just passed to its owner still has the value of the former one.
+            is_unwritten = name in state.claims[state.owners[name]].unwritten
+            return _UNKNOWN if is_unwritten else state.get_value(name)
+        dropped = self._get_dropped_claim(end)
+        if dropped is not None:
+            return dropped.get(name)
+        # No claim means null only if the row that sets the field has had its turn. If sites list their devices, that
+        # is the site's row: a device that a person adds to a mapped site is an edit, even if no source maps devices.
+        return None if updated is not None and self._was_mapped(updated) else _UNKNOWN
 
     def _get_dropped_claim(self, end: End) -> Claim | None:
-        """Return the claim with which a row has left, unless a sync may have changed the field since."""
+        """Return the claim with which a node's row has left, if it has one that still tells the value of a field."""
         node_id, name = end
         claim = self._claims.get_dropped_claim(node_id)
         if claim is None or name in claim.unwritten:
             return None
         kind, mapping = self._nodes[node_id].kind, self._context.mapping
         mapped = mapping.kinds.get(kind)
-        if mapped is None or name not in mapped.fields:
+        if mapped is None or name not in mapped.fields:  # The claim's silence about the field then means nothing.
             return None
         for peer_kind in mapped.peer_kinds.get(name, ()):  # The rows of its peers go on setting their end of a link.
             reverse = mapping.get_reverse(kind, name, peer_kind)

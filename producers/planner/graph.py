@@ -17,7 +17,8 @@ If devices a and b swap their unique serial numbers, the main operation must als
     tier 1   set b's serial to 1                      waits for a to release 1
     tier 2   step: set a's serial to 2                waits for b to release 2
 
-A key cannot be null, so one of two objects that swap their names gets a temporary one, in a step before its update.
+A key cannot be null, so one of two objects that swap their names gets a *temporary rename* before its update. The plan
+format calls that a step too, and one write can have both. Their ids differ, because an id depends on the object's name.
 
 Start with :func:`order_operations`. It adds an edge for each "waits for", and ``tiers`` sorts the graph. An edge
 belongs to the field that needs it. It is *optional* if that field can be *deferred*, which means moved to a step. It is
@@ -55,7 +56,7 @@ class _OperationGraph:
     Attributes:
         edges: The edges from each vertex to those that must come first.
         operations: The operation of each vertex, except for executed deletes, which stay in their ``DeletePlan``.
-        drafts: The draft of each vertex that is a write or a step.
+        drafts: The draft of each vertex that is a write. A draft appears again for its step and its temporary rename.
     """
 
     def __init__(self) -> None:
@@ -185,42 +186,47 @@ class _WriteGraphBuilder:
 
 
 def _add_temporary_keys(context: Context, dependencies: Dependencies, graph: _OperationGraph) -> None:
-    """Break each cycle of renames with a step that moves one of its objects out of the way.
+    """Break each cycle of renames with a temporary rename that moves one of its objects out of the way.
 
-    If a and b swap their names, the order becomes: a's step to a temporary name, b to a, and a's main operation to b.
+    If a and b swap their names, the order becomes: a to a temporary name, b to a, and a's main operation to b.
     """
-    key_edges = _find_key_edges(context, dependencies, graph)
-    original_edges = dict(graph.edges)  # An object can be in several cycles. The lists are replaced, never changed.
+    # Both are taken before any edge changes, because an object can be in several cycles.
+    key_edges, other_edges = _partition_edges(context, dependencies, graph)
     for cycle in assign_tiers(key_edges).cycles:
         moved, waiting = cycle[0], cycle[-1]  # These are a and b: the last of a cycle waits for the key of the first.
-        step = _build_temporary_rename(context, graph.drafts[moved])
-        if step is None:  # The cycle stays, and is reported.
+        rename = _build_temporary_rename(context, graph.drafts[moved])
+        if rename is None:  # The cycle stays, and is reported.
             continue
-        # The step names a's parents too, so it waits for their creates and renames, but not for a's new key.
-        identity_edges = [edge for edge in original_edges[moved] if edge.field in step.identity]
-        graph.put(graph.drafts[moved], step, [edge for edge in identity_edges if edge not in key_edges[moved]])
-        graph.edges[moved] = [*graph.edges[moved], Edge(step.operation_id)]
+        # The temporary name contains a's parents, so it waits for their creates and renames, but not for a's new key.
+        parent_edges = [edge for edge in other_edges[moved] if edge.field in rename.identity]
+        graph.put(graph.drafts[moved], rename, parent_edges)
+        graph.edges[moved].append(Edge(rename.operation_id))
 
-        # It is now the step that releases a's old key, so b waits for that instead.
+        # It is now the temporary rename that releases a's old key, so b waits for that instead.
         outdated = [edge for edge in key_edges[waiting] if edge.target == moved]
         graph.edges[waiting] = [
-            replace(edge, target=step.operation_id) if edge in outdated else edge for edge in graph.edges[waiting]
+            replace(edge, target=rename.operation_id) if edge in outdated else edge for edge in graph.edges[waiting]
         ]
 
 
-def _find_key_edges(context: Context, dependencies: Dependencies, graph: _OperationGraph) -> Graph:
-    """Return the edges by which a write waits for another to release a key."""
+def _partition_edges(context: Context, dependencies: Dependencies, graph: _OperationGraph) -> tuple[Graph, Graph]:
+    """Return the edges by which writes wait for the release of a key, and the other edges of those writes."""
     key_edges: Graph = {}
+    other_edges: Graph = {}
     for vertex, draft in graph.drafts.items():
-        if draft in dependencies.releases:
-            identifiers = context.mapping.kinds[draft.row.kind].identifiers
-            key_releases = [item for item in dependencies.releases[draft] if item.field in identifiers]
-            key_edges[vertex] = [Edge(releaser.operation_id, name) for name, releaser in key_releases]
-    return key_edges
+        if draft not in dependencies.releases:
+            continue
+        identifiers = context.mapping.kinds[draft.row.kind].identifiers
+        releases = {(name, releaser.operation_id) for name, releaser in dependencies.releases[draft]}
+        key_edges[vertex], other_edges[vertex] = [], []
+        for edge in graph.edges[vertex]:
+            is_key_edge = edge.hard and edge.field in identifiers and (edge.field, edge.target) in releases
+            (key_edges if is_key_edge else other_edges)[vertex].append(edge)
+    return key_edges, other_edges
 
 
 def _build_temporary_rename(context: Context, draft: Draft) -> PlannedOperation | None:
-    """Return a step that adds the end of the node's id to a text in its new key, or None if the schema allows none."""
+    """Return a write that adds the end of the node's id to a text in its new key, or None if the schema allows none."""
     item, ref = draft.desired, draft.row.ref
     changed_attributes = item.values.keys() & set(draft.changed)
     for name in sorted(changed_attributes & ref.identity.keys()):
@@ -330,7 +336,7 @@ def _add_steps(
     _take_turns_at_null(graph, splits, dependencies.unique_values)
     _make_deletes_follow_steps(graph, splits, pruned)
 
-    # A draft has at most one step, so nothing more can be deferred.
+    # A draft is split only once, so nothing more can be deferred.
     for vertex, edges in graph.edges.items():
         graph.edges[vertex] = [replace(edge, optional=False) if edge.optional else edge for edge in edges]
 

@@ -134,7 +134,7 @@ class Row:
 
     Attributes:
         ref: The object's name in the plan.
-        source_ref: Its name in the source. It differs from ``ref`` only if another source owns a part of the key.
+        source_ref: Its name in the source. It differs from ``ref`` only if ``ownership`` has kept an old key.
         peers: Relationships, without those that are null or could not be resolved.
         invalid_fields: Fields that already have an error, and are not also reported as missing.
     """

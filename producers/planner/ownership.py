@@ -85,6 +85,13 @@ def _add_undeclared_key(item: DesiredObject) -> DesiredObject:
 
 
 # Keys that stay as they are
+#
+# An operation carries its identity, so a part of a key cannot be left out like another field. It is set back instead:
+#
+# 1. ``_keep_owned_keys`` puts the destination's value into ``row.ref``. The row's fields still have that of the source,
+#    which is the one to claim and to find conflicts with.
+# 2. ``_restore_identifier`` copies it from there into each field that loses a conflict. The conflict explains that.
+# 3. ``_restore_kept_key`` does so for the fields that still differ, with a note. Name and fields then agree again.
 
 
 def _keep_owned_keys(context: Context, matches: Matches, problems: Problems) -> Matches:
@@ -114,20 +121,21 @@ def _keep_owned_keys(context: Context, matches: Matches, problems: Problems) -> 
     return _rename_rows(matches, renamed)
 
 
-def _restore_kept_key(item: DesiredObject) -> DesiredObject:
-    """Make an object's fields agree with its name again, where ``on_drift`` or ``create_only`` has kept the old key.
+def _restore_identifier(item: DesiredObject, name: str) -> DesiredObject:
+    """Give a field the value that it has in the object's name."""
+    part = item.row.ref.identity[name]
+    return item.with_field(name, part if name in item.values else (ObjectRef.from_json(part),))
 
-    :func:`_keep_owned_keys` has changed only the name. The fields that lost a conflict are already restored.
-    """
+
+def _restore_kept_key(item: DesiredObject) -> DesiredObject:
+    """Make an object's fields agree with its name, where ``on_drift`` or ``create_only`` has kept the old key."""
     if item.row.ref == item.row.source_ref:
         return item
     for name, part in item.row.ref.identity.items():
-        if name in item.values and not same_bytes(item.values[name], part):
-            item = note_kept(item.with_field(name, part), name)
-        elif name in item.peers and is_reference(part):
-            kept_peers = (ObjectRef.from_json(part),)
-            if item.peers[name] != kept_peers:
-                item = note_kept(item.with_field(name, kept_peers), name)
+        is_other_value = name in item.values and not same_bytes(item.values[name], part)
+        is_other_peer = name in item.peers and is_reference(part) and item.peers[name] != (ObjectRef.from_json(part),)
+        if is_other_value or is_other_peer:
+            item = note_kept(_restore_identifier(item, name), name)
     return item
 
 
@@ -216,6 +224,7 @@ class _Outcome:
     Attributes:
         objects: The objects with their conflicts, and without the values that have lost.
         assigned_peers: The peer that this source gives to each single end that another source could own or occupy.
+            It is empty if no other source has a claim, and lacks the links that have lost or whose rows are skipped.
     """
 
     objects: list[DesiredObject] = field(default_factory=list)
@@ -224,7 +233,11 @@ class _Outcome:
     assigned_peers: dict[End, ObjectId] = field(default_factory=dict)
 
     def is_moved_away(self, node_id: str, peer_end: End) -> bool:
-        """Return whether this source points a peer's single end at another object than ``node_id``."""
+        """Return whether this source points a peer's single end at another object than ``node_id``.
+
+        This serves to let go of a link that would stay for the sake of another source. It is therefore False for every
+        end that is not in ``assigned_peers``, even if the plan moves it.
+        """
         return peer_end in self.assigned_peers and self.assigned_peers[peer_end] != node_id
 
 
@@ -368,7 +381,7 @@ class _ConflictResolver:
         if item.node is None:
             return self._leave_out_of_create(item, name)
         if name in item.row.ref.identity:
-            return self._restore_identifier(item, name)
+            return _restore_identifier(item, name)
         return item.without(name)
 
     def _leave_out_of_create(self, item: DesiredObject, name: str) -> DesiredObject:
@@ -380,13 +393,6 @@ class _ConflictResolver:
             self._problems.skip(item.record, reason)
             return item
         return item.without(name)
-
-    def _restore_identifier(self, item: DesiredObject, name: str) -> DesiredObject:
-        """Give an identifier its value at the destination. It cannot be dropped: an operation carries its identity."""
-        current = item.row.ref.identity[name]  # ``_keep_owned_keys`` has put the destination's value there.
-        if name in item.values:
-            return item.with_field(name, current)
-        return item.with_field(name, (ObjectRef.from_json(current),))
 
 
 # Links that this source does not set itself
@@ -422,6 +428,8 @@ class _PeerLists:
     1. Another source claims the link, as when it gives a device another tag.
     2. The row could not have listed it, because the mapping fills the field only with peers of other kinds.
     3. The row has a bad link in the field, which may have meant this peer.
+
+    None of them counts for a peer that has room for only one link, and has left the object or is leaving it.
     """
 
     def __init__(self, context: Context, matches: Matches, outcome: _Outcome, problems: Problems) -> None:
@@ -457,14 +465,18 @@ class _PeerLists:
             if self._belongs_elsewhere(node, peer, reverse, is_linked=peer_id in linked):
                 continue
             is_claimed = peer_id in listed_by_others or self._is_claimed_on_peer(peer, reverse)
-            # If the row cannot list peers of this kind, only the peer's own row can remove the link.
-            is_listable = peer.kind in self._context.mapping.kinds[node.kind].peer_kinds[name]
-            is_left_to_peer = not is_listable and not self._is_dropped_by_peer(node, peer, reverse)
+            is_left_to_peer = self._is_left_to_peer(node, name, peer, reverse)
             # A bad link cannot have meant a peer with a planned row, because it would have found that.
             may_be_meant = is_incomplete and not self._has_planned_row(peer)
             if is_claimed or is_left_to_peer or may_be_meant:
                 kept.append(peer)
         return kept
+
+    def _is_left_to_peer(self, node: Node, name: str, peer: Node, reverse: Relationship | None) -> bool:
+        """Return whether only the peer's own row could remove a link, and does not."""
+        if peer.kind in self._context.mapping.kinds[node.kind].peer_kinds[name]:  # The node's row could have listed it.
+            return False
+        return not self._is_dropped_by_peer(node, peer, reverse)
 
     def _has_planned_row(self, peer: Node) -> bool:
         row = self._matches.get_row(peer.id)

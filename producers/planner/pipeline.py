@@ -42,6 +42,7 @@ def compute_plan(context: Context, extracted: Sequence[SourceRecord] | Declarati
         check_templated_creates(context, diff.matches, diff.drafts, problems)  # Can their templates be copied yet?
         ordered = order_changes(context, diff, problems)  # In which order, and with which deletes?
         # Only now is it known which rows are skipped. Plan again without the optional links to those, if there are any.
+        # A round starts from the names in the source. In ``diff.matches``, the keys that stay have replaced them.
         reduced = drop_unreachable_peers(context, matches, problems)
         if reduced is None:
             break
@@ -57,7 +58,7 @@ def compute_plan(context: Context, extracted: Sequence[SourceRecord] | Declarati
         *problems.warnings,
         *ordered.warnings,
         *warn_about_unwritable(resolution.objects.values(), problems),
-        *warn_about_untracked_renames(context, matches, ordered.drafts),
+        *warn_about_untracked_renames(context, diff.matches, ordered.drafts),
     ]
     coverage, unchanged = build_coverage(context, diff, ordered, problems)
     return ComputedPlan(
@@ -68,7 +69,7 @@ def compute_plan(context: Context, extracted: Sequence[SourceRecord] | Declarati
         findings=problems.list_errors(),
         warnings=warnings,
         needs=[*ordered.needs, *other_needs],
-        matches=resolution.matches,
+        matches=diff.matches,
         drafts=ordered.drafts,
         problems=problems,
     )

@@ -123,13 +123,25 @@ class PlannedRun:
     selected: tuple[SelectedObject, ...] = ()
 
 
+@dataclass
+class RunDetails:
+    """The fields of ``RunRecord`` that the planner of a sync or a revert fills in as it learns them."""
+
+    configuration: str | None = None
+    reverts: str | None = None
+    source_settings: dict[str, str] = field(default_factory=dict)
+    source_location: str | None = None
+    filtered_rows: dict[str, int] = field(default_factory=dict)
+    source_rows: dict[str, EndpointRows] = field(default_factory=dict)
+
+
 class Run:
     """One planning run of the source ``name``.
 
     Attributes:
         directory: The run's directory. Its name is the run id.
         cache_policy: When to read in full. None if the run keeps no caches.
-        source_cache: Reads the source, if it has a change log.
+        source_cache: Reads the source, if it has a change log. The planner of a sync sets it.
         cache: Reads the destination, incrementally if it can.
         reporter: Runs blocking work in a thread, and forwards its progress.
         warnings: What the user should know about the plan.
@@ -145,12 +157,16 @@ class Run:
         self.cache = CachingReader(request.reader)
         self.reporter = ProgressReporter(request.progress)
         self.warnings: list[str] = []
-        self.details: dict[str, Any] = {}
+        self.details = RunDetails()
 
     async def plan_incrementally(
         self, plan: Callable[[], Awaitable[PlannedRun]], full_resync_every: int = FULL_RESYNC_EVERY
     ) -> PlannedRun:
-        """Call ``plan`` with the sync's caches, and once more if the plan turns out to need a full read."""
+        """Call ``plan`` with the sync's caches, and once more if the plan turns out to need a full read.
+
+        Until it raises ``FullReadRequiredError``, ``plan`` may write only snapshots into the run's directory. Whatever
+        it sets in ``details`` and ``source_cache``, it must set on each call.
+        """
         options = self.request.options
         policy = CachePolicy(
             directory=self.directory.parent,
@@ -222,7 +238,12 @@ class Run:
         return planned
 
     def finish(
-        self, directory: Path, status: str, summary: Mapping[str, int], findings: Sequence[Finding]
+        self,
+        directory: Path,
+        status: str,
+        summary: Mapping[str, int],
+        findings: Sequence[Finding],
+        selected: Sequence[SelectedObject] = (),
     ) -> RunRecord:
         """Write the findings and ``run.json`` of one of the run's directories."""
         write_error_table(directory, list_occurrences(findings))
@@ -239,7 +260,8 @@ class Run:
             prune=self.request.options.prune_mode,
             allow_rowcount_drop=self.request.options.allow_rowcount_drop,
             only=[escape_text(term) for term in self.request.options.only],
-            **self.details,
+            selected=list(selected),
+            **vars(self.details),
         )
         write_run_record(directory, record)
         return record
@@ -247,13 +269,14 @@ class Run:
     def _write_plans(self, context: Context, computed: ComputedPlan, header: PlanHeader) -> PlannedRun:
         computed = order_after_templates(context, computed)
         wanted = record_needs(context, computed)
-        parts = [PlanPart(wanted)]
         selection = Selection(context, computed.matches) if header.only else None
         reported = computed if selection is None else selection.narrow_problems(computed)
         if self.request.options.on_conflict == "fail":
             require_no_conflicts(self.name, reported.coverage)
         problems = list_problems(self.name, reported)
-        if not header.reverts:  # Half a revert is of no use, so it waits as a whole if a rule applies.
+        if header.reverts:  # Half a revert is of no use, so it waits as a whole if a rule applies.
+            parts = [PlanPart(wanted)]
+        else:
             parts, write_problems, warnings = triage_changes(context, computed, wanted, self.request, selection)
             problems += write_problems
             self.warnings += warnings
@@ -261,19 +284,17 @@ class Run:
         is_incremental = "incremental" in (self.source_mode, self.cache.mode)
         if is_incremental and any(collect_removed(part.content.operations) for part in parts):
             raise FullReadRequiredError("the plan deletes objects")
-        if selection is not None:
-            self.details["selected"] = explain_selection(context, computed, selection, parts)
+        selected = [] if selection is None else explain_selection(context, computed, selection, parts)
         self.warnings += computed.warnings
         if computed.problems.needs_second_pass:
             self.warnings.append(_TEMPLATE_WARNING)
         self._write_sidecars(context.mapping)
         created_at = self.request.clock()  # The same for both plans, so that neither makes the other stale.
         _log_problems(problems)
-        first = self._write_plan(self.directory, header, parts[0], created_at, problems, computed.unchanged)
+        first = self._write_plan(self.directory, header, parts[0], created_at, problems, computed.unchanged, selected)
         first = replace(first, needs_second_pass=computed.problems.needs_second_pass)
         if len(parts) == 1:
             return first
-        self.details.pop("selected", None)  # Like the problems, they are reported once.
         held_directory = create_run_directory(self.directory.parent, created_at)
         held_header = header.model_copy(update={"source_snapshot": []})  # The snapshots stay with the first plan.
         return replace(first, held=self._write_plan(held_directory, held_header, parts[1], created_at))
@@ -286,8 +307,9 @@ class Run:
         created_at: datetime,
         findings: Sequence[Problem] = (),
         unchanged: Sequence[UnchangedLine] = (),
+        selected: Sequence[SelectedObject] = (),
     ) -> PlannedRun:
-        """Write one plan, and its ``run.json`` last."""
+        """Write one plan, and its ``run.json`` last. Only the first plan of a pass has the optional arguments."""
         operations = part.content.operations
         coverage: list[CoverageLine | UnchangedLine] = [*part.content.coverage, *unchanged]
         withdraws = group_by_run(part.withdraws)
@@ -302,7 +324,7 @@ class Run:
         )
         write_plan_table(directory)
         counts = count_by_action(coverage)
-        record = self.finish(directory, "planned", counts, findings)
+        record = self.finish(directory, "planned", counts, findings, selected)
         return PlannedRun(
             run_dir=directory,
             run_id=directory.name,
@@ -312,15 +334,15 @@ class Run:
             conflicts=Counter(conflict.status for line in part.content.coverage for conflict in line.conflicts),
             findings=tuple(findings),
             warnings=tuple(self.warnings),
-            filtered_rows=record.filtered_rows,
-            source_rows=record.source_rows,
+            filtered_rows=self.details.filtered_rows,
+            source_rows=self.details.source_rows,
             source_read=self.source_mode,
             source_read_detail=record.source_read,
             destination_read=self.cache.mode,
             full_read_due_at=self._find_expiry(),
             duplicate_of=part.duplicate_of,
             backlog=part.backlog,
-            selected=tuple(record.selected),
+            selected=tuple(selected),
         )
 
     def _find_expiry(self) -> datetime | None:

@@ -69,7 +69,8 @@ async def make_plan(
     environ = os.environ if environ is None else environ
     source_context = SourceContext(environ, config.schema_mapping, infrahub, credentials)
     with open_run(config.name, request) as run:
-        run.details.update(configuration=str(loaded.path), source_settings=dict(loaded.source_settings))
+        run.details.configuration = str(loaded.path)
+        run.details.source_settings = dict(loaded.source_settings)
         run.warnings += loaded.warnings
         full_resync_every = (config.incremental or IncrementalTable()).full_resync_every
         return await run.plan_incrementally(partial(_open_and_plan, run, loaded, source_context), full_resync_every)
@@ -85,7 +86,7 @@ async def _open_and_plan(run: Run, loaded: LoadedConfiguration, source_context: 
 
 async def _plan(run: Run, loaded: LoadedConfiguration, source: Source, environ: Mapping[str, str]) -> PlannedRun:
     config, request, options = loaded.config, run.request, run.request.options
-    run.details["source_location"] = get_location(source)
+    run.details.source_location = get_location(source)
     # A source may complete its settings from the environment, such as its address.
     settings = getattr(source, "effective_settings", None) or expand_variables(config.source.settings, environ)
     if options.prune_mode:
@@ -109,8 +110,8 @@ async def _plan(run: Run, loaded: LoadedConfiguration, source: Source, environ: 
         )
         if run.source_cache is not None:
             await run.reporter.run_in_thread(run.source_cache.save)
-        run.details["filtered_rows"] = {entry.label: extracted.filtered[entry.index] for entry in mapping.entries}
-        run.details["source_rows"] = extracted.rows
+        run.details.filtered_rows = {entry.label: extracted.filtered[entry.index] for entry in mapping.entries}
+        run.details.source_rows = extracted.rows
 
         context = replace(
             await _build_context(run, config, mapping, destination),

@@ -50,7 +50,7 @@ async def make_revert_plan(run: Run, stored: StoredRun, history: OwnershipHistor
     inverse = Inverse(changes, links, history, schema, nodes, list(templates.objects.values()))
     revert = _Revert(observed, inverse, created)
     computed = await revert.compute(run)
-    run.details["reverts"] = manifest.run_id
+    run.details.reverts = manifest.run_id
     return await run.save(
         revert.context,
         computed,

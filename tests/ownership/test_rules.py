@@ -73,6 +73,26 @@ def test_released_field_passes_to_source_that_agrees() -> None:
     assert (device.owners, device.orphan_of) == ({"note": "files"}, None)
 
 
+def test_value_stays_unwritten_when_it_passes_on_before_it_is_written() -> None:
+    device = build_device(netbox="core", cmdb="edge", files="edge")
+    device.set_claim("netbox", None, NO_PRECEDENCE)
+    device.set_claim("cmdb", None, NO_PRECEDENCE)
+    assert (device.owners, device.claims["files"].unwritten) == ({"note": "files"}, ["note"])
+
+
+def test_write_takes_over_only_the_fields_that_it_wrote() -> None:
+    device = build_device(netbox="core", cmdb="edge")
+    device.claim_write("cmdb", Claim(values={"serial": "1"}), ["serial"], Precedence(sources=["cmdb"]))
+    assert device.owners == {"note": "netbox", "serial": "cmdb"}
+
+
+def test_former_identity_follows_a_renamed_field() -> None:
+    device = build_device(netbox="core")
+    device.set_claim("netbox", Claim(identity={"name": "sw2"}), NO_PRECEDENCE)
+    device.rename_fields({"name": "hostname"})
+    assert device.former_identities == [{"hostname": "sw1"}]
+
+
 def test_object_becomes_orphan_of_its_last_claimant() -> None:
     device = build_device(netbox="core", cmdb="edge")
     device.set_claim("netbox", None, NO_PRECEDENCE)
