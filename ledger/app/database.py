@@ -21,7 +21,7 @@ _DISCONNECT_GRACE = 2.0
 
 
 async def read_schema_state(settings: Settings) -> SchemaState | None:
-    """Return the applied, missing and unknown migrations of an external server, or None if none is configured."""
+    """Return the applied and missing migrations of an external server, or None if none is configured."""
     dsn = settings.admin_dsn or settings.dsn
     return None if dsn is None else await get_schema_state(dsn.get_secret_value())
 

@@ -71,6 +71,10 @@ async def check_installation(context: Context, source: Source | None = None) -> 
             for finding in error.findings[:_MAX_FINDINGS]:
                 advice = format_sentence(finding.next_action)
                 yield CheckResult(subject=subject, status="failed", message=finding.message, next_action=advice)
+            if omitted := error.findings[_MAX_FINDINGS:]:
+                message = f"And {format_count(len(omitted), 'more problem')}."
+                advice = "Correct those above, and check again."
+                yield CheckResult(subject=subject, status="failed", message=message, next_action=advice)
 
 
 def _list_subjects(context: Context, source: Source | None) -> list[tuple[str, Results]]:

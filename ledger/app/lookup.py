@@ -7,7 +7,7 @@ from collections.abc import Collection
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from ledger.core.binding import normalise_url
+from ledger.core.binding import DEFAULT_BRANCH, DestinationBinding, normalise_url
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, NotFoundError, UsageError
 from ledger.core.text import escape_text, with_close_match
 from ledger.plan.files import MANIFEST_FILE, PLAN_DIRECTORY, require_run_id, unreadable_error
@@ -111,12 +111,16 @@ def find_plan_origin(root: Path, run: str) -> PlanOrigin:
         return PlanOrigin()
 
 
-def format_plan_command(origin: PlanOrigin) -> str:
-    """Return the shell command that plans from the same origin again, with secret settings masked."""
-    only = [f"--only={escape_text(term)}" for term in origin.only]
+def format_plan_command(origin: PlanOrigin, binding: DestinationBinding | None) -> str:
+    """Return the shell command that plans the same origin for the same destination, with secret settings masked."""
+    scope = [f"--only={escape_text(term)}" for term in origin.only]
+    if binding is not None and binding.branch != DEFAULT_BRANCH:
+        scope += ["--branch", escape_text(binding.branch)]
     if origin.document:
-        arguments = ["apply-ledger", "plan", "--document", origin.document, "--name", origin.source, *only]
-        return escape_text(shlex.join(arguments))
+        arguments = ["apply-ledger", "plan", "--document", origin.document, "--name", origin.source]
+        if binding is not None:  # Unlike a configuration, a document does not name its server.
+            arguments += ["--url", binding.url]
+        return escape_text(shlex.join([*arguments, *scope]))
     if origin.reverts:
         return shlex.join(["apply-ledger", "revert", escape_text(origin.reverts)])
     arguments = ["apply-ledger", "plan", "--config-file", escape_text(origin.configuration or "FILE")]
@@ -124,12 +128,16 @@ def format_plan_command(origin: PlanOrigin) -> str:
         arguments += ["--source-setting", f"{name}={value}"]
     if origin.prune:
         arguments.append("--prune-adopted" if origin.prune == "adopted" else "--prune")
-    return shlex.join([*arguments, *only])
+    return shlex.join([*arguments, *scope])
 
 
 def get_replan_command(root: Path, run: str) -> str:
     """Return the shell command that plans a run again, with a placeholder if this host does not have its files."""
-    return format_plan_command(find_plan_origin(root, run))
+    try:
+        binding = read_manifest(find_run_directory(root, run)).destination_binding
+    except (ApplyLedgerError, OSError):
+        binding = None
+    return format_plan_command(find_plan_origin(root, run), binding)
 
 
 async def find_run_binding(ledger: Ledger, run_id: str) -> BindingRow:

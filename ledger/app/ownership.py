@@ -14,7 +14,7 @@ from ledger.app.submit import validate_reason
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import UnavailableError, UsageError
 from ledger.core.text import with_close_match
-from ledger.events.catalog import OwnershipTransferred, new_event
+from ledger.events.catalog import OwnershipTransferred, Precedence, new_event
 from ledger.ownership import Ownership
 from ledger.store.errors import StoreError
 from ledger.store.ledger import Ledger
@@ -29,7 +29,8 @@ async def read_ownership(
 ) -> Ownership:
     """Return the current ownership of a destination's objects, with the precedence that its writer will use.
 
-    That is the precedence in the settings, or else the recorded one.
+    That is the precedence in the settings. If they have none, it is the recorded one, unless this process will be the
+    writer and remove it. The result then has no precedence, and the user is warned.
 
     Args:
         context: The installation.
@@ -52,17 +53,22 @@ async def read_ownership(
         return Ownership({}, declared, 0)
     if declared.source_names:
         return replace(ownership, precedence=declared)
-    if not ownership.precedence.source_names or not apply_here or ledger.is_committer:
-        return ownership
-    # A writer records the precedence of its [[destination]], even an empty one. Without that entry, it records none.
-    is_served = row is not None and await ledger.is_served(row)
-    if context.settings.restricts_destinations and not is_served:
+    if ownership.precedence.source_names and apply_here and await _will_record_precedence(context, row):
         context.reporter.warning(
             "These settings have no precedence, so applying this plan removes the recorded one. "
             "To keep it, use the apply-ledger.toml that has [destination.precedence]."
         )
-        return replace(ownership, precedence=declared)
+        return replace(ownership, precedence=Precedence())
     return ownership
+
+
+async def _will_record_precedence(context: Context, row: BindingRow | None) -> bool:
+    """Return whether applying a plan here replaces the recorded precedence by that of the settings, even by none."""
+    if not context.settings.restricts_destinations:  # There is no [[destination]], and only that sets a policy.
+        return False
+    ledger = await context.get_ledger()
+    has_other_writer = ledger.is_committer or (row is not None and await ledger.is_served(row))
+    return not has_other_writer
 
 
 def warn_about_misspelt_source(context: Context, source: str, ownership: Ownership) -> None:

@@ -132,7 +132,7 @@ class Review:
     @property
     def replan_command(self) -> str:
         """The shell command that plans from the same origin again."""
-        return format_plan_command(self.origin)
+        return format_plan_command(self.origin, self.plan.manifest.destination_binding)
 
 
 async def review_plan(context: Context, run: str) -> Review:

@@ -31,7 +31,7 @@ class WaitOptions:
     Prefer these to cancelling the task, which leaves the outcome of the operation in flight unknown.
 
     Attributes:
-        timeout: Seconds after which the wait ends with ``UnavailableError``. The run stays open.
+        timeout: Seconds after which the wait ends with ``UnavailableError``. The run stays open. This sets ``detach``.
         stop: Stops the run after the operation in flight if this process is the writer. Otherwise ends the wait.
         detach: Ends the wait after the operation in flight and leaves the run open.
         may_write: False only follows the run, even if no other process writes it.

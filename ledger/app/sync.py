@@ -131,7 +131,8 @@ class Pass:
 
     Attributes:
         committer: The context in whose name plans are committed.
-        may_commit: Is asked just before each commit. If it says no, the pass ends as ``declined``.
+        may_commit: Is asked just before each commit. If it says no, the pass ends as ``declined``. Only the scheduler
+            sets it, so it also marks a pass as scheduled.
     """
 
     context: Context

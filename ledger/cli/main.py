@@ -245,6 +245,7 @@ class BestEffortOutput(io.RawIOBase):
 
 def _prepare_streams() -> None:
     """Replace closed streams with /dev/null, and escape characters that the encoding cannot represent."""
+    sys.stdin = sys.stdin or open(os.devnull, encoding="utf-8")  # noqa: SIM115 - open until the process ends
     sys.stdout = sys.stdout or open(os.devnull, "w", encoding="utf-8")  # noqa: SIM115 - open until the process ends
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(errors="backslashreplace")

@@ -10,8 +10,11 @@ from typing import Any
 
 import pytest
 
+from ledger.app.lookup import format_plan_command
+from ledger.core.binding import DestinationBinding
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.manifest import plan_checksum
+from ledger.review.context import PlanOrigin
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.cli import (
     PLAN,
@@ -141,7 +144,14 @@ def test_manual_edit_exits_6_unless_freshness_is_turned_off(cli: CommandLine) ->
     refusal = cli.expect(6, "apply", *reviewed(planned))
     assert '"by hand"' in refusal
     assert "next: apply-ledger plan --config-file" in refusal
+    assert f"config.yml --branch {cli.branch} " in refusal
     assert cli.read(0, "resume", planned["run"], "--freshness", "none")["applied"] == 1
+
+
+def test_suggested_plan_of_a_document_has_its_destination() -> None:
+    binding = DestinationBinding(url="https://lab.example.com", branch="work")
+    command = format_plan_command(PlanOrigin(document="sites", source="sites"), binding)
+    assert command.endswith("--name sites --url https://lab.example.com --branch work")
 
 
 def test_timeout_exits_8_and_leaves_the_run_open(cli: CommandLine, planned: dict[str, Any]) -> None:

@@ -56,6 +56,12 @@ def test_healthy_installation_passes(cli: CommandLine, monkeypatch: pytest.Monke
     assert cli.mutations() == 0
 
 
+def test_problems_after_the_tenth_are_counted(cli: CommandLine) -> None:
+    unknown_fields = "".join(f"      - {{name: field{number}, mapping: name}}\n" for number in range(12))
+    (cli.folder / "config.yml").write_text(CONFIGURATION + unknown_fields, encoding="utf-8")
+    assert "Sync: And 2 more problems." in find_problems(cli, 1, *CHECK_SYNC)
+
+
 def test_missing_ledger_passes_and_is_not_created(cli: CommandLine) -> None:
     assert "There is none yet" in cli.expect(0, "doctor", APPLY_LEDGER_DATA_DIR=str(cli.folder / "nowhere"))
     assert not (cli.folder / "nowhere").exists()

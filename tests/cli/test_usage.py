@@ -137,6 +137,13 @@ def test_broken_stdout_gives_no_traceback(redirection: str, code: int) -> None:
     assert (result.returncode, "Traceback" in result.stderr) == (code, False)
 
 
+@pytest.mark.slow
+def test_closed_stdin_counts_as_no_terminal() -> None:
+    command = f"{shlex.join(PROGRAM)} sync --config-file config.yml <&-"
+    result = subprocess.run(command, shell=True, capture_output=True, text=True, check=False)
+    assert (result.returncode, "no terminal" in result.stderr) == (ExitCode.USAGE, True)
+
+
 def test_closed_pipe_is_not_success() -> None:
     reader, writer = os.pipe()
     os.close(reader)
