@@ -41,6 +41,15 @@ def _finalize(_context: object, value: Any) -> Any:
     return list(value) if isinstance(value, Iterator) else value  # Filters such as ``map`` are lazy.
 
 
+def _require_defined(value: Any) -> None:
+    """Raise for a missing value, also inside a list or a mapping. Jinja raises only once such a value is used."""
+    if isinstance(value, Undefined):
+        value._fail_with_undefined_error()
+    elif isinstance(value, list | tuple | dict):
+        for item in value.values() if isinstance(value, dict) else value:
+            _require_defined(item)
+
+
 class _SandboxedNativeEnvironment(ImmutableSandboxedEnvironment, NativeEnvironment):
     """A sandboxed environment that returns Python values instead of strings."""
 
@@ -81,8 +90,7 @@ class CompiledTransform:
         """
         try:
             result = _join_output(self._template.generate(row))
-            if isinstance(result, Undefined):
-                result._fail_with_undefined_error()
+            _require_defined(result)
         except Exception as exc:  # A user's expression can raise anything.
             raise InvalidRowError(
                 f"The transform of {self.field!r} failed: {exc}.",
@@ -126,7 +134,7 @@ def find_transform_paths(transform: TransformTable) -> set[tuple[str, ...]] | No
             return None
     tree = environment.parse(transform.expression)
     methods = [call.node for call in tree.find_all(nodes.Call)]  # In ``name.lower()``, only ``name`` is a path.
-    lookups = tree.find_all((nodes.Name, nodes.Getattr, nodes.Getitem))
+    lookups = tree.find_all((nodes.Name, nodes.Getattr, nodes.Getitem, nodes.Filter))
     paths = {_get_path(node) for node in lookups if node not in methods}
     return paths - {()}
 
@@ -139,6 +147,13 @@ def _get_path(node: nodes.Node) -> tuple[str, ...]:
         case nodes.Getattr(node=parent, attr=key) | nodes.Getitem(node=parent, arg=nodes.Const(value=str(key))):
             path = _get_path(parent)
             return (*path, key) if path else ()
+        case nodes.Filter(
+            name="map" | "join",
+            node=nodes.Expr() as items,
+            kwargs=[nodes.Keyword(key="attribute", value=nodes.Const(value=str(attribute))), *_],
+        ):
+            path = _get_path(items)  # ``tags | map(attribute='name')`` reads ``tags.name``.
+            return (*path, *attribute.split(".")) if path else ()
         case _:
             return ()
 

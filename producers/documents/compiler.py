@@ -33,7 +33,10 @@ from producers.planner.extract.mapping import NAMESPACE_FIELD, has_namespace
 
 
 class _CompileError(Exception):
-    """A problem whose location is added when it is reported, unless it ``may_follow`` from one that already is."""
+    """A problem whose location is added when it is reported.
+
+    One that ``may_follow`` from an earlier problem is reported only if there is no other so far.
+    """
 
     def __init__(
         self,

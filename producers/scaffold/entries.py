@@ -89,7 +89,10 @@ def _complete_entry(entry: Entry, attributes: AttributeMapper, links: LinkMapper
 
 
 def _fill_mandatory(entry: Entry, attribute: Attribute, attributes: AttributeMapper, *, is_key: bool) -> None:
-    """Give a mandatory attribute a value in every row, or leave out the rows that have none."""
+    """Give a mandatory attribute a value in every row, or leave out the rows that have none.
+
+    A key never gets a stand-in, because the rows that share it would be taken for one object.
+    """
     field = entry.fields.get(attribute.name)
     is_text = attribute.kind in ("Text", "TextArea") and not attribute.enum
     if field is None and is_text and (is_key or stem(attribute.name) in find_synonyms("slug")):

@@ -488,7 +488,11 @@ class LinkMapper:
         return None
 
     def _derive(self, origin: Entry, kind: Kind, name: Field, comment: str, *, depth: int = 0) -> list[Entry]:
-        """Return the entries that make objects of which only a name is known. The one for ``kind`` is the last."""
+        """Return the entries that make objects of which only a name is known. The one for ``kind`` is the last.
+
+        Of ``name``, only the value or the constant counts. It fills the key and every mandatory attribute. There are no
+        entries if the kind needs more than that and placeholders for its peers.
+        """
         key = next(iter(get_candidate_keys(kind)), ())
         mandatory = [item for item in kind.attributes.values() if not item.optional and not item.read_only]
         is_named = len(key) == 1 and key[0].relationship is None

@@ -18,7 +18,6 @@ from producers.sources.object_types import is_same_type, parse_url_type
 
 _LINK_TYPES = ("object", "multiobject")
 _LIST_TYPES = ("multiobject", "multiselect", "multi-select")
-_SELECTION_TYPES = ("select",)
 
 
 # Tables and their columns
@@ -28,7 +27,7 @@ class Inventory:
     """A source whose endpoints are read at most once, and only when they are needed. Methods block.
 
     Attributes:
-        counts: The number of objects in each endpoint that the source lists.
+        counts: The number of objects in each endpoint that the source lists, or 0 if the source cannot tell.
         unreadable: The error for each endpoint that could not be read, usually for lack of a permission.
     """
 
@@ -51,14 +50,18 @@ class Inventory:
                 )
         for endpoint in filter(catalog.is_inventory, self._endpoints):
             try:
-                self.counts[endpoint] = source.count(endpoint) or 0
+                count = source.count(endpoint)
             except SourceUnreadableError as error:
                 self.unreadable[endpoint] = error.message
+                continue
+            self.counts[endpoint] = count or 0
+            if count == 0:
+                self._rows[endpoint] = []  # There is nothing to read.
 
     def read(self, endpoint: str) -> Sequence[Row]:
         """Return all rows of an endpoint."""
         if endpoint not in self._rows:
-            self._rows[endpoint] = [] if self.counts.get(endpoint) == 0 else list(self._source.rows(endpoint))
+            self._rows[endpoint] = list(self._source.rows(endpoint))
         return self._rows[endpoint]
 
     def read_if_possible(self, endpoint: str) -> Sequence[Row]:
@@ -179,7 +182,7 @@ def _read_custom_fields(inventory: Inventory, endpoint: str, samples: Row) -> It
         if not any(is_same_type(object_type, endpoint) for object_type in object_types):
             continue
         name, custom_type = _get_custom_name(definition), definition["type"]["value"]
-        is_selection = custom_type in _SELECTION_TYPES
+        is_selection = custom_type == "select"
         peer_type = definition.get("related_object_type") if custom_type in _LINK_TYPES else None
         yield Column(
             name=name,

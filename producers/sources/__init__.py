@@ -173,6 +173,11 @@ class _PluginSource:
                     raise TypeError(f"a row must be a mapping, not {type(row).__name__}")
                 yield row
 
+    def list_endpoints(self) -> list[str]:
+        with self._guard("list its endpoints"):
+            list_endpoints = getattr(self._source, "list_endpoints", None)
+            return list(list_endpoints()) if list_endpoints else []
+
     def read_revision(self, endpoints: Sequence[str]) -> str | None:
         with self._guard("read its revision"):
             return read_source_revision(self._source, endpoints)

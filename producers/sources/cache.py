@@ -64,7 +64,7 @@ class CachingSource:
         self.expiry: datetime | None = None
         self._source = source
         self._policy = policy
-        self._current: _Cache | None = None  # What this read sees. None if no cache is kept.
+        self._current: _Cache | None = None  # What this read sees. None if no cache is kept, and after save().
         self._previous_rows: dict[str, dict[str, str]] = {}
         self._changes: Changes = {}
         self._counts: dict[str, int | None] = {}

@@ -114,7 +114,7 @@ class SourceContext:
     def find_names(self, endpoint: str) -> set[str]:
         """Return every word that may name a field of an endpoint's rows or of their peers, except custom fields.
 
-        Unlike the paths, this includes the ``name`` in ``tags | map(attribute='name')``.
+        Unlike the paths, this includes the ``name`` in ``tags | selectattr('name')``, or in a loop over ``tags``.
         """
         texts = []
         for entry in self.entries:

@@ -234,8 +234,14 @@ def _build_row(header: Sequence[str], cells: Sequence[str]) -> dict[str, Any]:
         for parent in parents:
             target = target.setdefault(parent, {})
         target[key] = cell
-    # A nested object whose cells are all empty is itself an empty cell.
-    for name, value in row.items():
-        if isinstance(value, dict) and not any(value.values()):
-            row[name] = ""
+    _collapse_empty_objects(row)
     return row
+
+
+def _collapse_empty_objects(row: dict[str, Any]) -> None:
+    """Replace each nested object whose cells are all empty with an empty cell."""
+    for name, value in row.items():
+        if isinstance(value, dict):
+            _collapse_empty_objects(value)
+            if not any(value.values()):
+                row[name] = ""

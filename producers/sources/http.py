@@ -27,6 +27,7 @@ PAGING_SETTINGS = (
     "total_path",
     "paged",
 )
+"""The settings that change how the rows are fetched, but not which rows an endpoint has."""
 
 _TRANSIENT_STATUSES = frozenset({408, 429, 500, 502, 503, 504})
 _MAX_RETRY_WAIT = 60
@@ -124,7 +125,7 @@ class RestClient:
         Raises:
             SourceUnreadableError: The request failed.
         """
-        url = httpx.URL(f"{self.base_url}/{path}", params=self.get_configured_params(path).merge(params))
+        query = self.get_configured_params(path).merge(params)
         retrying = Retrying(
             retry=retry_if_exception(_is_transient),
             stop=stop_after_attempt(self._settings.attempts),
@@ -132,7 +133,10 @@ class RestClient:
             reraise=True,
         )
         try:
-            return retrying(self._send, url)
+            return retrying(self._send, httpx.URL(f"{self.base_url}/{path}", params=query))
+        except httpx.InvalidURL:
+            reason = "the address is too long, or has a control character such as a line break"
+            advice = "check the endpoint in the mapping"
         except httpx.HTTPStatusError as exc:
             reason, advice = self._explain_status(exc.response)
         except httpx.TimeoutException:

@@ -56,6 +56,20 @@ def test_failing_expression_raises_row_error(expression: str) -> None:
     assert "transform of 'b'" in caught.value.message
 
 
+@pytest.mark.parametrize("expression", ["{{ tags | map(attribute='nmae') }}", "{{ [{'id': nmae}] }}"])
+def test_missing_value_inside_a_result_is_named(expression: str) -> None:
+    with pytest.raises(InvalidRowError, match="nmae"):
+        _transform({"tags": [{"name": "core"}]}, ("b", expression))
+
+
+@pytest.mark.parametrize(
+    "expression", ["{{ tags | map(attribute='name') }}", "{{ tags | join(',', attribute='name') }}"]
+)
+def test_attribute_of_a_list_of_peers_is_read(expression: str) -> None:
+    paths = transforms.find_transform_paths(TransformTable(field="b", expression=expression))
+    assert paths == {("tags",), ("tags", "name")}
+
+
 @pytest.mark.parametrize(
     "expression",
     [

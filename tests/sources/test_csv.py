@@ -85,3 +85,9 @@ def test_malformed_file_is_refused(tmp_path: Path, content: bytes, message: str)
     (tmp_path / "rows.csv").write_bytes(content)
     with pytest.raises(SourceUnreadableError, match=message):
         CsvSource(settings={"directory": "."}, base_directory=tmp_path).count("rows")
+
+
+def test_empty_nested_object_is_an_empty_cell_at_any_depth(tmp_path: Path) -> None:
+    (tmp_path / "hosts.csv").write_text("name,rack.name,rack.site.id\nsw1,r1,\nsw2,,\n")
+    rows = CsvSource(settings={"directory": "."}, base_directory=tmp_path).rows("hosts")
+    assert [row["rack"] for row in rows] == [{"name": "r1", "site": ""}, ""]

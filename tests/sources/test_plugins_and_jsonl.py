@@ -12,6 +12,8 @@ import pytest
 from ledger.core.errors import ConfigurationError
 from producers import sources
 from producers.errors import PlanningError, SourceUnreadableError
+from producers.scaffold.catalog import Catalog
+from producers.scaffold.tables import Inventory
 from producers.sources import ENTRY_POINT_GROUP, get_location, open_source
 from producers.sources.files import JsonLinesSource
 from tests.support.fakes.memory_source import MemorySource
@@ -51,6 +53,10 @@ class FailingSource:
         self._fail_at("read")
         yield "text"
 
+    def list_endpoints(self) -> list[str]:
+        self._fail_at("list")
+        return []
+
 
 @pytest.mark.rules("G12")
 @pytest.mark.parametrize(
@@ -58,6 +64,7 @@ class FailingSource:
     [
         ("load", "failed to load: ModuleNotFoundError"),
         ("start", "failed to start: KeyError: 'no access for ***'"),
+        ("list", "failed to list its endpoints: KeyError"),
         ("count", "failed to count the endpoint 'hosts': KeyError"),
         ("read", "failed to read the endpoint 'hosts': KeyError"),
         ("row", "a row must be a mapping, not str"),
@@ -68,6 +75,7 @@ def test_exception_in_plugin_names_the_source(monkeypatch: pytest.MonkeyPatch, s
 
     def read() -> None:
         source = open_source("cmdb", settings={"stage": stage, "token": "canary"}, base_directory=Path())
+        Inventory(source, Catalog())
         source.count("hosts")
         list(source.rows("hosts"))
 
@@ -187,3 +195,9 @@ def test_jsonl_source_reports_location(tmp_path: Path) -> None:
     (tmp_path / "day0").mkdir()
     source = open_source("jsonl", settings={"directory": "day0"}, base_directory=tmp_path)
     assert get_location(source) == str(tmp_path / "day0")
+
+
+def test_report_reads_an_endpoint_that_cannot_be_counted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    source = _make_source(tmp_path, hosts=b'{"name": "sw1"}\n')
+    monkeypatch.setattr(source, "count", lambda endpoint: None)
+    assert Inventory(source, Catalog()).read("hosts") == [{"name": "sw1"}]

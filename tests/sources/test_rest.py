@@ -211,3 +211,8 @@ def test_untrusted_server_gets_no_request(host: str, ca_file: str | None, advice
     with serve_recording("netbox", tls=True) as server, pytest.raises(SourceUnreadableError, match=advice):
         list(read(server, "netbox", url=server.url.replace("127.0.0.1", host), verify_ssl=True, ca_file=ca_file))
     assert server.requests == []
+
+
+def test_endpoint_with_a_line_break_is_reported(server: RestServer) -> None:
+    with pytest.raises(SourceUnreadableError, match="line break"):
+        list(read(server, "netbox", {"name": "InfraInterface", "mapping": f"{ENDPOINT}\n"}))
