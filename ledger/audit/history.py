@@ -16,6 +16,7 @@ from pydantic import Field
 from ledger.audit.state import get_state, list_outcomes_by_name
 from ledger.core.models import Position, View
 from ledger.ownership import ObjectOwnership
+from ledger.plan.claims import rename_keys
 from ledger.plan.records import asserted_fields, observed_values
 from ledger.store.history import END_OF_LOG, Action, FieldWrite, Node, Outcome, OutcomeRow, RecordedMerge
 from ledger.store.ledger import Ledger
@@ -155,13 +156,22 @@ async def get_blame(ledger: Ledger, node: Node, *, at: int | None = None) -> Bla
     current_names = field_history.get_former_names(node.kind)  # By former name. None for a removed field.
     writes = sorted(state.writes.values(), key=lambda write: write.order)
     last_writes = {current_names.get(write.field) or write.field: write for write in writes}
+    doubts_by_field: dict[str, list[HistoryEntry]] = defaultdict(list)
+    for write in reversed(state.in_doubt):
+        name = current_names.get(write.field) or write.field
+        if name in last_writes and last_writes[name].order > write.order:
+            continue  # It has been overwritten under the field's new name.
+        entry = entries[write.order]
+        if name != write.field:  # Readers look up the doubtful value under the name of the blamed field.
+            entry = entry.model_copy(update={"changes": rename_keys(entry.changes, {write.field: name})})
+        doubts_by_field[name].append(entry)
 
     inherited = await _find_inherited_fields(ledger, node, at)
 
     fields = []
-    for name in sorted({*last_writes, *inherited, *ownership.owners, *(write.field for write in state.in_doubt)}):
+    for name in sorted({*last_writes, *inherited, *ownership.owners, *doubts_by_field}):
         last = last_writes.get(name)
-        doubts = [entries[write.order] for write in reversed(state.in_doubt) if write.field == name]
+        doubts = doubts_by_field[name]
         if last is None and name in inherited:
             fields.append(inherited[name].model_copy(update={"owner": ownership.owners.get(name), "in_doubt": doubts}))
             continue

@@ -296,7 +296,7 @@ class _LogVerifier:
         self._load_plan = load_plan
         self._is_delivered = is_delivered
         self._keys = keys
-        self._hashes: dict[int, bytes] = {}
+        self._hashes: dict[int, bytes] = {}  # The stored hash of each event, by position.
         self._epoch = 0
         self._policy = PolicyChanged(precedence=Precedence())
         self._open_runs: dict[str, _RunEvents] = {}

@@ -81,7 +81,10 @@ def rename_keys(values: Mapping[str, Any], names: Mapping[str, str]) -> dict[str
 
 
 def merge_claims(*, base: Claim, preferred: Claim, other: Claim) -> Claim:
-    """Combine the changes that two claims have made to ``base``. If both changed a field, ``preferred`` wins."""
+    """Combine the changes that two claims have made to ``base``. If both changed a field, ``preferred`` wins.
+
+    The result has no ``unwritten`` fields, because it may go into a plan, and only the ledger sets those.
+    """
     values = _merge_fields(base.values, preferred.values, other.values)
     identity = preferred.identity
     # An object stays mapped while it has values.

@@ -7,8 +7,8 @@ Key parts are compared as Infrahub compares them:
 
 * Attributes are compared by the canonical bytes of their normal form.
 * Relationships are compared by the peer's kind and identity.
-* Null counts as a value. An attribute that a create omits has its default, or null.
-* A rule is skipped for an object if any of its parts is unknown.
+* A null attribute counts as a value. An attribute that a create omits has its default, or null.
+* A rule is skipped for an object if any of its parts is unknown, or is a relationship without a peer.
 """
 
 from __future__ import annotations

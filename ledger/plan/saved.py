@@ -263,19 +263,23 @@ def read_saved_plan(run_dir: Path) -> SavedPlan:
     artifact = load_plan_artifact(run_dir)
     failures = verify_plan(artifact=artifact.raw, run_id=run_dir.absolute().name, config_version=None)
     problems = [failure.to_finding() for failure in failures] + check_contents(artifact)
-    coverage, claims = None, None
-    with suppress(InvalidPlanError):  # It is among the problems.
-        coverage = artifact.coverage
-    with suppress(InvalidPlanError):
-        claims = artifact.claims
-    return SavedPlan(run_dir=run_dir, artifact=artifact, coverage=coverage, problems=tuple(problems), claims=claims)
+    return _build_saved_plan(artifact, problems)
 
 
 def verify_stored_plan(artifact: PlanArtifact) -> SavedPlan:
     """Verify the ledger's copy of a plan for review."""
     raw = artifact.raw
     problems = check_stored_plan(raw.manifest_bytes, artifact.lines, raw.iter_coverage(), raw.claims_lines or ())
-    return SavedPlan(raw.run_dir, artifact, artifact.coverage, tuple(problems), artifact.claims)
+    return _build_saved_plan(artifact, problems)
+
+
+def _build_saved_plan(artifact: PlanArtifact, problems: Sequence[Finding]) -> SavedPlan:
+    coverage, claims = None, None
+    with suppress(InvalidPlanError):  # The damage is among the problems.
+        coverage = artifact.coverage
+    with suppress(InvalidPlanError):
+        claims = artifact.claims
+    return SavedPlan(artifact.raw.run_dir, artifact, coverage, tuple(problems), claims)
 
 
 def format_counts(counts: Mapping[str, int]) -> str:

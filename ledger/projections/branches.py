@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from ledger.ownership import ObjectOwnership
+from ledger.plan.canonical import same_bytes
 from ledger.plan.claims import Claim, merge_claims
 from ledger.store.database import Session
 
@@ -77,4 +78,9 @@ class MergeReplay:
         if on_default is None or after is None:
             # One side has released the object and the other has changed it. The source's next pass settles that.
             return on_default
-        return merge_claims(base=before or Claim(), preferred=after, other=on_default)
+        base = before or Claim()
+        merged = merge_claims(base=base, preferred=after, other=on_default)
+        # The branch's run could not write a value that the source has inherited on the default branch since the fork.
+        inherited = [name for name in on_default.unwritten if name not in base.unwritten]
+        unwritten = [name for name in inherited if same_bytes(merged.get(name), on_default.get(name))]
+        return merged.model_copy(update={"unwritten": unwritten})

@@ -186,8 +186,8 @@ class _RunEnd:
         claimed: set[str] = set()
         history = await read_field_history(self._tx.session, self._tx.binding_id, self._position)
         async for changes in iter_claim_changes(self._tx, self._run.checksum):
-            due: dict[str, ClaimChange] = {}  # Both are by node id.
-            names: dict[str, Name] = {}
+            due: dict[str, ClaimChange] = {}  # By node id.
+            names: dict[str, Name] = {}  # By node id.
             for change in changes:
                 node_id = self._run.get_node_id(change.node)
                 if node_id is None or not self._run.is_due(change):

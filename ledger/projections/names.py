@@ -66,7 +66,7 @@ class NodeIndex:
 
     def __init__(self, tx: Transaction) -> None:
         self._tx = tx
-        self._holders: dict[bytes, str] = {}
+        self._holders: dict[bytes, str] = {}  # The existing node that last had each name, by object key.
         self._nodes: dict[str, _NodeRow] = {}
         self._changed_nodes: dict[str, _NodeRow] = {}
         self._changed_names: dict[tuple[str, bytes], _NameRow] = {}

@@ -274,6 +274,11 @@ class Run(View):
         return self.commit.policy if self.commit else Policy()
 
     @property
+    def outcome_binding_id(self) -> int:
+        """The binding whose log has the outcomes: that of the proposal's branch, or else the run's own."""
+        return self.branch_binding_id or self.binding_id
+
+    @property
     def queued_commands(self) -> list[OpenCommand]:
         """The open commands that no writer has started."""
         return [command for command in self.open_commands if command.kind == "stop" or not self.running]
@@ -445,9 +450,13 @@ class Run(View):
 
     def redact(self) -> Self:
         """Return a copy without the text of the failure, which may quote the destination."""
-        if self.failure is None:
-            return self
-        return self.model_copy(update={"failure": Failure(error=self.failure.error, remedy=self.failure.remedy)})
+        redacted: dict[str, Any] = {}
+        if self.failure is not None:
+            redacted["failure"] = Failure(error=self.failure.error, remedy=self.failure.remedy)
+        if self.ending is not None and self.ending.kind == "delivery.failed":  # Its body repeats the failure.
+            body = dict.fromkeys(self.ending.body) | {name: self.ending.body[name] for name in ("error", "remedy")}
+            redacted["ending"] = self.ending.model_copy(update={"body": body})
+        return self.model_copy(update=redacted)
 
     # Speed
 

@@ -108,10 +108,8 @@ _ERRORS: Mapping[str, tuple[type[StoreError], str]] = {
     "LG011": (IntegrityError, "find out who attempted the change"),  # a change to an append-only table
     "LG012": (CommandRefusedError, "let the first commit finish, or commit a new plan"),  # the commit has other fields
     "LG013": (CommandRefusedError, "create and commit a new plan"),  # the run has another plan
-    "LG014": (
-        CommandRefusedError,
-        "stop the run, then resume it with the new policy",
-    ),  # the open run has another policy
+    # the open run has another policy
+    "LG014": (CommandRefusedError, "stop the run, then resume it with the new policy"),
     "LG015": (CommandRefusedError, "commit the run, or list the runs with `apply-ledger runs`"),  # unknown run
     "LG016": (CommandRefusedError, "check its result with `apply-ledger runs show RUN`"),  # the run has ended
     "LG017": (
@@ -128,14 +126,10 @@ _ERRORS: Mapping[str, tuple[type[StoreError], str]] = {
         CommandRefusedError,
         "choose another name, or find the token with `apply-ledger token list` and revoke it",
     ),
-    "LG031": (
-        LedgerPermissionError,
-        "set APPLY_LEDGER_ADMIN_DSN for this command",
-    ),  # only the administrator creates approvers
-    "LG032": (
-        DecisionForbiddenError,
-        "check its role and state with `apply-ledger token list`",
-    ),  # not an active approver's token
+    # only the administrator creates approvers
+    "LG031": (LedgerPermissionError, "set APPLY_LEDGER_ADMIN_DSN for this command"),
+    # not an active approver's token
+    "LG032": (DecisionForbiddenError, "check its role and state with `apply-ledger token list`"),
     "LG033": (DecisionForbiddenError, "ask another approver"),  # the approver's own commit
     "LG034": (CommandRefusedError, "review the plan that is waiting now, if any; `apply-ledger syncs` links to it"),
     "LG035": (

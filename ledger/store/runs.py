@@ -29,6 +29,7 @@ from ledger.projections.run import (
     RunState,
 )
 from ledger.projections.run_fold import advance_runs, decode_run, encode_runs
+from ledger.store.history import END_OF_LOG
 from ledger.store.log import BindingRow
 from ledger.store.plans import PlanQueries
 from ledger.store.workers import LiveWorker, WorkerQueries
@@ -170,7 +171,7 @@ class RunQueries(Projector, PlanQueries, WorkerQueries):
         successful_outcome = filters.outcome if filters.outcome in ("applied", "skipped") else None
         rows = await self._session.fetch_all(
             "run_operations",
-            run.binding_id,
+            run.outcome_binding_id,
             run.run_id,
             bytes.fromhex(run.plan_checksum),
             after,
@@ -222,7 +223,8 @@ class RunQueries(Projector, PlanQueries, WorkerQueries):
         return recent
 
     async def _add_operation_ids(self, run: Run) -> Run:
-        rows = await self._session.fetch_all("succeeded_operation_ids", run.binding_id, run.run_id, run.position)
+        until = END_OF_LOG if run.branch_binding_id else run.position  # The position is not one of the branch's log.
+        rows = await self._session.fetch_all("succeeded_operation_ids", run.outcome_binding_id, run.run_id, until)
         applied = [row["operation_id"] for row in rows if row["kind"] == "operation.applied"]
         skipped = [row["operation_id"] for row in rows if row["kind"] == "operation.skipped"]
         return run.model_copy(update={"applied_operations": applied, "skipped_delete_operations": skipped})

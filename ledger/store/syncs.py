@@ -185,8 +185,8 @@ class SyncQueries(RunQueries, ProposalQueries):
 
     async def release_pass(self, name: str, holder: str, *, repeat: bool) -> None:
         """End the lease of a pass. With ``repeat``, the pass is due again."""
-        # A lease that has expired but keeps its holder hands the pass to the next worker.
-        await self._session.fetch_value("renew_pass", name, holder, 0, repeat)
+        ttl, keep_holder = 0, repeat  # A lease that has expired but keeps its holder hands the pass to the next worker.
+        await self._session.fetch_value("renew_pass", name, holder, ttl, keep_holder)
 
     async def control_schedule(self, name: str, action: SyncAction, actor: str = "", reason: str = "") -> None:
         """Change a schedule. ``actor`` and ``reason`` are stored with a pause."""

@@ -22,8 +22,8 @@ from ledger.plan.coverage import Difference, summarise_coverage
 from ledger.plan.errors import PlanArtifactUnreadableError
 from ledger.plan.files import CLAIMS_FILE, COVERAGE_FILE, MANIFEST_FILE, OPERATIONS_FILE, split_lines
 from ledger.plan.manifest import plan_checksum
-from ledger.plan.read import RawPlanArtifact, read_raw_artifact
-from ledger.plan.saved import SavedPlan
+from ledger.plan.read import RawPlanArtifact, parse_artifact, read_raw_artifact
+from ledger.plan.saved import SavedPlan, verify_stored_plan
 from ledger.plan.validate import validate_operations
 from ledger.plan.verify import check_plan, check_stored_plan, verify_plan
 from ledger.review.document import build_review_document
@@ -232,6 +232,14 @@ def test_stored_plan_is_checked_against_its_manifest(intact: RawPlanArtifact, pa
 
     (finding,) = check_stored_plan(intact.manifest_bytes, *stored.values())
     assert finding.checked == f"the stored {part}"
+
+
+def test_review_of_a_stored_plan_reports_malformed_lines(intact: RawPlanArtifact) -> None:
+    damaged = RawPlanArtifact(intact.run_dir, {**intact.files, COVERAGE_FILE: b"{}\n", CLAIMS_FILE: b"{}\n"})
+
+    plan = verify_stored_plan(parse_artifact(damaged))
+
+    assert [problem.checked for problem in plan.problems] == ["the stored coverage lines", "the stored claims"]
 
 
 HOSTILE_VALUES: st.SearchStrategy[Any] = st.sampled_from(

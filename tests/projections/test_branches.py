@@ -8,10 +8,12 @@ from typing import Any
 
 import pytest
 
+from ledger.audit.history import get_blame
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import SchemaRecorded
 from ledger.plan.canonical import object_key
-from ledger.plan.claims import ClaimChange
+from ledger.plan.claims import Claim, ClaimChange
+from ledger.projections.branches import MergeReplay
 from tests.projections.tags import BLUE, RED, Tags, claim, delete_tags
 from tests.projections.test_ownership import transfer
 from tests.support.ledgers.audit_scenario import TAG, changed_tag, tag
@@ -182,3 +184,29 @@ async def test_field_that_a_branch_renamed_keeps_its_owner_after_the_merge(serve
     await server.close(server.one)
     await record_fields(server.main, {"color": "colour"}, first="colour")
     assert await read_values(server.main) == {BLUE: {"colour": "2"}, RED: {"colour": "1", "size": 1}}
+
+
+def test_merge_keeps_an_inherited_value_unwritten() -> None:
+    before, after = Claim(values={"color": "1", "size": 1}), Claim(values={"color": "1", "size": 2})
+    on_default = Claim(values=before.values, unwritten=["color"])
+
+    merged = MergeReplay(1, 1).change_claim(RED, "a", before=before, after=after, on_default=on_default)
+
+    assert merged == Claim(values=after.values, unwritten=["color"])
+
+
+async def test_write_in_doubt_follows_a_renamed_field(tags: Tags) -> None:
+    async def read_doubts() -> dict[str, list[Any]]:
+        await tags.ledger.update_projections(tags.binding_id)
+        [node] = await tags.ledger.list_nodes([tags.binding_id], [RED])
+        fields = [item for item in (await get_blame(tags.ledger, node)).fields if item.field != "name"]
+        return {item.field: [entry.changes[item.field].new for entry in item.in_doubt] for item in fields}
+
+    await record_fields(tags, {}, f1="color")
+    await create(tags, "a", "red", color="1")
+    await tags.run("a", changed_tag("red", color="2"), last="unknown", observed={"red": {"color": "1"}})
+    await record_fields(tags, {"color": "shade"}, f1="shade")
+    assert await read_doubts() == {"shade": ["2"]}
+
+    await tags.run("a", changed_tag("red", shade="3"), observed={"red": {"shade": "2"}})
+    assert await read_doubts() == {"shade": []}

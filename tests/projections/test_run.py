@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ledger.core.errors import TamperingError
-from ledger.events.catalog import PlanDecided, PlanSuperseded, StoredEvent
+from ledger.core.errors import Remedy, TamperingError
+from ledger.events.catalog import DeliveryFailed, PlanDecided, PlanSuperseded, StoredEvent
 from ledger.projections.run import Run, RunSummary
 from tests.support.ledgers.events import RUN, EventLog, operation_id
 from tests.support.ledgers.run_documents import fold_run, make_run
@@ -294,3 +294,17 @@ def test_fold_matches_model(history: tuple[list[StoredEvent], dict[str, Model]])
         assert run.may_have_partially_written == any("unknown" in model.results[n] for n in unresolved)
         assert (run.failure is not None) == bool(unresolved)
         assert fold_run([*events, *events], run_id) == run, "a repeated event has no effect"
+
+
+def test_redacted_run_does_not_quote_the_destination_after_a_failed_delivery() -> None:
+    log = EventLog()
+    log.commit(1)
+    failure = DeliveryFailed(
+        error="Invalid", message="quoted", next_action="quoted", remedy=Remedy.REPLAN, http_status=200, server_code=None
+    )
+    log.append("delivery.failed", failure)
+
+    run = _fold(log).redact()
+
+    assert run.error == "Invalid"
+    assert "quoted" not in run.model_dump_json()

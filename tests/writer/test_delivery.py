@@ -55,6 +55,15 @@ async def test_plan_is_applied_to_a_new_branch_and_proposed(lab: DeliveryLab) ->
         await lab.pipeline.resume(run.run_id)
 
 
+async def test_proposed_run_lists_the_operations_of_its_branch(lab: DeliveryLab) -> None:
+    outcome = await lab.propose(hosts(a="1"))
+    async with lab.pipeline.open_ledger() as ledger:
+        run = await ledger.get_run(lab.pipeline.binding_id, outcome.run_id, with_operation_ids=True)
+        assert run is not None
+        [operation] = await ledger.list_operations(run)
+    assert (operation.outcome, run.applied_operations) == ("applied", [operation.operation_id])
+
+
 async def test_destination_enforces_delivery_except_for_claims(lab: DeliveryLab) -> None:
     lab.pipeline.deliver = "proposed_change"
     lab.pipeline.add("LabHost", name="a", note="1")

@@ -148,7 +148,12 @@ async def show_operation(
     events = []
     if caller.can_read_events:
         events = await service.ledger.list_events(
-            binding_id, after=0, until=None, limit=MAX_ATTEMPTS, run_id=run_id, operation_id=operation.operation_id
+            run.outcome_binding_id,
+            after=0,
+            until=None,
+            limit=MAX_ATTEMPTS,
+            run_id=run_id,
+            operation_id=operation.operation_id,
         )
     return render(
         request,
