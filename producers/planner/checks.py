@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Container, Iterable, Mapping, Sequence
+from itertools import islice
 from typing import Any
 
 from ledger.core.errors import ApplyLedgerError
@@ -104,9 +105,10 @@ def check_rows(context: Context, rows: Sequence[Row], problems: Problems) -> Non
     for row in rows:
         groups[row.ref].append(row)
     duplicates = {ref: group for ref, group in groups.items() if len(group) > 1}
+    respelled = {ref: _list_respelled_identifiers(group) for ref, group in duplicates.items()}
     for row in rows:
         if row.ref in duplicates:
-            _report_duplicate(row, duplicates, problems)
+            _report_duplicate(row, duplicates, respelled[row.ref], problems)
         nodes = context.destination.find(row.ref)
         if len(nodes) > 1:
             ids = ", ".join(node.id for node in nodes)
@@ -117,7 +119,14 @@ def check_rows(context: Context, rows: Sequence[Row], problems: Problems) -> Non
             problems.add_error(row.record, error, "several matches")
 
 
-def _report_duplicate(row: Row, duplicates: Mapping[ObjectRef, Sequence[Row]], problems: Problems) -> None:
+def _list_respelled_identifiers(group: Sequence[Row]) -> list[str]:
+    """Return the identifiers that normalisation has changed in any of the rows that share an identity."""
+    return [name for name in group[0].ref.identity if any(name in row.record.original_values for row in group)]
+
+
+def _report_duplicate(
+    row: Row, duplicates: Mapping[ObjectRef, Sequence[Row]], respelled: Sequence[str], problems: Problems
+) -> None:
     # Two devices of one name have interfaces of equal identities. Only the devices need correcting.
     for name in row.ref.identity:
         for peer in row.peers.get(name, ()):
@@ -127,12 +136,11 @@ def _report_duplicate(row: Row, duplicates: Mapping[ObjectRef, Sequence[Row]], p
                 problems.skip(row.record, reason, because=parent.record)
                 return
     group = duplicates[row.ref]
-    # The identifiers that normalisation has changed in any of the rows, so that the source shows different values.
-    respelled = [name for name in row.ref.identity if any(name in other.record.original_values for other in group)]
-    others = [other for other in group if other is not row]
-    found = " and ".join(_describe_spelling(other, respelled) for other in others[:MAX_LISTED_ROWS])
-    if len(others) > MAX_LISTED_ROWS:
-        found += f" and {len(others) - MAX_LISTED_ROWS} more"
+    others = (other for other in group if other is not row)  # With wrong identifiers, there are thousands.
+    found = " and ".join(_describe_spelling(other, respelled) for other in islice(others, MAX_LISTED_ROWS))
+    unlisted = len(group) - 1 - MAX_LISTED_ROWS
+    if unlisted > 0:
+        found += f" and {unlisted} more"
     error = DestinationIdentityCollisionError(
         f"{row.label} has the same identity as another row.",
         checked=f"the identity of {_describe_spelling(row, respelled)}",
@@ -174,8 +182,8 @@ def check_collisions(
     if context.options.continue_on_error:  # Otherwise the skipped rows will be corrected, and then they do collide.
         drafts = [draft for draft in drafts if not problems.is_skipped(draft.record)]
     index = CollisionIndex(context.schema)
-    creates: dict[bytes, SourceRecord] = {}
-    updates: dict[str, Draft] = {}
+    creates: dict[bytes, SourceRecord] = {}  # By kind and identity.
+    updates: dict[str, Draft] = {}  # By node id.
     for draft in drafts:
         if draft.node is None:
             index.add_operation(draft.operation)

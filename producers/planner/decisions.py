@@ -8,6 +8,9 @@ The *wanted* plan has all that the source asks for now, before triage. Each earl
 1. The wanted plan *repeats* it. It stays held or rejected.
 2. The wanted plan lacks it, although this pass *could ask for* it. It is withdrawn.
 3. The wanted plan lacks it for another reason, such as an invalid row. It stays as it is.
+
+:class:`EarlierDecisions` tells these states apart for ``triage``. :func:`drop_rejected_values` runs earlier, as a stage
+of the pipeline, for the updates of which only a part was rejected.
 """
 
 from __future__ import annotations
@@ -74,11 +77,11 @@ class EarlierDecisions:
         self._wanted = wanted
         self._waiting = context.ledger.waiting
         self._waiting_claims = context.ledger.waiting_claims
-        # There are two sorts of rejection. Those in ``_rejected`` forbid a change. Those in ``_rebound`` concern
-        # reassigned row ids, and only tell the matcher to go by key (see ``renames``).
+        # There are two sorts of rejection. Those in ``_rejected`` forbid a change. Those in ``_rebindings`` say that a
+        # row id was reassigned, and only tell the matcher to go by key (see ``renames``).
         self._rejected = list_enforced_rejections(context.ledger.rejected)
         enforced = {(change.approval.run_id, change.target) for change in self._rejected}
-        self._rebound = [
+        self._rebindings = [
             change for change in context.ledger.rejected if (change.approval.run_id, change.target) not in enforced
         ]
 
@@ -92,26 +95,22 @@ class EarlierDecisions:
         return reasons
 
     def find_lasting_holds(self, current: Iterable[tuple[str, Hold]]) -> list[tuple[str, Hold]]:
-        """Return the earlier holds of the wanted changes with their targets, except those that an option releases.
+        """Return the earlier holds of the wanted changes with their targets, except those that an option waives.
 
         A hold among the ``current`` ones replaces an earlier hold of the same cause, whose numbers may be out of date.
         """
         renewed = {(target, hold.cause) for target, hold in current}
         options = self._context.options
-        released = set()
-        if options.prune_mode:
-            released.add("unconfirmed_delete")
-        if options.allow_rowcount_drop:
-            released.add("mass_delete")
+        is_waived = {"unconfirmed_delete": options.prune_mode, "mass_delete": options.allow_rowcount_drop}
         holds = []
         for earlier, wanted in self._iter_repeated([*self._waiting, *self._rejected]):
             target, hold = wanted.operation.target, earlier.hold
-            if hold is not None and hold.cause not in released and (target, hold.cause) not in renewed:
+            if hold is not None and not is_waived.get(hold.cause) and (target, hold.cause) not in renewed:
                 holds.append((target, hold))
         return holds
 
     def list_outdated(self, changes: Iterable[HeldChange]) -> list[HeldChange]:
-        """Return the changes that the source no longer asks for as they are. It may ask for more of an update."""
+        """Return the changes that the source no longer asks for in full. Asking for further fields outdates none."""
         outdated = []
         for earlier in changes:
             wanted = self._find_repeat(earlier)
@@ -151,28 +150,31 @@ class EarlierDecisions:
         return _keep_holds_on_record(ended, replaced)
 
     def _list_ended_rebindings(self, safe_targets: Set[str]) -> list[HeldChange]:
-        """Return the rejections of reassigned row ids that no longer protect a node.
+        """Return the rejections of reassigned row ids that are no longer needed.
 
-        It is not enough that this pass plans to replace a wrong id, because its run may fail.
+        One is needed while the wrong id is on record, and its node is about to change or another row has that id. A
+        plan to replace the id is not enough, because its run may fail. One also lasts while the change to its node is
+        held or left out.
         """
-        if not self._rebound:
+        if not self._rebindings:
             return []
         matches, wanted_targets = self._computed.matches, self._wanted.targets
         unsettled = set(wanted_targets)  # The nodes that are about to change, or to which another row's id leads.
         for row in matches.rows:
             tracked_ids = self._context.get_tracked_ids(row.record)
             unsettled.update(node_id for node_id in tracked_ids if matches.get_row(node_id) is not row)
-        protected = find_rebound_nodes(self._context) & unsettled
-        kept = protected | (wanted_targets - safe_targets)
-        return [change for change in self._rebound if change.target not in kept and self._could_ask_for(change)]
+        at_risk = find_rebound_nodes(self._context) & unsettled
+        needed = at_risk | (wanted_targets - safe_targets)
+        return [change for change in self._rebindings if change.target not in needed and self._could_ask_for(change)]
 
     def _find_duplicate(self, held: PlanContent, ended: Iterable[Earlier]) -> str | None:
         """Return the newest run with changes of the held plan, if all of them already wait exactly as they are."""
         claims = {claim.node: claim for claim in list_standalone_claims(held)}
         targets = {operation.target for operation in held.operations} | claims.keys()
-        # A request that loses a change is closed. A run that was refused after its approval will not start by itself.
+        # Two sorts of request do not count: one that this pass closes by ending a change of it, and one that the writer
+        # has already looked at after an approval, which ``admission`` records.
         closed = {change.approval.run_id for change in ended}
-        requests = {}
+        requests = {}  # By target.
         for earlier in self._iter_unchanged(claims):
             is_open = earlier.approval.run_id not in closed and earlier.approval.admission is None
             if is_open and earlier.target in targets:
@@ -251,20 +253,24 @@ class EarlierDecisions:
 
         A plan also lacks a delete without ``--prune``, or if it is blocked, so its absence alone says nothing.
         """
-        matches, claims = self._computed.matches, self._context.claims
-        node = self._context.destination.nodes.get(earlier.target)
-        # An invalid row with the node's name keeps it out of ``unmatched``, but may describe another object.
-        is_named_by_row = node is not None and node.ref in matches.refs
-        is_gone_or_matched = earlier.target not in self._unmatched_nodes and not is_named_by_row
-        if is_gone_or_matched:
+        if not self._may_be_dropped(earlier.target):
             return True
-        node_ids = [earlier.target]
-        if earlier.approval.rejection is None:  # A request must not take along a component whose row is back.
-            node_ids = [member.id for member in earlier.operation.cascade or ()]
-        for node_id in node_ids:
-            if matches.get_row(node_id) or node_id in matches.referenced or claims.is_used_by_others(node_id):
-                return True
-        return False
+        if earlier.approval.rejection is not None:
+            return self._is_in_use(earlier.target)
+        # A waiting delete must not take along a component whose row is back.
+        return any(self._is_in_use(member.id) for member in earlier.operation.cascade or ())
+
+    def _may_be_dropped(self, node_id: str) -> bool:
+        if node_id in self._unmatched_nodes:
+            return True
+        # An invalid row with the node's name keeps it out of ``unmatched``, but may describe another object.
+        node = self._context.destination.nodes.get(node_id)
+        return node is not None and node.ref in self._computed.matches.refs
+
+    def _is_in_use(self, node_id: str) -> bool:
+        matches = self._computed.matches
+        has_row = matches.get_row(node_id) is not None
+        return has_row or node_id in matches.referenced or self._context.claims.is_used_by_others(node_id)
 
     @cached_property
     def _unmatched_nodes(self) -> Set[str]:
@@ -308,6 +314,7 @@ class EarlierDecisions:
         return fields
 
     def _find_conflicting_node(self, line: CoverageLine, conflict: FieldConflict) -> str:
+        """Return the object that has the contested field. If a link is owned at its far end, that is the peer."""
         if conflict.peer is None:
             return line.destination_id or ""
         return self._computed.matches.get_id(ObjectRef.build(conflict.peer.peer_kind, conflict.peer.identity))

@@ -63,6 +63,7 @@ class FirstDeletes:
 
     Attributes:
         context: The input of the pipeline. Its destination lacks the deleted nodes.
+        deletion: What was read about them. Their operations are planned only after the writes.
         gone_ids: All that these deletes remove, including members of kinds that were not observed.
         gone_nodes: Those of them that were observed.
     """
@@ -100,8 +101,8 @@ async def delete_first(
     gone_ids = set(deletion.graph.objects)
     if destination.default_namespace is not None:  # ``plan_deletes`` must still find it, in order to block its delete.
         gone_ids.discard(destination.default_namespace.id)
-    if observed.options.continue_on_error:
-        trial = _plan_first_deletes(FirstDeletes(observed, deletion, gone_ids), rewritten, deleted_last=())
+    if observed.options.continue_on_error:  # A revert.
+        trial = _plan_first_deletes(observed, deletion, gone_ids, rewritten, deleted_last=())
         gone_ids = set(trial.removed)
 
     gone_nodes = [destination.nodes[node_id] for node_id in gone_ids & destination.nodes.keys()]
@@ -151,7 +152,7 @@ def _compute_plan(first: FirstDeletes, objects: Sequence[DeclaredObject], last: 
     # The first deletes are planned last, because they depend on which references the rest of the plan removes.
     last_plan = _plan_last_deletes(first, last, writes, declared=labels.keys())
     rewritten = {(draft.desired.id, name) for draft in writes.drafts for name in draft.changed}
-    first_plan = _plan_first_deletes(first, rewritten, deleted_last=last_plan.removed)
+    first_plan = _plan_first_deletes(context, first.deletion, first.gone_ids, rewritten, deleted_last=last_plan.removed)
 
     # In the plan, the three parts follow each other in separate tiers.
     computed = shift_tiers(writes, _count_tiers(first_plan.operations))
@@ -160,20 +161,22 @@ def _compute_plan(first: FirstDeletes, objects: Sequence[DeclaredObject], last: 
 
     # The writes were planned as if these nodes were gone, so not even a revert can skip their deletes.
     is_needed_delete_blocked = not first.gone_ids.isdisjoint(first_plan.blocked)
-    if is_needed_delete_blocked and context.options.continue_on_error:
+    if is_needed_delete_blocked and context.options.continue_on_error:  # A document is refused for any finding.
         message = f"Some objects of {context.source} cannot be planned."
         raise PlanRefusedError(message, findings=computed.findings, next_action="correct them and plan again")
     return computed
 
 
-def _plan_first_deletes(first: FirstDeletes, rewritten: Collection[End], deleted_last: Collection[str]) -> DeletePlan:
+def _plan_first_deletes(
+    context: Context, deletion: _Deletion, gone_ids: Set[str], rewritten: Collection[End], deleted_last: Collection[str]
+) -> DeletePlan:
     """Plan the first deletes. An optional reference does not block them if the plan removes it later anyway."""
-    graph = first.deletion.graph.copy()
-    for link in graph.find_references(first.gone_ids):
+    graph = deletion.graph.copy()
+    for link in graph.find_references(gone_ids):
         is_removed_later = (link.holder.id, link.field) in rewritten or link.holder.id in deleted_last
         if is_removed_later and graph.get_relationship(link).optional:
             graph.remove_links([link])
-    return plan_deletes(first.context, graph, first.deletion.origins, first.deletion.kept_reasons.get, drafts=())
+    return plan_deletes(context, graph, deletion.origins, deletion.kept_reasons.get, drafts=())
 
 
 def _plan_last_deletes(

@@ -82,7 +82,7 @@ def plan_deletes(
     """
     graph = graph.copy()
     unlinking_writes = _apply_drafts(graph, drafts)
-    roots = graph.objects.keys() & roots
+    existing_roots = graph.objects.keys() & roots
     objects = _name_objects(graph.objects.values(), context.destination)
     written = {draft.desired.id for draft in drafts}
 
@@ -90,8 +90,8 @@ def plan_deletes(
         reason = _explain_protected(context, graph, node_id) or explain_kept(node_id)
         return reason or ("is updated by this plan" if node_id in written else None)
 
-    tiers, blocked = schedule_deletes(graph, roots, explain_any_kept)
-    plan = DeletePlan(objects, blocked)
+    tiers, blocked = schedule_deletes(graph, existing_roots, explain_any_kept)
+    plan = DeletePlan(objects, blocked)  # It is filled in order, so it always has the deletes before the current one.
     for tier, cascades in enumerate(tiers):
         for cascade in cascades:
             operation = _build_delete(cascade, objects, tier)
@@ -195,10 +195,12 @@ def schedule_deletes(
     """
     cascades = {root: graph.get_cascade(root) for root in sorted(roots)}
     blocked: dict[str, str] = {}
-    while True:  # A blocked root keeps its references, which can block further roots.
+    # A root is blocked by an object that stays or, failing that, by a cycle that the simulation finds. It then keeps
+    # its references, which can block further roots. Each round takes at least one root away.
+    while True:
         reasons = _find_blocked(graph, cascades, explain_kept)
         if not reasons:
-            tiers, reasons = _simulate_deletes(graph.copy(), cascades)
+            tiers, reasons = _simulate_deletes(graph.copy(), cascades.keys())
             if not reasons:
                 return tiers, blocked
         for root, reason in reasons.items():
@@ -297,7 +299,7 @@ class Prune:
     """What a sync wants to delete. Nodes are given by id.
 
     Attributes:
-        candidates: The nodes to delete, unless something blocks that.
+        candidates: The nodes to delete, unless something blocks that. Without ``--prune``, these are just ``replaced``.
         graph: What deleting them affects, as it was observed.
         replaced: The candidates that must make room for a write.
         removable: All nodes that no row describes or refers to, whoever owns them.
@@ -324,17 +326,18 @@ def prepare_prune(context: Context, diff: Diff, problems: Problems) -> Prune:
         return nothing
 
     skipped = find_skipped_nodes(context, diff.matches, problems)
+    # Of the removable nodes, this source has dropped those that it mapped last and that no skipped row may describe.
     dropped = {node_id for node_id in removable - skipped if _is_own(context, node_id)}
     replaced = _find_replaced(context, diff, dropped, problems)
     replaced |= _find_attached(context, read_cascades, replaced, dropped)
     candidates = set(replaced)
     if context.options.prune_mode:
-        candidates.update(node_id for node_id in dropped if not _is_adopted(context, node_id))
+        candidates.update(node_id for node_id in dropped if not _needs_prune_adopted(context, node_id))
     if not candidates:
         return nothing
 
     for node_id in replaced:
-        if _is_adopted(context, node_id):  # Even --prune is no consent to deleting it.
+        if _needs_prune_adopted(context, node_id):  # Even --prune is no consent to deleting it.
             problems.hold_delete(node_id, _ADOPTED)
     return Prune(candidates, _read_graph(context, read_cascades, candidates), replaced, removable)
 
@@ -352,7 +355,7 @@ def plan_prune(context: Context, diff: Diff, prune: Prune, problems: Problems) -
         is_mapped = node is not None and node.kind in context.mapping.kinds
         if node_id in skipped or (is_mapped and node_id not in prune.removable):
             return "may still be in the source"
-        if _is_adopted(context, node_id) and node_id not in prune.replaced:
+        if _needs_prune_adopted(context, node_id) and node_id not in prune.replaced:
             return "was adopted (see --prune-adopted)"
         return None
 
@@ -369,8 +372,8 @@ def _is_own(context: Context, node_id: str) -> bool:
     return not claims.list_other_claimants(node_id) and claims.get_last_claimant(node_id) == context.source
 
 
-def _is_adopted(context: Context, node_id: str) -> bool:
-    """Return whether a node existed before a source mapped it, unless the options treat such nodes as any other."""
+def _needs_prune_adopted(context: Context, node_id: str) -> bool:
+    """Return whether a node was adopted, and ``--prune-adopted`` was not given."""
     state = context.claims.get(node_id)
     return state is not None and state.created_by is None and not context.options.prune_adopted
 

@@ -83,7 +83,8 @@ def find_dependencies(context: Context, diff: Diff, removed: Set[str], problems:
     _add_link_dependencies(context, diff, recorder)
     for draft in diff.drafts:
         _add_value_dependencies(draft, recorder)
-    if recorder.dependencies.awaited_deletes:  # Otherwise all deletes follow all writes, so none waits for a step.
+    # Deletes follow all writes and steps, unless a write waits for one. Only then can a peer have to be given up early.
+    if recorder.dependencies.awaited_deletes:
         recorder.dependencies.releasing_ends.update(_list_ends_with_deleted_peers(diff.drafts, removed))
     return recorder.dependencies
 
@@ -269,7 +270,7 @@ def _drop_incomplete(values: list[UniqueValue]) -> list[UniqueValue]:
 
 
 def _encode_final_field(draft: Draft, name: str, *, is_null: bool) -> str:
-    """Return the text of a field after a draft is written. With ``is_null``, an attribute is cleared instead."""
+    """Return a field's text after the write, or "" if it is unknown. ``is_null`` clears a changed attribute instead."""
     if draft.node is not None and name not in draft.changed:
         return encode_node_field(draft.node, name)
     attribute = draft.desired.kind.attributes.get(name)
@@ -303,9 +304,9 @@ def _add_value_dependencies(draft: Draft, recorder: _Recorder) -> None:
         fields = value.constraint.fields
         # A create can take a value without sending any of its fields, through their defaults.
         changed = [name for name in fields if name in draft.changed] or list(fields)
-        rivals = [holder for holder in unique.get_final_holders(value) if holder != draft.desired.id]
-        if rivals and draft.node is not None:  # For a create, ``check_collisions`` reports this.
-            problem = f"{', '.join(fields)} must be unique, and {recorder.describe(rivals[0])} has the same"
+        rival = next((holder for holder in unique.get_final_holders(value) if holder != draft.desired.id), None)
+        if rival is not None and draft.node is not None:  # For a create, ``check_collisions`` reports this.
+            problem = f"{', '.join(fields)} must be unique, and {recorder.describe(rival)} has the same"
             recorder.add_error(draft, changed[0], "is not unique", problem, "change the value of one of them")
         for holder in unique.list_releasers(value):
             # Any of the fields can be the one that waits. If two objects swap values, only a field that can be null
@@ -509,13 +510,15 @@ def _make_room(end: _LimitedEnd, recorder: _Recorder) -> None:
     if peak <= end.capacity:
         return
     final = end.find_final_holders()
-    for taker in end.takers.values():
-        if len(final) > end.capacity:
-            rival = min(final - {taker.object_id})
+    if len(final) > end.capacity:
+        first, second = sorted(final)[:2]
+        for taker in end.takers.values():
+            rival = second if taker.object_id == first else first
             _report_full_end(end, taker, rival, recorder)
-        else:
-            for holder in sorted(end.holders - final):
-                _wait_for_holder(end, taker, holder, recorder)
+        return
+    for taker in end.takers.values():
+        for holder in sorted(end.holders - final):
+            _wait_for_holder(end, taker, holder, recorder)
 
 
 def _wait_for_holder(end: _LimitedEnd, taker: _LinkChange, holder: ObjectId, recorder: _Recorder) -> None:

@@ -27,7 +27,7 @@ from producers.config.model import EntryTable, SyncConfiguration
 from producers.config.settings import find_secret_settings, list_secrets
 from producers.errors import PlanningError
 from producers.planner.extract.mapping import CompiledMapping
-from producers.planner.extract.records import Node, ObjectRef
+from producers.planner.extract.records import ObjectRef
 from producers.planner.model import Context, Matches, Row
 from producers.planner.problems import Problems
 from producers.planner.request import LedgerState
@@ -97,6 +97,7 @@ def _count_lost_objects(
     """
     removed = {item.id: item.kind for delete in deletes for item in delete.cascade or ()}
     kinds = set(removed.values())
+    # A claim without an identity has only links to the object, so the source no longer maps that either.
     released = {change.node for change in content.claims or () if change.claim is None or change.claim.identity is None}
     rejected = {item.id for change in context.ledger.rejected for item in change.operation.cascade or ()}
     lost: Counter[str] = Counter()
@@ -114,11 +115,6 @@ def _count_lost_objects(
     return lost, known
 
 
-def _is_known(context: Context, node: Node) -> bool:
-    """Return whether the source maps a node, or was the last to do so."""
-    return context.claims.get_last_claimant(node.id) == context.source
-
-
 # Changed settings
 
 
@@ -130,16 +126,17 @@ def select_fingerprints(context: Context, matches: Matches, holds: Iterable[Hold
     """
     if not context.claims.is_known:  # Without the ledger, there is no telling which rows are missing.
         return None
-    if not _describe_changed_settings(context) or any(hold.cause == "source_changed" for hold in holds):
+    is_confirmed_by_approval = any(hold.cause == "source_changed" for hold in holds)
+    if is_confirmed_by_approval or _describe_changed_settings(context) is None:
         return context.fingerprints
-    may_hide_rows = any(_is_known(context, node) for node in matches.unmatched)
+    may_hide_rows = any(context.claims.get_last_claimant(node.id) == context.source for node in matches.unmatched)
     return context.ledger.fingerprints if may_hide_rows else context.fingerprints
 
 
 def _describe_changed_settings(context: Context) -> str | None:
     """Return a clause on how the source's settings differ from the confirmed ones, or None if they do not."""
     current, confirmed = context.fingerprints, context.ledger.fingerprints
-    if current is None or confirmed is None:
+    if current is None or confirmed is None:  # There is nothing to compare, which differs from an empty record.
         return None
     if not confirmed:  # For example, the source got its objects by a transfer.
         return f"the ledger does not know the earlier settings of {context.source}"
@@ -179,15 +176,15 @@ def hold_similar_keys(context: Context, rows: Iterable[Row], problems: Problems)
 
 def _hold_in_kind(context: Context, kind: str, rows: Sequence[Row], problems: Problems) -> None:
     existing = [node.ref for node in context.destination.get_nodes(kind) if node.ref is not None]
-    spellings: dict[str, list[ObjectRef]] = defaultdict(list)  # By the text of the key as it looks.
+    spellings: dict[str, set[ObjectRef]] = defaultdict(set)  # By the text of the key as it looks.
     for ref in (*existing, *(row.ref for row in rows)):
-        spellings[_get_visible_text(ref)].append(ref)
+        spellings[_get_visible_text(ref)].add(ref)
 
     reason = f"a new key of {kind} differs from another one only in invisible characters"
     hold = Hold(cause="similar_key", reason=reason)
     for row in rows:
         visible = _get_visible_text(row.ref)
-        others = [ref for ref in spellings[visible] if ref != row.ref]
+        others = spellings[visible] - {row.ref}
         nodes = [node for ref in others for node in context.destination.find(ref)]
         # Of two new keys that look alike, the one without invisible characters is taken to be right.
         has_invisible = visible != row.ref.text
@@ -279,8 +276,7 @@ def _describe_key(entry: EntryTable, mapping: CompiledMapping) -> list[str]:
 
 
 def _hash_value(value: Any) -> str:
-    hex_digest = config_version({"value": value})
-    return hex_digest[: 2 * _FINGERPRINT_BYTES]
+    return config_version({"value": value})[: 2 * _FINGERPRINT_BYTES]  # Two hex digits for each byte.
 
 
 def _hash_token(settings: Mapping[str, Any], *, salt: str) -> str:

@@ -2,6 +2,7 @@
 
 Infrahub stores two accounts with each value, its *source* and its *owner*, and can mark the value as *protected*. This
 metadata is called lineage. It has nothing to do with the ledger's sources and their ownership of fields.
+The two ``mark_`` functions ask Infrahub about a finished plan, and put warnings for the reviewer on its coverage lines.
 """
 
 from __future__ import annotations
@@ -85,6 +86,19 @@ async def mark_protected(
     ]
 
 
+def _is_own_value(protection: Protection, lineage: Lineage | None) -> bool:
+    """Return whether a value may be this sync's: the sync writes lineage without an owner, and the value has none."""
+    return lineage is not None and lineage.owner is None and protection.owner is None
+
+
+def _keeps_peer(line: CoverageLine, protection: Protection, destination: DestinationSide) -> bool:
+    """Return whether a protected value is a link that stays in its list of peers."""
+    if protection.peer_id is None or protection.field not in destination.nodes[protection.node_id].many:
+        return False
+    peer = destination.get_ref(protection.peer_id)
+    return peer is not None and peer.to_json() in line.differences[protection.field].desired
+
+
 async def mark_branch_agnostic(
     coverage: list[CoverageLine], operations: Sequence[PlannedOperation], reader: InfrahubReader
 ) -> list[CoverageLine]:
@@ -97,16 +111,3 @@ async def mark_branch_agnostic(
     return [
         line.model_copy(update={"is_branch_agnostic": True}) if line.target in targets else line for line in coverage
     ]
-
-
-def _is_own_value(protection: Protection, lineage: Lineage | None) -> bool:
-    """Return whether a value may be this sync's: the sync writes lineage without an owner, and the value has none."""
-    return lineage is not None and lineage.owner is None and protection.owner is None
-
-
-def _keeps_peer(line: CoverageLine, protection: Protection, destination: DestinationSide) -> bool:
-    """Return whether a protected value is a link that stays in its list of peers."""
-    if protection.peer_id is None or protection.field not in destination.nodes[protection.node_id].many:
-        return False
-    peer = destination.get_ref(protection.peer_id)
-    return peer is not None and peer.to_json() in line.differences[protection.field].desired

@@ -44,7 +44,7 @@ def match_rows(context: Context, source: SourceRows, problems: Problems) -> Matc
         unidentified=source.unidentified,
         referenced=source.referenced,
     )
-    index = _FieldIndex(context, matches)
+    index = _FieldIndex(context, matches)  # It sees each match as soon as the matcher adds it.
     new_rows = _Matcher(context, matches, index, problems).add_matches()
 
     renames = _find_renames(matches, index, problems)
@@ -125,12 +125,13 @@ class _Matcher:
 
     def _check_new_row(self, row: Row) -> None:
         """Skip a row without a node if its create would duplicate an object, or overwrite one."""
+        # If evidence still leads to a free node, it was ambiguous: it fits several nodes, or several rows.
         candidates = self._find_by_row_id(row) or self._find_by_remembered_key(row)
         if candidates:
             _block_ambiguous_row(row, candidates, self._problems)
         for node in self._index.find_by_identifiers(row):
-            if owner := self._reserved.get(node.id):
-                _skip_row_behind(row, owner, self._problems)
+            if reserved_for := self._reserved.get(node.id):
+                _skip_row_behind(row, reserved_for, self._problems)
 
     def _match_by_identifiers(self) -> None:
         """Match each row to the only node that has its identifiers. A match counts at once for the following rows."""
@@ -151,7 +152,8 @@ class _Matcher:
                 candidates[nodes[0]].append(row)
         has_matched = False
         for node, rows in candidates.items():
-            if len(rows) == 1 and self._matches.get_node(rows[0]) is None:
+            has_node = self._matches.get_node(rows[0]) is not None  # From an earlier row with the same identity.
+            if len(rows) == 1 and not has_node:
                 self._matches.add(rows[0], node)
                 has_matched = True
         self._drop_matched_rows()
@@ -260,8 +262,8 @@ def _hand_over_keys(context: Context, matches: Matches, renames: Sequence[Rename
         survivor = next((node for node in holders if not is_gone(node)), None)
         if survivor is None:
             displaced.update(node.id for node in holders)
-        elif owner := reserved.get(survivor.id):
-            _skip_row_behind(rename.row, owner, problems)
+        elif reserved_for := reserved.get(survivor.id):
+            _skip_row_behind(rename.row, reserved_for, problems)
         elif sources := context.claims.list_other_users(survivor.id):
             _block_rename(rename, survivor, sources, problems)
         else:
@@ -269,8 +271,8 @@ def _hand_over_keys(context: Context, matches: Matches, renames: Sequence[Rename
     return displaced
 
 
-def _skip_row_behind(row: Row, owner: SourceRecord, problems: Problems) -> None:
-    problems.skip(row.record, f"its key still belongs to {owner.label}, which is left out", because=owner)
+def _skip_row_behind(row: Row, skipped: SourceRecord, problems: Problems) -> None:
+    problems.skip(row.record, f"its key still belongs to {skipped.label}, which is left out", because=skipped)
 
 
 def _block_rename(rename: Rename, holder: Node, sources: Sequence[str], problems: Problems) -> None:
@@ -284,6 +286,7 @@ def _block_rename(rename: Rename, holder: Node, sources: Sequence[str], problems
 
 
 def _loses_name(node_id: str, matches: Matches, displaced: Set[str]) -> bool:
+    """Return whether a node is renamed or displaced or, if it has no row, whether one of its ancestors is."""
     node = matches.destination.nodes.get(node_id)
     if node is None:
         return False

@@ -116,7 +116,8 @@ def _iter_link_needs(context: Context, content: PlanContent, relinked: set[tuple
         yield from (Need(change.node, peer) for peer in claimed_peers if peer in created)
         for peer in _list_changed_peers(change, context.claims.get_own_claim(change.node)):
             is_written_by_peer = (peer, change.node) in relinked
-            is_lost_with_peer = peer in removed and (change.node, peer) not in relinked
+            is_written_by_itself = (change.node, peer) in relinked
+            is_lost_with_peer = peer in removed and not is_written_by_itself  # Only the peer's delete ends the link.
             if is_written_by_peer or is_lost_with_peer:
                 yield Need(change.node, peer)
             if is_written_by_peer and change.contested:  # The peer may write the link only once it is taken over.
@@ -124,6 +125,7 @@ def _iter_link_needs(context: Context, content: PlanContent, relinked: set[tuple
 
 
 def _list_changed_peers(change: ClaimChange, previous: Claim | None) -> set[str]:
+    """Return the peers that the single ends in a claim gain or lose."""
     before = previous.links if previous else {}
     after = change.claim.links if change.claim else {}
     return {peer for _, peer in before.items() ^ after.items()}
@@ -131,9 +133,10 @@ def _list_changed_peers(change: ClaimChange, previous: Claim | None) -> set[str]
 
 def _iter_rename_needs(content: PlanContent) -> Iterator[Need]:
     """Yield that the claim on a child needs the rename of its parent, whose new name is part of its identity."""
-    renames = {}
+    renames = {}  # The target of each rename, by the encoded new name.
     for line in content.coverage:
-        if line.action == "update" and line.target and line.differences.keys() & line.identity.keys():
+        changes_identity = not line.differences.keys().isdisjoint(line.identity)
+        if line.action == "update" and line.target and changes_identity:
             renames[identity_bytes(line.kind, line.identity)] = line.target
     if not renames:
         return

@@ -61,7 +61,8 @@ def order_changes(context: Context, diff: Diff, problems: Problems) -> OrderedCh
     # A displaced node counts as removed even if its delete is blocked. The write that takes its key then waits for
     # that delete and is skipped, whereas a collision would be an error that refuses the plan.
     removed = tentative_deletes.removed.keys() | (diff.matches.displaced & prune.candidates)
-    keys = check_collisions(context, diff.matches, diff.drafts, removed, problems)
+    key_index = check_collisions(context, diff.matches, diff.drafts, removed, problems)
+    # These are found once, for all drafts. If a write or a delete is left out later, so is whatever waits for it.
     dependencies = find_dependencies(context, diff, removed, problems)
     ordering, pruned = _order_until_stable(context, diff, prune, dependencies, recorded, problems)
 
@@ -75,7 +76,7 @@ def order_changes(context: Context, diff: Diff, problems: Problems) -> OrderedCh
         pruned=pruned,
         needs=[*ordering.needs, *list_referrer_needs(prune.graph, pruned.operations)],
         untouched=untouched,
-        warnings=warn_about_lookalikes(keys, diff.drafts, problems),
+        warnings=warn_about_lookalikes(key_index, diff.drafts, problems),
     )
 
 

@@ -21,7 +21,11 @@ from producers.planner.selection import Selection
 
 
 class ProposalQueue:
-    """Compares a source's open proposal and its deferred runs with the plan that it wants now."""
+    """Compares a source's open proposal and its deferred runs with the plan that it wants now.
+
+    A pass closes the proposal in two cases: one of its changes is *outdated*, because the source no longer asks for it,
+    or the pass itself writes one of its objects.
+    """
 
     def __init__(self, context: Context, decisions: EarlierDecisions, selection: Selection | None) -> None:
         self._context = context
@@ -31,7 +35,7 @@ class ProposalQueue:
         if selection is not None:  # A partial pass closes no proposal over a change that it was not asked about.
             self._outdated = [change for change in self._outdated if selection.has_change(change)]
         self._approved = _list_approved(context.ledger.waiting, decisions)
-        self._proposal = None if self._outdated else context.ledger.proposal
+        self._proposal = None if self._outdated else context.ledger.proposal  # An outdated one holds nothing back.
 
     def find_queued(self) -> dict[str, str]:
         """Return why each change that is already on its way is left out, by target."""
@@ -46,24 +50,25 @@ class ProposalQueue:
         return [(target, AGNOSTIC_HOLD) for target in self._find_agnostic(content)]
 
     def find_postponed(self, content: PlanContent, held: set[str]) -> dict[str, str]:
-        """Return why each change that has to wait for a later pass does, by target. ``held`` have a hold."""
+        """Return why some changes must wait for a later pass, by target. ``held`` are the targets with a hold."""
         reasons = self._find_contested_deletes(content)
         if not self._is_proposing:
             return reasons
-        held = held.union(find_dependants(content, held))
-        safe = content.targets - held
-        reasons |= _separate_agnostic(content, self._find_agnostic(content), held)
-        if self._proposal is not None or self._approved:  # Claims need no proposal, so only writes wait.
-            reasons |= dict.fromkeys(safe & content.written_targets, "it waits for the next proposal")
-        elif safe & content.written_targets:
+        in_held_plan = held.union(find_dependants(content, held))
+        safe = content.targets - in_held_plan
+        safe_writes = safe & content.written_targets  # Claims need no proposal, so only writes wait.
+        reasons |= _separate_agnostic(content, self._find_agnostic(content), in_held_plan)
+        if self._proposal is not None or self._approved:
+            reasons |= dict.fromkeys(safe_writes, "it waits for the next proposal")
+        elif safe_writes:
             # A held plan starts from the default branch, which lacks the safe changes until they are merged.
-            dependants = find_dependants(content, safe)
-            reasons |= dict.fromkeys(dependants, "it is held, and needs a change that must be merged first")
+            held_dependants = find_dependants(content, safe)
+            reasons |= dict.fromkeys(held_dependants, "it is held, and needs a change that must be merged first")
         return reasons
 
     def list_withdrawals(self, content: PlanContent) -> Sequence[HeldChange]:
         """Return the proposed changes for which a pass with this content closes the proposal."""
-        if self._outdated or not self._ledger.proposed:
+        if self._outdated:
             return self._outdated
         written = content.written_targets
         return [change for change in self._ledger.proposed if change.target in written]
@@ -115,7 +120,8 @@ def _list_approved(waiting: Sequence[HeldChange], decisions: EarlierDecisions) -
 def _separate_agnostic(content: PlanContent, agnostic: set[str], held: set[str]) -> dict[str, str]:
     """Return the held changes to leave out, so that a plan has either only branch-agnostic writes or none.
 
-    The first sort is applied directly and the second is proposed, but a pass has only one held plan.
+    The first sort is applied directly and the second is proposed, but a pass has only one held plan. The
+    branch-agnostic changes get it, unless all of them need an ordinary write.
     """
     if not agnostic:
         return {}
@@ -123,7 +129,7 @@ def _separate_agnostic(content: PlanContent, agnostic: set[str], held: set[str])
     ordinary = content.written_targets - agnostic
     blocked = agnostic & find_dependants(content, ordinary).keys()
     reasons = dict.fromkeys(blocked, "it is branch-agnostic, and needs a change that must be merged first")
-    if blocked != agnostic:
+    if agnostic - blocked:
         reasons |= dict.fromkeys(held & ordinary, "it waits until the branch-agnostic changes are decided")
     return reasons
 

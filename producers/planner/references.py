@@ -6,7 +6,7 @@ This takes the extracted records and gives rows. A reference has one of two form
 * A ``UniqueId`` is the peer's identity as one text, such as ``"sw1__eth0"``. It is looked up in the source and, if no
   row has it, at the destination.
 
-:func:`resolve_references` takes two steps. :class:`_Identifier` builds the identities, because a reference leads to an
+:func:`resolve_references` takes two steps. :class:`_IdentityBuilder` comes first, because a reference leads to an
 identity. :class:`_PeerResolver` then requires that each reference fits exactly one object, and reports the others.
 """
 
@@ -53,7 +53,7 @@ def resolve_references(context: Context, records: Sequence[SourceRecord], proble
             _add_error(context, record, error, problems)
 
     row_index, node_index = _RowIndex(context, records), _NodeIndex(context)
-    _Identifier(context, row_index, node_index, problems).identify(records)
+    _IdentityBuilder(context, row_index, node_index, problems).identify(records)
 
     resolver = _PeerResolver(context, records, row_index, node_index, problems)
     links = LinkPool()
@@ -112,7 +112,7 @@ class _Unidentified(Enum):
     FAILED = auto()
 
 
-class _Identifier:
+class _IdentityBuilder:
     """Adds the identities of records to a ``_RowIndex``.
 
     An identity can contain peers, as that of an interface contains its device, so this works in rounds, peers first.
@@ -173,7 +173,7 @@ class _Identifier:
         return (nodes[0].ref or ref) if nodes else ref  # The node's ref is equal, and sharing it saves memory.
 
     def _build_peer_part(self, record: SourceRecord, name: str, ignored_kinds: set[str]) -> Any:
-        """Return a relationship as a part of an identity, or ``_Unidentified`` if one of its peers is."""
+        """Return the JSON of a peer or a list of peers, or the ``_Unidentified`` of the first that has no identity."""
         field = record.entry.get_field(name)
         peer_kinds = self._context.mapping.kinds[record.kind].peer_kinds[name]
         peers = []
@@ -590,9 +590,8 @@ def _drop_borrowed_row_ids(groups: Sequence[Sequence[Row]]) -> None:
 
     The records are changed in place, because ``Problems`` already knows them by object identity.
     """
-    # The number of rows that are merged with rows of other ids, and of the other objects, by entry.
-    merged: Counter[int] = Counter()
-    single: Counter[int] = Counter()
+    merged: Counter[int] = Counter()  # By entry: the rows that are merged with rows of other ids.
+    single: Counter[int] = Counter()  # By entry: the objects that come from one id.
     for group in groups:
         index = group[0].record.entry.index
         if _has_several_ids(group):

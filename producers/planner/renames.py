@@ -44,7 +44,7 @@ def _find_former_addresses(context: Context, matches: Matches) -> dict[tuple[str
     in the same system, most ids still have their keys.
     """
     claimed: Counter[tuple[str, str]] = Counter()
-    unchanged: Counter[tuple[str, str]] = Counter()
+    unchanged: Counter[tuple[str, str]] = Counter()  # Those whose row still has both the id and the key.
     for node_id, issuer in context.claims.issuers.items():
         if issuer == context.issuer or node_id in context.claims.dropped:
             continue
@@ -105,7 +105,11 @@ def _explain_mass_rename(context: Context, matches: Matches, renames: Sequence[R
 
 
 def _is_in_chain(matches: Matches, rename: Rename) -> bool:
-    """Return whether a rename is more than one handover of a key, from a deleted object or to a new one."""
+    """Return whether a rename passes keys along, which people rarely do on purpose.
+
+    One handover is ordinary: sw1 takes the key of a dropped object, or a new object takes the key of sw1. A chain is a
+    handover between two renamed objects, or both of those at once.
+    """
     takes_from_renamed = any(matches.get_row(holder.id) for holder in rename.holders)
     gives_to_renamed = rename.taker is not None and matches.get_node(rename.taker) is not None
     takes_and_gives = bool(rename.holders) and rename.taker is not None
@@ -122,7 +126,8 @@ def find_rebound_nodes(context: Context) -> set[str]:
         if not change.is_doubted_rename:
             continue
         kind, row_ids = change.operation.kind, change.row_ids.items()
-        if all(change.target in context.claims.find_by_row_id(kind, endpoint, row_id) for endpoint, row_id in row_ids):
+        nodes_of_ids = [context.claims.find_by_row_id(kind, endpoint, row_id) for endpoint, row_id in row_ids]
+        if all(change.target in nodes for nodes in nodes_of_ids):  # Also if the request recorded no ids.
             node_ids.add(change.target)
     return node_ids
 
@@ -136,10 +141,12 @@ def find_rebound_rows(context: Context, rows: Sequence[Row]) -> set[Row]:
     pending = list(find_rebound_nodes(context))
     if not pending:
         return set()
-    nodes_by_row = {row: _list_indicated_nodes(context, row) for row in rows}
+    nodes_by_row: dict[Row, list[str]] = {}  # The nodes to which a row's id or its key leads.
     rows_by_node: dict[str, list[Row]] = defaultdict(list)
-    for row, node_ids in nodes_by_row.items():
-        for node_id in node_ids:
+    for row in rows:
+        by_key = [node.id for node in context.destination.find(row.ref)]
+        nodes_by_row[row] = [*context.get_tracked_ids(row.record), *by_key]
+        for node_id in nodes_by_row[row]:
             rows_by_node[node_id].append(row)
 
     refs: set[ObjectRef] = set()  # The names of the rebound rows.
@@ -152,9 +159,3 @@ def find_rebound_rows(context: Context, rows: Sequence[Row]) -> set[Row]:
         if not refs.isdisjoint(row.parents):
             refs.add(row.ref)
     return {row for row in rows if row.ref in refs}
-
-
-def _list_indicated_nodes(context: Context, row: Row) -> list[str]:
-    """Return the nodes to which a row's id or its key leads."""
-    by_key = [node.id for node in context.destination.find(row.ref)]
-    return [*context.get_tracked_ids(row.record), *by_key]

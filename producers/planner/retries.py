@@ -25,7 +25,7 @@ from producers.planner.request import PlanRequest
 _Item = TypeVar("_Item", PlannedOperation, CoverageLine)
 
 _MAX_ORDERED = 10
-"""The number of retries that are put in order. One pass does not get past more failures than this."""
+"""The number of earlier failures whose retries get tiers of their own. The retries of the others come last together."""
 
 _RETRY_ADVICE = (
     "Later passes try again with a growing delay, or at once if you trigger the sync or run it without --yes"
@@ -46,7 +46,7 @@ class Retries:
     """What becomes of the changes that were tried before.
 
     Attributes:
-        problems: Those of the changes that are left out, and of all values that do not stay.
+        problems: What to report: the failed writes that are left out, and every value that does not stay.
         left_out: The problem of each change that is not tried now, by target.
         due: The failed writes that are tried again. Pass them to :func:`postpone_retries`.
     """
@@ -81,7 +81,7 @@ def _match_failed_writes(content: PlanContent, writes: Sequence[FailedWrite]) ->
         return []
     by_id = {write.operation.operation_id: write for write in writes}
     denied = {(write.operation.kind, write.operation.action): write for write in writes if write.is_denied}
-    retries = {}
+    retries = {}  # By target, because a change with steps has several operations.
     for operation in content.operations:
         write = denied.get((operation.kind, operation.action)) or by_id.get(operation.operation_id)
         if write is None or operation.is_recorded_delete:
@@ -94,19 +94,12 @@ def _match_failed_writes(content: PlanContent, writes: Sequence[FailedWrite]) ->
 
 
 def _match_unstable_writes(content: PlanContent, writes: Sequence[UnstableWrite]) -> Iterator[tuple[Retry, bool]]:
-    """Yield each value or object that is to be written yet again, and whether its change has nothing else."""
+    """Yield each value or object that is to be written yet again, and whether its change consists only of such."""
     if not writes:
         return
     by_field = {(write.target, write.field): write for write in writes}
     for line in content.coverage:
-        values: dict[str | None, Any]
-        # A document may well create an object without a key every time.
-        if line.action == "create" and not is_placeholder(line.identity):
-            values = {None: None}  # An ``UnstableWrite`` of a create has neither a field nor a value.
-        elif line.action == "update":
-            values = {field: difference.desired for field, difference in line.differences.items()}
-        else:
-            continue
+        values = _get_written_values(line)
         repeated = []
         for field, value in values.items():
             write = by_field.get((line.target or "", field))
@@ -115,6 +108,16 @@ def _match_unstable_writes(content: PlanContent, writes: Sequence[UnstableWrite]
         is_whole_change = len(repeated) == len(values)
         for write in repeated:
             yield Retry(write.target, _describe_repeats(line, write), write.attempts), is_whole_change
+
+
+def _get_written_values(line: CoverageLine) -> dict[str | None, Any]:
+    """Return what a line writes as ``UnstableWrite`` records it: by field, and a create without field or value."""
+    if line.action == "update":
+        return {field: difference.desired for field, difference in line.differences.items()}
+    # A document may well create an object without a key every time.
+    if line.action == "create" and not is_placeholder(line.identity):
+        return {None: None}
+    return {}
 
 
 def _describe_failure(operation: PlannedOperation, write: FailedWrite) -> Occurrence:
@@ -140,8 +143,9 @@ def _describe_repeats(line: CoverageLine, write: UnstableWrite) -> Occurrence:
 
 def postpone_retries(content: PlanContent, retries: Sequence[Retry]) -> PlanContent:
     """Move retries to the end of the plan, the longest untried first, so that each gets its turn."""
-    planned = content.targets if retries else set()  # A retry is left out if it needs a change that is.
-    targets_by_attempt: dict[int, list[str]] = defaultdict(list)  # One denied write stands for a whole kind.
+    planned = content.targets  # A retry may be missing, because it needs a change that is left out.
+    # By the log position of the last attempt. Several share one if a denied write stands for their whole kind.
+    targets_by_attempt: dict[int, list[str]] = defaultdict(list)
     for retry in retries:
         if retry.target in planned:
             targets_by_attempt[retry.attempts.position].append(retry.target)

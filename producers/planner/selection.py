@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence, Set
 from dataclasses import replace
+from itertools import chain
 from typing import TYPE_CHECKING, NamedTuple
 
 from ledger.approvals import HeldChange
@@ -20,7 +21,7 @@ from ledger.plan.claims import ClaimChange
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.describe import format_name, format_object, list_spellings, quote_object
 from ledger.plan.manifest import Hold
-from ledger.plan.model import collect_removed
+from ledger.plan.model import collect_removed, list_deletes
 from ledger.plan.report import SelectedObject, SelectedOutcome
 from ledger.plan.split import PlanContent, find_dependants, find_needed, skip_changes
 from producers.planner.coverage import SOURCE_ID, get_source_id
@@ -39,8 +40,8 @@ _Verdict = tuple[SelectedOutcome, str]
 class Selection:
     """The kinds and objects that ``PlanOptions.only`` names.
 
-    An object is known by its *key*, which here means its target or, for a row without an identity, its place in the
-    source. See :func:`get_line_key`.
+    Selected objects are recognised by the *line keys* of their coverage lines (:func:`get_line_key`). The line key of
+    a change is its target.
 
     Attributes:
         named: The objects of each term that is not a kind. There are none if it is in neither side.
@@ -59,18 +60,15 @@ class Selection:
             else:
                 names.append(term)
         self.named = find_named_objects(context, matches, names)
-        self._keys: set[str] = set()
-        for objects in self.named.values():
-            for item in objects:
-                self._keys.update(item.keys)
+        self._objects = list(chain.from_iterable(self.named.values()))
+        self._line_keys = {key for item in self._objects for key in item.line_keys}
 
     def narrow_problems(self, computed: ComputedPlan) -> ComputedPlan:
         """Return a plan that reports only what keeps selected objects back. Only their own errors can refuse it."""
         matches = computed.matches
         records = {record for record in matches.unidentified if record.kind in self._kinds}
         records.update(row.record for row in matches.rows if row.kind in self._kinds)
-        for objects in self.named.values():
-            records.update(item.record for item in objects if item.record is not None)
+        records.update(item.record for item in self._objects if item.record is not None)
         return replace(
             computed,
             coverage=[line for line in computed.coverage if self._selects_line(line)],
@@ -135,19 +133,8 @@ class Selection:
         These are the deletes and releases that are not selected, the changes that wait in a run which this pass leaves
         alone, and the dependants of both.
         """
-        obstacles = {}  # For each excluded change, how the message about one of its dependants names it.
-        for claim in content.claims or ():
-            if claim.node not in selected and self._is_release(claim):
-                obstacles[claim.node] = f"the release of {claim.kind} {claim.node}, which is not selected"
-        for operation in content.operations:
-            if operation.is_executed_delete and operation.target not in selected:
-                label = format_object(operation.kind, operation.identity)
-                obstacles[operation.target] = f"the delete of {label}, which is not selected"
-            elif operation.is_executed_delete:
-                for member in operation.cascade or ():
-                    obstacles.pop(member.id, None)  # It goes with the selected object.
-
-        reasons = dict(obstacles)
+        reasons = self._find_unselected_removals(content, selected)
+        obstacles = dict(reasons)  # For each excluded change, how the reason of one of its dependants names it.
         planned = content.targets
         for target, run_id in self.find_left_waiting().items():
             if target in planned:
@@ -157,6 +144,21 @@ class Selection:
             reasons[dependant] = f"it needs {obstacles[needed]}"
         return reasons
 
+    def _find_unselected_removals(self, content: PlanContent, selected: Set[str]) -> dict[str, str]:
+        """Describe each release and each delete that is not selected, by target. A selected delete has its cascade."""
+        deletes = list_deletes(content.operations)
+        cascaded = collect_removed([delete for delete in deletes if delete.target in selected])
+        removals = {}
+        for claim in content.claims or ():
+            is_selected = claim.node in selected or claim.node in cascaded
+            if self._is_release(claim) and not is_selected:
+                removals[claim.node] = f"the release of {claim.kind} {claim.node}, which is not selected"
+        for delete in deletes:
+            if delete.target not in selected:
+                label = format_object(delete.kind, delete.identity)
+                removals[delete.target] = f"the delete of {label}, which is not selected"
+        return removals
+
     def _find_following_claims(self, content: PlanContent, targets: Set[str]) -> set[str]:
         """Return the claims on other objects that merely record what the changes ``targets`` do to those objects.
 
@@ -165,8 +167,8 @@ class Selection:
         removed = collect_removed([operation for operation in content.operations if operation.target in targets])
         following = set()
         for claim in content.claims or ():
-            follows = bool(claim.needs) and targets >= set(claim.needs) and not self._is_release(claim)
-            if follows or claim.node in removed:
+            needs_only_targets = bool(claim.needs) and set(claim.needs) <= targets
+            if claim.node in removed or (needs_only_targets and not self._is_release(claim)):
                 following.add(claim.node)
         return following
 
@@ -176,8 +178,8 @@ class Selection:
         was_mapped = previous is not None and previous.identity is not None
         return was_mapped and (change.claim is None or change.claim.identity is None)
 
-    def _selects(self, kind: str, key: str) -> bool:
-        return kind in self._kinds or key in self._keys
+    def _selects(self, kind: str, line_key: str) -> bool:
+        return kind in self._kinds or line_key in self._line_keys
 
     def _selects_line(self, line: CoverageLine) -> bool:
         return self._selects(line.kind, get_line_key(line))
@@ -195,13 +197,13 @@ class NamedObject(NamedTuple):
 
     Attributes:
         name: As ``format_name`` gives it. ``UNKNOWN_PART`` stands for a parent whose name cannot be told.
-        keys: The results of :func:`get_line_key` for the lines that it can have. The first is its target.
+        line_keys: Those of the lines that it can have, starting with its target. An ``excluded`` row has none.
         record: Its row, unless it has none or that is ``excluded``.
     """
 
     kind: str
     name: str
-    keys: tuple[str, ...] = ()
+    line_keys: tuple[str, ...] = ()
     node_id: str | None = None
     record: SourceRecord | None = None
     excluded: ExcludedRow | None = None
@@ -229,7 +231,8 @@ def find_named_objects(context: Context, matches: Matches, terms: Sequence[str])
     whole: dict[str, list[NamedObject]] = defaultdict(list)  # By full name, with or without the kind, and by id.
     by_last_part: dict[str, list[NamedObject]] = defaultdict(list)
     for item in iter_objects(context, matches):
-        for spelling in {*list_spellings(item.kind, item.name), *item.keys[:1]}:
+        target = item.line_keys[:1]  # Empty for an excluded row.
+        for spelling in {*list_spellings(item.kind, item.name), *target}:
             whole[spelling].append(item)
         by_last_part[_get_last_part(item.name)].append(item)
 
@@ -252,7 +255,7 @@ def iter_objects(context: Context, matches: Matches) -> Iterator[NamedObject]:
         name = format_name(row.ref.identity)
         if node is not None:
             yield NamedObject(row.kind, name, (node.id,), node.id, row.record)
-        else:
+        else:  # It is created, or else skipped with a line that may name it by its place in the source.
             create_id = canonical_operation_id("create", row.kind, row.ref.identity)
             yield NamedObject(row.kind, name, (create_id, _get_record_key(row.record)), record=row.record)
     for record in matches.unidentified:
@@ -266,10 +269,10 @@ def iter_objects(context: Context, matches: Matches) -> Iterator[NamedObject]:
             name = format_name(node.identity or {"id": node.id})
             yield NamedObject(node.kind, name, (node.id,), node.id, own_row.record if own_row else None)
     records = [*matches.unidentified, *(row.record for row in matches.rows)]
-    selected = {(record.kind, record.entry.endpoint, record.row_number) for record in records}
+    included = {(record.kind, record.entry.endpoint, record.row_number) for record in records}
     for excluded in context.excluded_rows.values():
         entry = excluded.entry
-        if (entry.kind, entry.endpoint, excluded.row_number) not in selected:  # By another entry of the kind.
+        if (entry.kind, entry.endpoint, excluded.row_number) not in included:  # Another entry may map the row.
             yield NamedObject(entry.kind, excluded.name, excluded=excluded)
 
 
@@ -299,7 +302,7 @@ def _choose_objects(term: str, objects: Sequence[NamedObject]) -> list[NamedObje
 
     Rows that a filter has excluded are returned only if no other row fits, because they then explain the term.
     """
-    mapped = {item.keys[0]: item for item in objects if item.keys}  # By target. An excluded row has none.
+    mapped = {item.line_keys[0]: item for item in objects if item.excluded is None}  # By target.
     choices = sorted({f"{item.kind} {item.name}" for item in mapped.values()})
     if len(choices) > 1:
         raise UsageError(
@@ -347,7 +350,7 @@ def _explain_unmapped_kinds(context: Context, computed: ComputedPlan) -> list[Se
 
 
 def _explain_object(term: str, item: NamedObject, verdicts: Mapping[str, _Verdict]) -> SelectedObject:
-    planned = [verdicts[key] for key in item.keys if key in verdicts]
+    planned = [verdicts[key] for key in item.line_keys if key in verdicts]
     verdict: _Verdict
     if item.excluded is not None:
         verdict = "filtered", f"its row is excluded by {item.excluded.describe_filter()}"

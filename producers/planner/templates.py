@@ -143,7 +143,8 @@ def order_after_templates(context: Context, computed: ComputedPlan) -> ComputedP
     computed = replace(computed, needs=[*computed.needs, *needs], coverage=coverage)
 
     # A change to a template can itself need one of these creates, and then moves with it. Another round puts the
-    # creates from that template right. If a round helps none, a template needs its own object, and no order works.
+    # creates from that template right. No round makes a create too early, because dependants move along. If a round
+    # helps none, a template needs its own object, and no order works.
     delays = _find_delays(computed.operations, needs)
     while delays:
         computed = _delay_creates(context, computed, delays)

@@ -74,31 +74,39 @@ def triage_changes(
     """
     decisions = EarlierDecisions(context, computed, wanted)
     queue = ProposalQueue(context, decisions, selection)
+
+    # 1. Leave out what was rejected, and what is already on its way.
     content = _leave_out(wanted, decisions.find_rejected())
     content = _leave_out(content, queue.find_queued())
 
+    # 2. Among the changes that this pass was asked to make, leave out the failed ones, or try them last.
     attempted = content if selection is None else selection.narrow_changes(content)
     retries = find_retries(attempted, request)
     held_back = _count_held_back(attempted, retries.left_out)
     content = _leave_out_problems(content, retries.left_out)
     content = postpone_retries(content, retries.due)
 
+    # 3. Find the holds. The earlier ones come last, because a new hold of the same cause replaces them.
     holds = [*find_holds(context, content), *_collect_stage_holds(computed), *_find_rule_holds(context, content)]
     holds += queue.find_holds(content)
     holds += decisions.find_lasting_holds(holds)
-    content = _keep_new_row_ids(context, content, attempted, held={target for target, _ in holds})
+    held_targets = {target for target, _ in holds}
+    content = _keep_new_row_ids(context, content, attempted, held_targets)
 
-    if selection is not None:  # Guards and rules have judged the full plan, so narrowing gets nothing past them.
+    # 4. Apply --only. Guards and rules have judged the full plan, so this gets nothing past them. The narrowed context
+    # and decisions keep step 6 from withdrawing the earlier changes that are not selected.
+    if selection is not None:
         content = selection.narrow_changes(content)
         context = selection.narrow_context(content)
         decisions = EarlierDecisions(context, computed, wanted)
 
-    # This comes after the guards, which must still hold the creates of a wrong export that deletes too much.
+    # 5. Apply max_deletes. The guards came first, so the creates of a wrong export that deletes too much are held.
     excess = _find_excess_deletes(context, content, holds)
     held_back += _count_held_back(content, excess)
     content = _leave_out_problems(content, excess)
 
-    ready = _leave_out(content, queue.find_postponed(content, held={target for target, _ in holds}))
+    # 6. Leave out what must wait for a proposal, and divide the rest into the safe and the held plan.
+    ready = _leave_out(content, queue.find_postponed(content, held_targets))
     withdrawn = queue.list_withdrawals(ready)
     parts = _divide(context, computed.matches, decisions, ready, holds, withdrawn)
     parts[0] = replace(parts[0], backlog=queue.describe_backlog(content, ready))
@@ -128,19 +136,23 @@ def _leave_out_problems(content: PlanContent, problems: Mapping[str, Occurrence]
 
 
 def _keep_new_row_ids(context: Context, content: PlanContent, attempted: PlanContent, held: Set[str]) -> PlanContent:
-    """Return a plan that records the new row ids of the ``attempted`` changes that it leaves out.
+    """Return ``content`` with claims that record the new row ids of the ``attempted`` changes which it has lost.
 
-    Which row describes a node does not depend on a write. The old id would lead another row to the node.
+    Which row describes a node does not depend on a write. The old id would lead another row to the node. The ids of
+    ``held`` changes are not recorded, because they may be the very thing that is in doubt.
     """
-    if content.claims is None or content is attempted:
+    if content.claims is None or content is attempted:  # The same object means that nothing was left out.
         return content
-    excluded = content.targets | held
+    planned_or_held = content.targets | held
     claims = list(content.claims)
     for change in attempted.claims or ():
-        if change.node in excluded or change.claim is None or not change.claim.rows:
+        if change.node in planned_or_held or change.claim is None:
             continue
         state, previous = context.claims.get(change.node), context.claims.get_own_claim(change.node)
-        if state is None or previous is None or not previous.rows or previous.rows == change.claim.rows:
+        if state is None or previous is None:
+            continue
+        replaces_ids = bool(previous.rows) and bool(change.claim.rows) and previous.rows != change.claim.rows
+        if not replaces_ids:
             continue
         claim = previous.model_copy(update={"rows": change.claim.rows, "issuer": change.claim.issuer})
         contested = state.find_contested(context.source, claim)
@@ -156,7 +168,9 @@ def _count_held_back(content: PlanContent, problems: Mapping[str, Occurrence]) -
 def _find_excess_deletes(context: Context, content: PlanContent, holds: _Holds) -> dict[str, Occurrence]:
     """Return the problem of each delete for which the writer would refuse the safe or the held plan, by target."""
     limit = context.ledger.max_deletes
-    if limit is None or not context.options.continue_on_error or len(collect_removed(content.operations)) <= limit:
+    if limit is None or len(collect_removed(content.operations)) <= limit:
+        return {}
+    if not context.options.continue_on_error:  # The plan stays whole, and the writer refuses it.
         return {}
     problems = {}
     for part in _split_at_holds(content, holds):
@@ -206,8 +220,9 @@ def _divide(
     holds: _Holds,
     withdrawn_from_proposal: Sequence[Earlier],
 ) -> list[PlanPart]:
-    planned = content.targets if holds else set()
-    holds = [(target, hold) for target, hold in holds if target in planned]  # The others are left out.
+    """Return the safe plan, the held plan or both, each with its withdrawals."""
+    planned = content.targets
+    holds = [(target, hold) for target, hold in holds if target in planned]  # The others were left out since.
     by_precedence = sorted(holds, key=lambda item: _PRECEDENCE.get(item[1].cause, 0))  # A target's last one counts.
     content = _mark_lines(content, "hold", {target: hold.cause for target, hold in by_precedence})
 

@@ -27,6 +27,8 @@ from producers.revert.ownership import OwnershipHistory
 class Inverse:
     """Builds the objects that a revert writes, and the conflicts that it leaves out.
 
+    Call :meth:`restore_values` and then :meth:`restore_links`. Both add what cannot be restored to ``changes.notes``.
+
     Attributes:
         nodes: What the destination has now, by node id. A node that is missing has been deleted.
         templates: The object templates that the run used, with their components.
@@ -182,7 +184,7 @@ class Inverse:
         frozen = self.links.list_ends(self._list_own_references(kept))
         for relationship in relationships:
             frozen |= self.links.list_ends(self._find_frozen_links(relationship))
-        frozen = self._spread_frozen_links(relationships, frozen)
+        self._spread_frozen_links(relationships, frozen)
 
         for relationship in relationships:
             end = min(relationship)
@@ -250,8 +252,8 @@ class Inverse:
                 claimed[link] = min(sources)
         return claimed
 
-    def _spread_frozen_links(self, relationships: Sequence[set[Link]], frozen: set[Link]) -> set[Link]:
-        """Return ``frozen`` and all that follows from it.
+    def _spread_frozen_links(self, relationships: Sequence[set[Link]], frozen: set[Link]) -> None:
+        """Add to ``frozen`` all that follows from it.
 
         A relationship of cardinality one cannot be undone in part. Freezing the rest of it affects the other ends of
         those links, so repeat until nothing is left.
@@ -260,10 +262,10 @@ class Inverse:
         while True:
             partly_frozen = [links for links in singles if links & frozen and links - frozen]
             if not partly_frozen:
-                return frozen
+                return
             for relationship in partly_frozen:
                 self._add_link_conflict(relationship)
-                frozen = frozen | self.links.list_ends(relationship)
+                frozen.update(self.links.list_ends(relationship))
 
     def _undo(self, end: Link, links: set[Link]) -> set[PeerPointer]:
         """Return the peers that a relationship has once the changes to ``links`` are undone."""

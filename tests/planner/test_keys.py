@@ -182,6 +182,12 @@ async def test_rows_with_one_identity_are_all_left_out(
     assert all(fragment in str(run.findings[0]) for fragment in (spelling, "id 0", "id 1"))
 
 
+async def test_error_names_two_other_rows_with_the_identity_and_counts_the_rest(pipeline: Pipeline) -> None:
+    rows: Rows = {"parts": [{"first": "a", "second": "k", "notes": str(number)} for number in range(5)]}
+    error = await refuse(pipeline, rows, PARTS)
+    assert has_finding_with(error, "and 2 more")
+
+
 @pytest.mark.rules("P61", "P70")
 async def test_two_notations_of_one_address_are_one_object(pipeline: Pipeline) -> None:
     rows: Rows = {"hosts": [{"address": "2001:DB8::1"}, {"address": "2001:db8:0::1/128"}]}
