@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 
 from benchmarks.__main__ import report_results, run_case
-from benchmarks.live import comparison, freshness, inventory, netbox, steady_state
+from benchmarks.live import comparison, freshness, inventory, steady_state
 from benchmarks.live.config import OURS, SYNC, LiveConfig
 from benchmarks.live.sizes import SIZES
 from benchmarks.model import Case
@@ -17,19 +17,14 @@ from tests.live.infrahub import get_live_infrahub
 from tests.live.sources.server import SOURCES_HOME
 
 RUNNER = "bash scripts/live.sh bench --only="
-NAMES = ("sync-device-types", "sync-netbox", "real-netbox", "freshness", "steady-state")
+NAMES = ("first-load", "freshness", "steady-state")
 
 
 def build_cases(config: LiveConfig) -> list[Case]:
     """Return the cases in execution order."""
-    prefix = "infrahub-sync sync ÷ apply-ledger plan and apply:"
-    types, demo = inventory.load_device_types(config.sizes), inventory.load_netbox(config.sizes)
+    device_types = inventory.load_device_types(config.sizes)
     return [
-        comparison.build_case(NAMES[0], f"{prefix} device types of the library", config, types, RUNNER),
-        comparison.build_case(NAMES[1], f"{prefix} NetBox, sites to devices", config, demo, RUNNER),
-        Case(
-            NAMES[2], "infrahub-sync ÷ apply-ledger: sync from a real NetBox", partial(netbox.measure, config), RUNNER
-        ),
+        comparison.build_case("first-load", "a first load of device types", config, device_types, RUNNER),
         Case("freshness", "the freshness check of 200 updates", partial(freshness.measure, config), RUNNER),
         Case("steady-state", "passes with few or no changes", partial(steady_state.measure, config), RUNNER),
     ]

@@ -1,4 +1,4 @@
-"""End-to-end comparison of ``infrahub-sync sync`` with ``apply-ledger plan`` and ``apply``.
+"""End-to-end comparison of ``infrahub-sync sync`` with ``apply-ledger sync``.
 
 An untimed first round counts the traffic and checks that both programs write the same objects.
 """

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
@@ -33,19 +32,19 @@ class Contender(Protocol):
 
 @dataclass
 class ApplyLedger:
-    """Runs ``apply-ledger plan`` and ``apply-ledger apply``."""
+    """Runs ``apply-ledger sync`` with its default settings."""
 
     folder: Path
     database: Path
     program: Path
-    label: str = "apply-ledger plan + apply"
+    label: str = "apply-ledger sync"
     _runs: int = 0
 
     async def prepare(self, inventory: Inventory, rows: Path, branch: LiveBranch) -> None:
         """Do nothing, because the database is already running."""
 
     async def sync(self, inventory: Inventory, rows: Path, branch: LiveBranch, *, url: str) -> Usage:
-        """Create a plan and apply it."""
+        """Run the sync."""
         self._runs += 1
         folder = self.folder / f"ours-{inventory.name}-{self._runs}"
         folder.mkdir(parents=True)
@@ -53,18 +52,14 @@ class ApplyLedger:
         empty_cache = {"XDG_CACHE_HOME": str(folder / "cache")}
         environment = LiveProgram(folder, self.database, branch).environment | {"INFRAHUB_ADDRESS": url} | empty_cache
         configuration = inventory.write_ledger_config(folder / "sync.yml", rows)
-        output, planning = await self._run_command(folder, environment, "plan", "--config-file", str(configuration))
-        planned = json.loads(output)
-        expected = ("--expected-checksum", planned["plan_checksum"])
-        output, applying = await self._run_command(folder, environment, "apply", planned["run"], *expected)
-        summary = json.loads(output)
-        if summary["state"] != "applied" or summary["applied"] != planned["counts"]["create"]:
+        command = (str(self.program), "sync", "--config-file", str(configuration), "--yes", "--output", "json")
+        output, usage = await run_measured(
+            command, folder=folder, environment=environment, report=folder / "usage.json"
+        )
+        result = json.loads(output)
+        if result["run"]["state"] != "applied" or result["run"]["applied"] != result["plan"]["counts"]["create"]:
             raise RuntimeError(f"The benchmark run was not fully applied: {output}")
-        return planning + applying
-
-    async def _run_command(self, folder: Path, environment: Mapping[str, str], *arguments: str) -> tuple[str, Usage]:
-        program = (str(self.program), *arguments, "--output", "json")
-        return await run_measured(program, folder=folder, environment=environment, report=folder / "usage.json")
+        return usage
 
 
 @dataclass

@@ -1,4 +1,4 @@
-"""Inputs for the comparison: two real inventories, renamed for each round.
+"""Inputs for the comparison: a real inventory, renamed for each round.
 
 Both programs use the same mapping. infrahub-sync reads the rows through ``jsonl_adapter.py``.
 """
@@ -15,12 +15,10 @@ import yaml
 from benchmarks.live.sizes import Sizes
 from tests.live.inventories import read_rows, sample_library, write_rows
 from tests.support.fakes.reader import DATA
-from tests.support.plans.planning import LIBRARY, NETBOX
+from tests.support.plans.planning import LIBRARY
 
 ADAPTER = Path(__file__).with_name("jsonl_adapter.py")
 _NAME_FIELDS = ("name", "slug", "model")
-_NOT_RENAMED = {"dcim.devices"}
-"""Endpoints that are not renamed, because a transform in the mapping depends on their names."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,8 +42,7 @@ class Inventory:
         renamed.mkdir()
         for endpoint in {entry["mapping"] for entry in self.mapping}:
             rows = read_rows(source_dir / f"{endpoint}.jsonl")
-            names = () if endpoint in _NOT_RENAMED else _NAME_FIELDS
-            write_rows(renamed / f"{endpoint}.jsonl", [_add_prefix(row, names, prefix) for row in rows])
+            write_rows(renamed / f"{endpoint}.jsonl", [_add_prefix(row, prefix) for row in rows])
         return renamed
 
     def write_ledger_config(self, path: Path, rows: Path) -> Path:
@@ -76,29 +73,11 @@ def load_device_types(sizes: Sizes) -> Inventory:
     )
 
 
-def load_netbox(sizes: Sizes) -> Inventory:
-    """Return the NetBox demo data from sites to devices, without references within a kind.
-
-    infrahub-sync writes a kind in name order, and fails if a region comes before its parent.
-    """
-    document = _load_yaml(NETBOX)
-    document["schema_mapping"] = [
-        entry | {"fields": [field for field in entry["fields"] if _is_kept(field, entry["name"], sizes)]}
-        for entry in document["schema_mapping"]
-        if entry["name"] in sizes.netbox_kinds
-    ]
-    return Inventory("NetBox", document, lambda _folder: DATA / "netbox-demo-data/day1")
-
-
-def _is_kept(field: dict[str, Any], kind: str, sizes: Sizes) -> bool:
-    reference = field.get("reference")
-    return reference is None or (reference in sizes.netbox_kinds and reference != kind)
-
-
 def _load_yaml(path: Path) -> dict[str, Any]:
     document: dict[str, Any] = yaml.safe_load(path.read_text(encoding="utf-8"))
     return document
 
 
-def _add_prefix(row: dict[str, Any], names: tuple[str, ...], prefix: str) -> dict[str, Any]:
-    return row | {name: f"{prefix}{row[name]}" for name in names if isinstance(row.get(name), str) and row[name]}
+def _add_prefix(row: dict[str, Any], prefix: str) -> dict[str, Any]:
+    names = [name for name in _NAME_FIELDS if isinstance(row.get(name), str) and row[name]]
+    return row | {name: f"{prefix}{row[name]}" for name in names}

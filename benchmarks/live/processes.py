@@ -15,17 +15,11 @@ _MAX_ERROR_LENGTH = 4000
 
 @dataclass(frozen=True, slots=True)
 class Usage:
-    """Wall time, CPU time and peak memory of one or more commands."""
+    """Wall time, CPU time and peak memory of a command."""
 
     seconds: float
     cpu_seconds: float
     peak_mib: float
-
-    def __add__(self, other: Usage) -> Usage:
-        """Combine the usage of two commands that ran in sequence."""
-        return Usage(
-            self.seconds + other.seconds, self.cpu_seconds + other.cpu_seconds, max(self.peak_mib, other.peak_mib)
-        )
 
 
 async def run_measured(

@@ -17,10 +17,10 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 
+import httpx
 import psutil
 
 from benchmarks.live.config import LiveConfig
-from benchmarks.live.netbox import CONFIG, count_cypher_queries
 from benchmarks.live.processes import Usage, run_measured
 from benchmarks.live.proxy import count_traffic
 from benchmarks.model import Figure, RunOptions, Series, Target, compute_ratio
@@ -30,6 +30,7 @@ from tests.live.program import LiveProgram
 from tests.live.sources.inventory import NetBoxInventory
 from tests.live.sources.server import SourceServer, run_source
 
+CONFIG = Path(__file__).with_name("netbox.yml")
 _OURS, _THEIRS, _THEIRS_INCREMENTAL = "apply-ledger", "infrahub-sync", "infrahub-sync --no-full-extract"
 _CHANGES, _IDLE = "1 % changes", "no changes"
 _BRANCH_PREFIX = "bench-steady"
@@ -178,7 +179,7 @@ class _Comparison:
         if home := os.environ.get(HOME):
             processes = json.loads(Path(home, "run/state.json").read_bytes())["processes"]
             load["Infrahub processor time"] = _sum_cpu_seconds(pid for pid, _ in processes.values())
-        return load | {"Cypher queries": count_cypher_queries(self._branch.url)}
+        return load | {"Cypher queries": _count_cypher_queries(self._branch.url)}
 
     def _build_ratios(self, step: str, program: str, *, speedup: float) -> list[Figure]:
         figures = []
@@ -191,6 +192,13 @@ class _Comparison:
             target = Target("at least", speedup) if quantity == "wall time" else None
             figures.append(compute_ratio(f"{step}, {quantity}", *sides, target))
         return figures
+
+
+def _count_cypher_queries(url: str) -> float:
+    """Return how many database queries Infrahub has run, for all of its clients."""
+    lines = httpx.get(f"{url}/metrics", trust_env=False, timeout=60).raise_for_status().text.splitlines()
+    counters = [line for line in lines if line.startswith("infrahub_db_query_execution_seconds_count")]
+    return sum(float(line.split()[-1]) for line in counters)
 
 
 def _sum_cpu_seconds(pids: Iterable[int]) -> float:
