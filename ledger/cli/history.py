@@ -83,7 +83,7 @@ def history(
 ) -> None:
     """Show every attempt to write one object.
 
-    Old and new values come from the stored plans. The destination is not contacted.
+    Old and new values come from the stored plans. Infrahub is asked only whether an open branch has been merged.
     """
     histories = _look_up(context, "history", lambda app: queries.history(app, *terms, url=url, branch=branch))
     if output is OutputFormat.TABLE:

@@ -116,7 +116,7 @@ def conflicts(
 ) -> None:
     """List the fields on which a source disagrees with the owner, as of the last applied runs.
 
-    The destination is not contacted.
+    They come from the ledger. Infrahub is asked only whether an open branch has been merged.
     """
     found = call_app(context, lambda app: find_conflicts(app, url=url, branch=branch, resolved=resolved))
     if output is not OutputFormat.TABLE:
