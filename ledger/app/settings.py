@@ -433,8 +433,11 @@ def _read_file(path: Path) -> dict[str, Any]:
 
 def _resolve_paths(table: dict[str, Any], model: type[BaseModel], folder: Path) -> None:
     for key, field in model.model_fields.items():
-        if field.annotation in (Path, Path | None) and isinstance(table.get(key), str):
-            table[key] = folder / os.path.expanduser(os.path.expandvars(table[key]))
+        text = table.get(key)
+        if field.annotation not in (Path, Path | None) or not isinstance(text, str):
+            continue
+        if "://" not in text:  # Validation must still recognise a URL, which can be a secret.
+            table[key] = folder / os.path.expanduser(os.path.expandvars(text))
 
 
 def _read_default_destination() -> dict[str, Any]:
