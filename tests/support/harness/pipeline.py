@@ -39,7 +39,7 @@ from tests.support.fakes.scripted_infrahub import RUN_ID, Guard
 from tests.support.harness.real_writer import build_writer_settings
 from tests.support.plans.committed import commit_of, in_order, save
 from tests.support.plans.planning import build_request, write_config
-from tests.support.servers.postgres import get_shared_dsns, get_shared_ledger
+from tests.support.servers.postgres import get_open_ledger, get_shared_dsns
 from tests.support.servers.sandbox import RunningSandbox, build_settings_lookup, dump_store
 
 Rows = Mapping[str, Sequence[Mapping[str, Any]]]
@@ -139,7 +139,7 @@ class Pipeline:
     @asynccontextmanager
     async def open_ledger(self, role: str = "writer") -> AsyncIterator[Ledger]:
         """Yield a connection to the shared ledger, and bring ``log`` up to date afterwards."""
-        ledger = await get_shared_ledger(role)
+        ledger = await get_open_ledger(get_shared_dsns()[role])
         self.binding_id = self.binding_id or await ledger.register_binding(self.binding)
         try:
             yield ledger

@@ -185,27 +185,27 @@ def get_shared_dsns() -> dict[str, str]:
     return server.get_dsns(server.create_ledger())
 
 
-_shared_ledgers: dict[tuple[asyncio.AbstractEventLoop, str], tuple[Ledger, AsyncIterator[Ledger]]] = {}
+_open_ledgers: dict[tuple[asyncio.AbstractEventLoop, str], tuple[Ledger, AsyncIterator[Ledger]]] = {}
 
 
-async def get_shared_ledger(role: str) -> Ledger:
-    """Return a connection to the shared ledger, which stays open until the running event loop ends.
+async def get_open_ledger(dsn: str) -> Ledger:
+    """Return a connection to a ledger, which stays open until the running event loop ends.
 
     A new session must load the catalogue and plan every query, which costs more than most tests do.
     """
-    key = (asyncio.get_running_loop(), role)
-    if key not in _shared_ledgers:
+    key = (asyncio.get_running_loop(), dsn)
+    if key not in _open_ledgers:
         holder = _hold_ledger(key)
-        _shared_ledgers[key] = (await anext(holder), holder)
-    ledger, _ = _shared_ledgers[key]
+        _open_ledgers[key] = (await anext(holder), holder)
+    ledger, _ = _open_ledgers[key]
     return ledger
 
 
 async def _hold_ledger(key: tuple[asyncio.AbstractEventLoop, str]) -> AsyncIterator[Ledger]:
     """Yield a ledger once. An event loop closes its unfinished generators when it ends, and so closes the ledger."""
-    _, role = key
-    async with await Ledger.open(get_shared_dsns()[role], allow_unsafe_fsync=True) as ledger:
+    _, dsn = key
+    async with await Ledger.open(dsn, allow_unsafe_fsync=True) as ledger:
         try:
             yield ledger
         finally:
-            _shared_ledgers.pop(key, None)
+            _open_ledgers.pop(key, None)
