@@ -86,11 +86,12 @@ class OwnershipQueries(Projector, BindingQueries):
         return Ownership(objects, precedence, position, await self.read_field_history(binding_id, position))
 
     async def count_open_conflicts(self) -> dict[DestinationBinding, int]:
-        """Return the number of conflicts that precedence does not decide, for each binding."""
+        """Return the number of conflicts that precedence does not decide, for each open binding with conflicts."""
+        await self.catch_up()
         counts = {}
-        for row in await self.list_bindings():
-            ownership = await self.read_conflicts(row.id)
-            counts[row.binding] = sum(
+        for binding_id, url, branch in await self._session.fetch_all("bindings_with_conflicts"):
+            ownership = await self.read_conflicts(binding_id)
+            counts[DestinationBinding(url=url, branch=branch)] = sum(
                 conflict.get_status(owned.kind, ownership.precedence) == "open"
                 for owned in ownership.objects.values()
                 for conflict in owned.iter_conflicts()

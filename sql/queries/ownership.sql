@@ -23,6 +23,12 @@ where binding_id = $1 and to_position is null;
 select node_id, is_empty, to_json(o) as document from ledger.ownership o
 where binding_id = $1 and to_position is null and has_conflict;
 
+-- name: bindings_with_conflicts
+-- Every proposal leaves a finished branch behind, so a scrape of the metrics must not visit those one by one.
+select b.id, b.url, b.branch from ledger.binding b
+where b.id in (select binding_id from ledger.ownership where to_position is null and has_conflict)
+  and b.id not in (select binding_id from ledger.finished_branch);
+
 -- name: ownership_of_nodes
 -- The ownership of the nodes $2 after the event at position $3, or at present if that is null.
 select o.node_id, is_empty, to_json(o) as document

@@ -38,6 +38,8 @@ async def test_owner_keeps_its_field_and_tags_are_merged(lab: Lab) -> None:
     text = render_text(run.run_dir)
     assert '* LabHost \'h\' note: this source has "b", the owner a has "a"' in text
     assert "1 update affects an object shared with another source: a (1)" in text
+    async with lab.pipeline.open_ledger() as ledger:
+        assert (await ledger.count_open_conflicts())[lab.pipeline.binding] == 1
     assert is_settled(await lab.plan("a", host(note="a", tags=["red", "both"])))
     await lab.sync("a", host(note="a", tags=[]))
     assert lab.get_peers("h", "tags") == {"both", "blue"}
