@@ -52,9 +52,9 @@ def test_recorded_approval_rule_holds_on_a_new_branch_without_the_settings(team:
 
 @pytest.mark.slow
 def test_worker_serves_a_covered_branch_until_it_is_merged(
-    tmp_path: Path, cli_database: Path, sandbox: RunningSandbox
+    tmp_path: Path, private_cli_database: Path, sandbox: RunningSandbox
 ) -> None:
-    cli = CommandLine(tmp_path, sandbox, "main", cli_database)
+    cli = CommandLine(tmp_path, sandbox, "main", private_cli_database)
     cli.declare()
     cli.source(*make_tags("ab"))
     sandbox.store.create_branch("work")

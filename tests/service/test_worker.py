@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from pathlib import Path
 
 import httpx
 import pytest
@@ -19,7 +20,10 @@ OUTAGE = UnavailableError("The database is down.", next_action="wait")
 
 
 @pytest.mark.slow
-def test_worker_applies_and_counts_while_it_reports_unreachable_brokers(cli: CommandLine) -> None:
+def test_worker_applies_and_counts_while_it_reports_unreachable_brokers(
+    cli: CommandLine, private_cli_database: Path
+) -> None:
+    cli.data_dir = private_cli_database
     cli.source({"name": "a"}, {"name": "b"})
     planned = cli.plan()
     cli.variables["APPLY_LEDGER_KAFKA__BROKERS"] = f"127.0.0.1:{free_ports(1)[0]}"

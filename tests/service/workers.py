@@ -6,6 +6,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from pathlib import Path
 from subprocess import Popen
 
 import httpx
@@ -21,6 +22,7 @@ class Worker:
 
     process: Popen[str]
     port: int
+    log: Path
 
     def get(self, path: str) -> httpx.Response:
         return httpx.get(f"http://127.0.0.1:{self.port}{path}", trust_env=False, timeout=60)
@@ -34,7 +36,7 @@ class Worker:
 
     def wait_until(self, condition: Callable[[], object]) -> None:
         while True:
-            assert self.process.poll() is None, self.process.communicate()
+            assert self.process.poll() is None, self.log.read_text()
             with suppress(httpx.TransportError):
                 if condition():
                     return
@@ -45,12 +47,15 @@ class Worker:
 def run_worker(cli: CommandLine) -> Iterator[Worker]:
     """Run a worker during the block, and check that SIGTERM ends it cleanly."""
     (port,) = free_ports(1)
-    worker = Worker(cli.start("work", "--metrics-port", str(port)), port)
+    log = cli.folder / f"worker-{port}.log"
+    with log.open("w") as stderr:
+        worker = Worker(cli.start("work", "--metrics-port", str(port), stderr=stderr), port, log)
     try:
         worker.wait_until(lambda: worker.get("/healthz").is_success)
         yield worker
     finally:
         worker.process.terminate()
-        _, errors = worker.process.communicate()
+        worker.process.communicate()
+    errors = log.read_text()
     assert worker.process.returncode == 0, errors
     assert "Traceback" not in errors, errors

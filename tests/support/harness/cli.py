@@ -19,7 +19,7 @@ import uuid
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
 from unittest import mock
 
 import pytest
@@ -167,15 +167,15 @@ class CommandLine:
         """Count the writes that the sandbox has received on this branch."""
         return sum(entry.branch == self.branch for entry in self.sandbox.journal.entries())
 
-    def start(self, *arguments: str) -> subprocess.Popen[str]:
-        """Start a command in a new interpreter."""
+    def start(self, *arguments: str, stderr: IO[str] | int = subprocess.PIPE) -> subprocess.Popen[str]:
+        """Start a command in a new interpreter. One that keeps logging needs a file, because a full pipe blocks it."""
         return subprocess.Popen(
             [*PROGRAM, *arguments],
             cwd=self.folder,
             env=self.environment,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
+            stderr=stderr,
             text=True,
         )
 
@@ -274,6 +274,16 @@ def cli_sandbox() -> Iterator[RunningSandbox]:
 @pytest.fixture(scope="session")
 def cli_database() -> Iterator[Path]:
     """Yield the folder of the embedded database that all command-line tests share."""
+    yield from _hold_database()
+
+
+@pytest.fixture
+def private_cli_database() -> Iterator[Path]:
+    """Yield the folder of an embedded database for one test. A worker's metrics cover every sync in its ledger."""
+    yield from _hold_database()
+
+
+def _hold_database() -> Iterator[Path]:
     # The server's account must be able to enter every parent folder, which rules out tmp_path under root.
     folder = Path(tempfile.mkdtemp(prefix="apply-ledger-cli-"))
     os.chmod(folder, 0o755)
