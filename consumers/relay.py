@@ -14,6 +14,7 @@ from contextlib import suppress
 
 from aiokafka import AIOKafkaProducer
 
+from ledger.core.cancellation import run_shielded
 from ledger.core.errors import UnavailableError
 from ledger.events.catalog import StoredEvent
 from ledger.kafka.client import call_brokers, fetch_topic_id, open_producer
@@ -21,6 +22,7 @@ from ledger.kafka.messages import encode_event
 from ledger.kafka.settings import KafkaSettings
 from ledger.store.errors import FencedError, LeaseHeldError
 from ledger.store.ledger import Ledger
+from ledger.store.workers import RelayClaim
 
 _BATCH_SIZE = 500
 _POLL_INTERVAL = 0.5
@@ -81,7 +83,14 @@ class Relay:
             await self._ledger.advance_relay(claim, position=events[-1].position, hash_=events[-1].hash, ttl=ttl)
             return events[-1].position
         finally:
-            await self._ledger.release_relay(claim)
+            await self._release(claim)
+
+    async def _release(self, claim: RelayClaim) -> None:
+        """Release a claim even during a shutdown, because the next relay would wait for it to expire."""
+        outcome = await run_shielded(self._ledger.release_relay(claim))
+        if outcome.cancelled is not None:
+            raise outcome.cancelled
+        outcome.result()
 
     async def _send(self, producer: AIOKafkaProducer, events: Sequence[StoredEvent]) -> None:
         topic = self._settings.events_topic
