@@ -42,7 +42,7 @@ sandbox: SCHEMA = examples/data/schema-api.json
 sandbox: $(PRODUCT) ## serve an in-memory Infrahub (PORT=8000 SCHEMA=FILE)
 	@$(BIN)/python -m scripts.servers.sandbox --schema $(SCHEMA) --port $(PORT)
 
-test: $(TOOLS) ## run the tests that need only Python (PYTEST_ARGS="tests/writer -x")
+test: $(TOOLS) ## run the quick tests (PYTEST_ARGS="tests/writer -x")
 	@rm -rf $(STATE)
 	@$(RUN) $(PYTEST) -m "not (live or live_crash or slow or broker or browser or postgres15 or promtool)" $(PYTEST_ARGS)
 
