@@ -406,9 +406,9 @@ MUTANTS = (
     ),
     Mutant(
         "the ledger stores only the changed coverage lines",
-        "ledger/store/plans.py",
-        "coverage or () if is_changed(line)",
-        "coverage or ()",
+        "ledger/plan/read.py",
+        "tuple(filter(is_changed, self.iter_coverage()))",
+        "tuple(self.iter_coverage())",
         "tests/plans/test_storage.py::test_plan_round_trips_exactly_without_its_unchanged_lines",
     ),
     Mutant(

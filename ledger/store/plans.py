@@ -10,7 +10,6 @@ from pathlib import Path
 from typing import Any
 
 from ledger.plan.canonical import object_key
-from ledger.plan.coverage import is_changed
 from ledger.plan.files import CLAIMS_FILE, COVERAGE_FILE, MANIFEST_FILE, OPERATIONS_FILE, split_lines
 from ledger.plan.manifest import encode_checksum_body
 from ledger.plan.read import PlanArtifact, RawPlanArtifact, parse_artifact
@@ -76,7 +75,7 @@ class PlanQueries:
             body: The checksummed part of the manifest.
             lines: The operation lines in plan order.
             object_keys: The 32-byte object key of each line.
-            coverage: The lines of the coverage report, of which only the changed ones are stored.
+            coverage: The changed lines of the coverage report.
             claims: The lines of the claims file.
 
         Raises:
@@ -88,7 +87,7 @@ class PlanQueries:
             body.decode(),
             [line.decode() for line in lines],
             object_keys,
-            [line.decode() for line in coverage or () if is_changed(line)],
+            [line.decode() for line in coverage or ()],
             b"".join(claims or ()).decode(),
         )
 

@@ -31,7 +31,7 @@ from ledger.events.catalog import (
 )
 from ledger.events.commit import PlanCommit, Policy, commit_id, format_utc
 from ledger.plan.canonical import canonical_json_bytes, object_key, operation_id
-from ledger.plan.coverage import summarise_coverage
+from ledger.plan.coverage import is_changed, summarise_coverage
 from ledger.plan.manifest import Hold, artifact_digest, encode_checksum_body, plan_checksum
 from ledger.plan.model import PlannedOperation
 from ledger.store.inbox import CommandState
@@ -152,7 +152,7 @@ class Recorder:
             body=plan.body,
             lines=plan.lines,
             object_keys=[object_key(operation.kind, operation.identity) for operation in plan.operations],
-            coverage=plan.coverage,
+            coverage=list(filter(is_changed, plan.coverage)),
             claims=plan.claims,
         )
         await self.ledger.store_artifact(
