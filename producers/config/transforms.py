@@ -147,15 +147,20 @@ def _get_path(node: nodes.Node) -> tuple[str, ...]:
         case nodes.Getattr(node=parent, attr=key) | nodes.Getitem(node=parent, arg=nodes.Const(value=str(key))):
             path = _get_path(parent)
             return (*path, key) if path else ()
-        case nodes.Filter(
-            name="map" | "join",
-            node=nodes.Expr() as items,
-            kwargs=[nodes.Keyword(key="attribute", value=nodes.Const(value=str(attribute))), *_],
-        ):
+        case nodes.Filter(name="map" | "join", node=nodes.Expr() as items):
             path = _get_path(items)  # ``tags | map(attribute='name')`` reads ``tags.name``.
-            return (*path, *attribute.split(".")) if path else ()
+            attribute = _find_attribute_argument(node)
+            return (*path, *attribute.split(".")) if path and attribute else ()
         case _:
             return ()
+
+
+def _find_attribute_argument(call: nodes.Filter) -> str | None:
+    for argument in call.iter_child_nodes(only=("kwargs",)):
+        match argument:
+            case nodes.Keyword(key="attribute", value=nodes.Const(value=str(attribute))):
+                return attribute
+    return None
 
 
 def apply_transforms(transforms: tuple[CompiledTransform, ...], row: Mapping[str, Any]) -> dict[str, Any]:
