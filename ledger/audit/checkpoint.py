@@ -260,7 +260,9 @@ def count_unsigned_events(row: BindingRow, last_checkpoint_event: StoredEvent | 
     """
     if last_checkpoint_event is None:
         return row.head_position
-    signed_position = parse_checkpoint_event(last_checkpoint_event).position
+    # A forged checkpoint could claim a position far ahead, and so postpone all genuine ones.
+    claimed_position = parse_checkpoint_event(last_checkpoint_event).position
+    signed_position = min(claimed_position, last_checkpoint_event.position - 1)
     return max(row.head_position - signed_position - 1, 0)
 
 

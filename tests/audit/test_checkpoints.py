@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import shutil
 import stat
 from pathlib import Path
@@ -13,6 +14,7 @@ from ledger.audit.checkpoint import (
     CheckpointScheduler,
     KeyFolder,
     PublishedCheckpoint,
+    count_unsigned_events,
     find_signers,
     load_public_key,
     publish_checkpoint,
@@ -183,6 +185,19 @@ async def test_worker_publishes_after_enough_events(copy: Ledger, keys: KeyFolde
         await append_commit(copy, run_id)
 
     assert list_signed_positions(tmp_path) == [row.head_position, row.head_position + 3]
+
+
+async def test_checkpoint_that_claims_a_later_position_postpones_no_other(
+    copy: Ledger, keys: KeyFolder, tmp_path: Path
+) -> None:
+    await CheckpointScheduler(keys, tmp_path, events=1).publish_due(copy)
+    await append_commit(copy, "later")
+    [row] = await copy.list_bindings()
+    event = await copy.get_last_checkpoint_event(row.id)
+    assert event is not None
+    forged_body = json.dumps(json.loads(event.body) | {"position": 10**9}).encode()
+
+    assert count_unsigned_events(row, event._replace(body=forged_body)) == 1
 
 
 async def test_worker_publishes_after_enough_time_unless_idle(copy: Ledger, keys: KeyFolder, tmp_path: Path) -> None:
