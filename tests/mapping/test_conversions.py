@@ -31,6 +31,7 @@ CHOICE = {"value": "gold", "label": "Gold"}
         ("Boolean", "maybe", "maybe"),
         ("List", "['a', 'b',]", ["a", "b"]),
         ("JSON", '{"a": true}', {"a": True}),
+        ("List", r'["\ud83d\ude00", "a\/b"]', ["\U0001f600", "a/b"]),
     ],
 )
 def test_text_of_a_transform_is_converted_only_for_other_types(kind: str, text: str, value: Any) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import ast
 import json
 import re
+from contextlib import suppress
 from typing import Any
 
 from ledger.core.schema import BOOLEAN_KINDS, NUMBER_KINDS, Attribute
@@ -55,10 +56,12 @@ def _parse_rendered_text(text: str, field: FieldMapping) -> Any:
     is_null = stripped == "None" and (kind in NUMBER_KINDS or kind in BOOLEAN_KINDS)
     if not is_collection and not is_null:
         return text
+    with suppress(ValueError, RecursionError):  # JSON comes first, because Python reads some escapes differently.
+        return json.loads(stripped)
     try:
         return ast.literal_eval(stripped)
     except (ValueError, TypeError, SyntaxError, MemoryError, RecursionError):
-        return _parse_json(text)
+        return text
 
 
 def _can_be_blank(field: FieldMapping, blank: str) -> bool:
