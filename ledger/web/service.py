@@ -107,7 +107,7 @@ class WebService:
         )
 
     async def verify(self, binding_id: int) -> VerifyReport:
-        """Verify the whole log of a binding, as ``apply-ledger verify`` does."""
+        """Verify the whole log of a binding, apart from signatures, because the server is given no keys."""
         row = await self.get_binding_row(binding_id)
         return await verify_binding(self.ledger, row.binding)
 
