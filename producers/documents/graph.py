@@ -123,17 +123,17 @@ class Graph:
                 if holder != object_id:
                     yield constraint.fields, holder
 
-    def add(self, item: DeclaredObject, fields: Fields) -> None:
-        """Add a declared object. A new one starts with ``fields``, so that even its read-only ones can be matched."""
+    def add(self, item: DeclaredObject, implied: Fields) -> None:
+        """Add a declared object. A new one gets the ``implied`` values, which can be matched but are not written."""
         self.declared[item.id] = item
         if item.id not in self.nodes:
-            self._implied |= {(item.id, name): value for name, value in fields.items()}
+            self._implied |= {(item.id, name): value for name, value in implied.items()}
             self._ids_by_kind[item.kind].append(item.id)
             for names, index in self._indexes[item.kind].items():
                 index.setdefault(self._build_key(item.id, names), {})[item.id] = None
 
     def update(self, object_id: str, fields: Fields, *, override: bool = True) -> None:
-        """Declare fields of an object, and update the other ends of its links.
+        """Declare fields of an object, which :meth:`add` must have added, and update the other ends of its links.
 
         With ``override``, a link also replaces what was declared about it at its other end.
         """
@@ -157,10 +157,13 @@ class Graph:
         if is_linked:
             ids.append(object_id)
         is_declared = peer in self.declared and reverse.name in self.declared[peer].peers
+        if not is_declared:  # No other peer is displaced, so even a single end can have both an old and a new one.
+            self._write(peer, {reverse.name: tuple(ids)}, is_declared=False)
+            return
         # Two declared peers at an end that takes one are a contradiction. Leave it for the planner to report.
-        fits = len(ids) < 2 or reverse.cardinality == "many"
-        if not is_declared or (override and fits):
-            self._write(peer, {reverse.name: tuple(ids)}, is_declared=is_declared)
+        is_contradiction = len(ids) > 1 and reverse.cardinality != "many"
+        if override and not is_contradiction:
+            self._write(peer, {reverse.name: tuple(ids)}, is_declared=True)
 
     def _write(self, object_id: str, fields: Fields, *, is_declared: bool) -> None:
         """Set declared or implied fields of an object, and move it to its new place in each index."""
@@ -227,10 +230,12 @@ def encode(kind: Kind, name: str, value: Any) -> Hashable:
         return tuple(sorted(value))
     value = attribute.default if value is None else value
     is_text = isinstance(value, str) and attribute.kind not in ("JSON", "Any")
+    # ``_parse_text`` relies on this: for a number, 5 and "5" have the same form, as have True and "true" for a boolean.
     return value if value is None or is_text else canonical_json_text(value)
 
 
 def _parse_text(kind: Kind, name: str, text: str) -> str:
+    """Normalise a part of a friendly id. A number or boolean stays text, because :func:`encode` makes it text too."""
     attribute = kind.attributes.get(name)
     if attribute is None:
         return text
@@ -321,14 +326,14 @@ class TemplateCopies:
                 if parent_link is None or not graph.is_observed(TEMPLATE_PREFIX + kind, parent_link.name):
                     continue
                 for original in graph.find([TEMPLATE_PREFIX + kind], {parent_link.name: (template_id,)}):
-                    copy_ids = self._copy(graph.schema.kinds[kind], original, parent_link.name, parent_id)
+                    copy_ids = self._find_or_add_copy(graph.schema.kinds[kind], original, parent_link.name, parent_id)
                     for copy_id in copy_ids:  # A component can have components of its own.
                         self._copy_components(copy_id, original)
 
-    def _copy(self, kind: Kind, original: str, parent_field: str, parent_id: str) -> Iterable[str]:
-        """Add the copy of the component template ``original``, unless an object already has its key.
+    def _find_or_add_copy(self, kind: Kind, original: str, parent_field: str, parent_id: str) -> Iterable[str]:
+        """Return the ids of the new objects that stand for the copy of the component template ``original``.
 
-        Return the id of the copy, or else the ids of the objects with that key which the document creates.
+        The copy is added only if it has a key that no object has yet. A node with that key is not new, so is left out.
         """
         graph = self._graph
         fields = {name: graph.get(original, name) for name in sorted(_list_copied_fields(graph.schema, kind))}
@@ -339,7 +344,7 @@ class TemplateCopies:
         if existing := graph.find([kind.kind], key):
             return [object_id for object_id in existing if object_id not in graph.nodes]
         copy = DeclaredObject(kind.kind, f"{parent_id}/{original}", f"template of {graph.declared[parent_id].origin}")
-        graph.add(copy, {})
+        graph.add(copy, implied={})  # Its create writes all its fields, so they are declared.
         graph.update(copy.id, fields)
         self.implicit[copy.id] = copy
         return [copy.id]

@@ -14,6 +14,8 @@ An edit changes no claim. The source goes on claiming its own value, so every pa
 1. Before the diff, ``ownership`` asks which keys stay, because a kept key changes the names of objects.
 2. After the diff, :func:`keep_edits` takes out the other differences that stay.
 3. Once the writes are final, :func:`report_undone_edits` notes or holds those that still undo an edit.
+
+:func:`block_default_only_rows` is about branches, not edits. It shares the search for the former node of a row.
 """
 
 from __future__ import annotations
@@ -59,7 +61,9 @@ class _Verdict(IntEnum):
     WRITE = auto()  # It has nothing to do with an edit.
     UNDO = auto()  # It is written, and the review says that this undoes an edit.
     HOLD = auto()  # Likewise, but only after a decision.
-    KEEP = auto()  # It is not written. An identifier whose key could not be kept must be, so that write is held.
+    # It is taken out of the write. The exception is an identifier that ``resolve_ownership`` could not keep: a write
+    # must carry its identifiers, so ``keep_edits`` leaves it in, and ``report_undone_edits`` holds the write.
+    KEEP = auto()
 
 
 def _decide(edit: _Edit, policy: DriftPolicy) -> _Verdict:
@@ -169,9 +173,9 @@ def report_undone_edits(context: Context, matches: Matches, drafts: Sequence[Dra
             verdicts["the deletion"] = _decide(_Edit.REPLACE, context.on_drift)
             # Only the claim on the old node shows the deletion, so it must not be released before the create.
             needs.append(Need(deleted_id, draft.operation_id))
-        for edit, verdict in verdicts.items():
+        for subject, verdict in verdicts.items():  # The subject is the name of a field, or "the deletion".
             if verdict is not _Verdict.WRITE:
-                problems.undo_edit(draft.record, edit)
+                problems.undo_edit(draft.record, subject)
             if verdict in (_Verdict.HOLD, _Verdict.KEEP):
                 problems.hold(draft.record, _HOLD)
     return needs
@@ -244,22 +248,25 @@ class DriftJudge:
         after = set(map(self._matches.get_pointer, wanted))
         return {peer: self._judge_link(row, node, name, peer, is_added=peer in after) for peer in before ^ after}
 
-    def _judge_link(self, row: Row, node: Node | None, name: str, peer: PeerPointer, *, is_added: bool) -> _Verdict:
+    def _judge_link(
+        self, row: Row, written_node: Node | None, name: str, peer: PeerPointer, *, is_added: bool
+    ) -> _Verdict:
+        """Return the verdict on one link. ``written_node`` is the node of the row, or None for a create."""
         field = row.record.entry.get_field(name)
-        if node is not None and field.create_only:
+        if written_node is not None and field.create_only:
             return _Verdict.KEEP
         reverse = self._context.mapping.get_reverse(row.kind, name, peer.kind)
         peer_field = self._find_mapped_field(peer, reverse.name) if reverse else None
 
         edits = []  # One for each single end that exists already.
-        if node is not None and name in node.one:
-            edits.append(self._find_link_edit((node.id, name), node))
+        if written_node is not None and name in written_node.one:
+            edits.append(self._find_link_edit((written_node.id, name), written_node))
         if reverse is not None and reverse.cardinality == "one" and peer.id in self._nodes:
             if peer_field is not None and peer_field.create_only:
                 return _Verdict.KEEP
-            edits.append(self._find_link_edit((peer.id, reverse.name), node))
+            edits.append(self._find_link_edit((peer.id, reverse.name), written_node))
         if not edits:
-            edits.append(self._find_list_edit(node, name, peer, is_added=is_added))
+            edits.append(self._find_list_edit(written_node, name, peer, is_added=is_added))
 
         # If both ends are mapped, they must come to the same verdict, so each also applies the policy of the other.
         policies = [mapped.on_drift for mapped in (field, peer_field) if mapped is not None and mapped.on_drift]
@@ -274,7 +281,7 @@ class DriftJudge:
     # Edits
 
     def _find_value_edit(self, node: Node, name: str, wanted: Any) -> _Edit:
-        expected = self._find_expected_value((node.id, name), node)
+        expected = self._find_expected_value((node.id, name), written_node=node)
         if expected is _UNKNOWN:
             return _Edit.NONE
         is_default = expected is None and name in node.inherited  # That includes the value of a profile.
@@ -282,16 +289,18 @@ class DriftJudge:
             return _Edit.NONE
         return _Edit.REPAIR if same_bytes(wanted, expected) else _Edit.REPLACE
 
-    def _find_link_edit(self, end: End, updated: Node | None) -> _Edit:
-        """Compare a single end with its claim. The write of ``updated``, or else a create, would change that end."""
-        expected = self._find_expected_value(end, updated)
-        if expected is _UNKNOWN:
+    def _find_link_edit(self, end: End, written_node: Node | None) -> _Edit:
+        """Compare a single end with its claim. The end belongs to the written object, or to its peer."""
+        expected_id = self._find_expected_value(end, written_node)
+        if expected_id is _UNKNOWN:
             return _Edit.NONE
-        current = self._find_current_peer(end)
-        is_lost_with_peer = current is None and expected not in self._nodes  # The deletion is the edit, not this.
-        if current == expected or is_lost_with_peer:
+        current_id = self._find_current_peer(end)
+        if current_id == expected_id:  # Both are None if the end is empty, as expected.
             return _Edit.NONE
-        return _Edit.REPAIR if self._wanted_peers.get(end) == expected else _Edit.REPLACE
+        is_lost_with_peer = current_id is None and expected_id not in self._nodes
+        if is_lost_with_peer:  # The deletion of the peer is the edit, not the empty end.
+            return _Edit.NONE
+        return _Edit.REPAIR if self._wanted_peers.get(end) == expected_id else _Edit.REPLACE
 
     def _find_list_edit(self, node: Node | None, name: str, peer: PeerPointer, *, is_added: bool) -> _Edit:
         """Judge a link without a single end, such as a tag, that the write adds or removes.
@@ -311,10 +320,10 @@ class DriftJudge:
         is_added_by_hand = not is_added and not is_claimed and is_adopted_earlier
         return _Edit.REPAIR if is_removed_by_hand or is_added_by_hand else _Edit.NONE
 
-    def _find_expected_value(self, end: End, updated: Node | None) -> Any:
+    def _find_expected_value(self, end: End, written_node: Node | None) -> Any:
         """Return the value or peer id that a field would have if nobody had edited it: None for null, or ``_UNKNOWN``.
 
-        ``updated`` is the node whose write changes the field, which for a link may be the peer. A create has none.
+        The write of ``written_node`` changes the field. For a link, ``end`` may be on its peer. A create has no node.
         """
         node_id, name = end
         state = self._claims.get(node_id)
@@ -327,10 +336,10 @@ class DriftJudge:
             return dropped.get(name)
         # No claim means null only if the row that sets the field has had its turn. If sites list their devices, that
         # is the site's row: a device that a person adds to a mapped site is an edit, even if no source maps devices.
-        return None if updated is not None and self._was_mapped(updated) else _UNKNOWN
+        return None if written_node is not None and self._was_mapped(written_node) else _UNKNOWN
 
     def _get_dropped_claim(self, end: End) -> Claim | None:
-        """Return the claim with which a node's row has left, if it has one that still tells the value of a field."""
+        """Return the claim with which a node's row has left. With None, only current claims judge the field."""
         node_id, name = end
         claim = self._claims.get_dropped_claim(node_id)
         if claim is None or name in claim.unwritten:
@@ -339,11 +348,15 @@ class DriftJudge:
         mapped = mapping.kinds.get(kind)
         if mapped is None or name not in mapped.fields:  # The claim's silence about the field then means nothing.
             return None
-        for peer_kind in mapped.peer_kinds.get(name, ()):  # The rows of its peers go on setting their end of a link.
-            reverse = mapping.get_reverse(kind, name, peer_kind)
-            if reverse is not None and peer_kind in mapping.kinds and reverse.name in mapping.kinds[peer_kind].fields:
-                return None
+        if any(self._maps_reverse(kind, name, peer_kind) for peer_kind in mapped.peer_kinds.get(name, ())):
+            return None  # The rows of its peers have gone on setting the link, so the claim may be out of date.
         return claim
+
+    def _maps_reverse(self, kind: str, name: str, peer_kind: str) -> bool:
+        """Return whether the source also maps the other end of a relationship, on a kind of peer."""
+        mapping = self._context.mapping
+        reverse = mapping.get_reverse(kind, name, peer_kind)
+        return reverse is not None and peer_kind in mapping.kinds and reverse.name in mapping.kinds[peer_kind].fields
 
     def _was_mapped(self, node: Node) -> bool:
         """Return whether an earlier plan of this source has mapped a node."""

@@ -10,7 +10,7 @@ interfaces of a device. Two things follow:
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence, Set
 from dataclasses import replace
 
 from ledger.core.schema import TEMPLATE_FIELD, Kind
@@ -21,6 +21,9 @@ from ledger.plan.split import find_dependants
 from producers.planner.model import ComputedPlan, Context, Draft, Matches, Need, ObjectId, shift_tiers
 from producers.planner.needs import record_needs
 from producers.planner.problems import Problems
+
+_Target = str
+"""The name of a change: a node id or, for a create, its operation id, which differs from its ``ObjectId``."""
 
 
 def _list_templated_creates(drafts: Iterable[Draft]) -> list[Draft]:
@@ -142,66 +145,70 @@ def order_after_templates(context: Context, computed: ComputedPlan) -> ComputedP
     coverage = _note_components(context, computed.coverage, creates)
     computed = replace(computed, needs=[*computed.needs, *needs], coverage=coverage)
 
-    # A change to a template can itself need one of these creates, and then moves with it. Another round puts the
-    # creates from that template right. No round makes a create too early, because dependants move along. If a round
-    # helps none, a template needs its own object, and no order works.
-    delays = _find_delays(computed.operations, needs)
-    while delays:
-        computed = _delay_creates(context, computed, delays)
-        remaining = _find_delays(computed.operations, needs)
-        if len(remaining) == len(delays):
+    # Suppose that sw1 is created from template A and sw2 from B, and that the change to B links to sw1. The first round
+    # moves sw1 behind the change to A, but takes the change to B along, so sw2 needs a second round.
+    # Dependants move along, so no round makes another create too early, and their number can only fall.
+    too_early, offset = _find_early_creates(computed.operations, needs)
+    while too_early:
+        computed = _delay_creates(context, computed, too_early, offset)
+        still_early, offset = _find_early_creates(computed.operations, needs)
+        if len(still_early) == len(too_early):
+            # Each needs a change that moves with it, as when the change to A links to sw1. Nothing reports this: the
+            # plan keeps its order, so these creates may copy their templates before the change.
             break
-        delays = remaining
+        too_early = still_early
     return computed
 
 
-def _group_changes_by_template(context: Context, computed: ComputedPlan) -> dict[ObjectId, list[str]]:
+def _group_changes_by_template(context: Context, computed: ComputedPlan) -> dict[ObjectId, list[_Target]]:
     """Return the targets of the writes and deletes that affect each template."""
     schema = context.schema
-    changed: dict[str, list[ObjectId]] = {}  # The templates that each target is, or is directly a part of.
+    affected: dict[_Target, list[ObjectId]] = {}  # A write affects its object. A delete affects the object's parents.
     for draft in computed.drafts:
         if schema.is_template(draft.row.kind):
-            changed[draft.operation.target] = [draft.desired.id]
+            affected[draft.operation.target] = [draft.desired.id]
     for operation in computed.operations:
         if operation.cascade and schema.is_template(operation.kind):  # An executed delete.
             links = operation.cascade[0].links  # The first member of a cascade is the deleted object itself.
-            changed[operation.target] = []
+            affected[operation.target] = []
             for name in _list_parent_fields(schema.kinds[operation.kind]):
-                changed[operation.target] += links.get(name, ())
-    if not changed:
+                affected[operation.target] += links.get(name, ())
+    if not affected:
         return {}
 
     tree = _TemplateTree(context, computed.matches)
-    targets: dict[ObjectId, list[str]] = defaultdict(list)
-    for target, object_ids in changed.items():
+    targets: dict[ObjectId, list[_Target]] = defaultdict(list)
+    for target, object_ids in affected.items():
         for template_id in tree.find_templates(object_ids):
             targets[template_id].append(target)
     return targets
 
 
-def _find_delays(operations: Sequence[PlannedOperation], needs: Sequence[Need]) -> dict[str, int]:
-    """Return the number of tiers by which each create is too early, if it is."""
-    tiers: dict[str, list[int]] = defaultdict(list)
+def _find_early_creates(operations: Sequence[PlannedOperation], needs: Sequence[Need]) -> tuple[set[_Target], int]:
+    """Return the creates that do not follow all that they need, and the most tiers by which any is too early."""
+    tiers: dict[_Target, list[int]] = defaultdict(list)
     for operation in operations:
         tiers[operation.target].append(operation.tier)
-    delays: dict[str, int] = {}
+    too_early: set[_Target] = set()
+    offset = 0
     for create, needed in needs:
         delay = max(tiers[needed]) + 1 - min(tiers[create])
-        if delay > delays.get(create, 0):
-            delays[create] = delay
-    return delays
+        if delay > 0:
+            too_early.add(create)
+            offset = max(offset, delay)
+    return too_early, offset
 
 
-def _delay_creates(context: Context, computed: ComputedPlan, delays: Mapping[str, int]) -> ComputedPlan:
-    """Move some creates to later tiers. All that needs them moves by as much, and so keeps its order."""
-    moved = set(delays)
+def _delay_creates(context: Context, computed: ComputedPlan, creates: Set[_Target], offset: int) -> ComputedPlan:
+    """Move some creates ``offset`` tiers later. All that needs them moves by as much, and so keeps its order."""
+    moved = set(creates)
     last_write = max(operation.tier for operation in computed.operations if operation.action != "delete")
     # The deletes at the end of the plan move too, so that they stay last. Those of templates must precede the creates.
     for operation in computed.operations:
         if operation.tier > last_write and not context.schema.is_template(operation.kind):
             moved.add(operation.target)
     moved.update(find_dependants(record_needs(context, computed), moved))
-    return shift_tiers(computed, max(delays.values()), moved)
+    return shift_tiers(computed, offset, moved)
 
 
 def _note_components(context: Context, lines: Sequence[CoverageLine], creates: Sequence[Draft]) -> list[CoverageLine]:

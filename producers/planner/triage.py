@@ -71,6 +71,8 @@ def triage_changes(
     """Return the plans of a pass, the problems of the changes that it cannot apply, and warnings.
 
     There is a safe plan, a held plan, or both in that order. The first also lists the objects that do not change.
+
+    ``wanted`` never changes. ``content`` is what remains of it after each step, and ignores ``--only`` until step 5.
     """
     decisions = EarlierDecisions(context, computed, wanted)
     queue = ProposalQueue(context, decisions, selection)
@@ -91,24 +93,29 @@ def triage_changes(
     holds += queue.find_holds(content)
     holds += decisions.find_lasting_holds(holds)
     held_targets = {target for target, _ in holds}
-    content = _keep_new_row_ids(context, content, attempted, held_targets)
 
-    # 4. Apply --only. Guards and rules have judged the full plan, so this gets nothing past them. The narrowed context
-    # and decisions keep step 6 from withdrawing the earlier changes that are not selected.
+    # 4. Record the new row ids of the changes that step 2 has left out.
+    if retries.left_out:
+        content = _keep_new_row_ids(context, content, attempted, held_targets)
+
+    # 5. Apply --only. Guards and rules have judged the full plan, so this gets nothing past them. The narrowed context
+    # and decisions keep ``_divide`` from withdrawing the earlier changes that are not selected. The queue keeps the
+    # full ones, because it applies the selection itself.
+    narrowed_context, narrowed_decisions = context, decisions
     if selection is not None:
         content = selection.narrow_changes(content)
-        context = selection.narrow_context(content)
-        decisions = EarlierDecisions(context, computed, wanted)
+        narrowed_context = selection.narrow_context(content)
+        narrowed_decisions = EarlierDecisions(narrowed_context, computed, wanted)
 
-    # 5. Apply max_deletes. The guards came first, so the creates of a wrong export that deletes too much are held.
-    excess = _find_excess_deletes(context, content, holds)
+    # 6. Apply max_deletes. The guards came first, so the creates of a wrong export that deletes too much are held.
+    excess = _find_excess_deletes(narrowed_context, content, holds)
     held_back += _count_held_back(content, excess)
     content = _leave_out_problems(content, excess)
 
-    # 6. Leave out what must wait for a proposal, and divide the rest into the safe and the held plan.
+    # 7. Leave out what must wait for a proposal, and divide the rest into the safe and the held plan.
     ready = _leave_out(content, queue.find_postponed(content, held_targets))
     withdrawn = queue.list_withdrawals(ready)
-    parts = _divide(context, computed.matches, decisions, ready, holds, withdrawn)
+    parts = _divide(narrowed_context, computed.matches, narrowed_decisions, ready, holds, withdrawn)
     parts[0] = replace(parts[0], backlog=queue.describe_backlog(content, ready))
     problems = group_occurrences([*retries.problems, *excess.values()], held_back)
     return parts, problems, queue.describe_withdrawals(withdrawn)
@@ -136,12 +143,12 @@ def _leave_out_problems(content: PlanContent, problems: Mapping[str, Occurrence]
 
 
 def _keep_new_row_ids(context: Context, content: PlanContent, attempted: PlanContent, held: Set[str]) -> PlanContent:
-    """Return ``content`` with claims that record the new row ids of the ``attempted`` changes which it has lost.
+    """Return ``content`` with a claim on the new row ids of each change that is in ``attempted`` but was left out.
 
     Which row describes a node does not depend on a write. The old id would lead another row to the node. The ids of
     ``held`` changes are not recorded, because they may be the very thing that is in doubt.
     """
-    if content.claims is None or content is attempted:  # The same object means that nothing was left out.
+    if content.claims is None:
         return content
     planned_or_held = content.targets | held
     claims = list(content.claims)
@@ -227,25 +234,32 @@ def _divide(
     content = _mark_lines(content, "hold", {target: hold.cause for target, hold in by_precedence})
 
     safe_content, held_content = _split_at_holds(content, holds)
-    ended, replaced, duplicate_of = decisions.list_withdrawals(safe_content, held_content)
-    ended = [*ended, *withdrawn_from_proposal]
+    # The first plan withdraws the earlier changes that have ended. The held plan withdraws those that it replaces.
+    withdrawals = decisions.list_withdrawals(safe_content, held_content)
+    ended = [*withdrawals.ended, *withdrawn_from_proposal]
     safe = PlanPart(safe_content, fingerprints=select_fingerprints(context, matches, holds=()), withdraws=ended)
     if not holds:
         return [safe]
 
     reasons = sorted({hold for _, hold in holds}, key=lambda hold: (hold.cause, hold.reason))
-    held = PlanPart(held_content, reasons, select_fingerprints(context, matches, reasons), replaced, duplicate_of)
+    held = PlanPart(
+        held_content,
+        holds=reasons,
+        fingerprints=select_fingerprints(context, matches, reasons),
+        withdraws=withdrawals.replaced,
+        duplicate_of=withdrawals.duplicate_of,
+    )
     if _needs_safe_plan(context.ledger, safe, held, closes_proposal=bool(withdrawn_from_proposal)):
         return [safe, held]
     # The held plan is the only one, so it also takes the unchanged objects and all withdrawals.
-    return [replace(held, content=content, withdraws=[*ended, *replaced])]
+    return [replace(held, content=content, withdraws=[*ended, *withdrawals.replaced])]
 
 
 def _needs_safe_plan(ledger: LedgerState, safe: PlanPart, held: PlanPart, *, closes_proposal: bool) -> bool:
     """Return whether the safe plan has changes, or must record something that the held plan cannot."""
     if safe.content.targets:
         return True
-    if ledger.lost_run:  # Applying any plan would end the guard on lost runs.
+    if ledger.lost_run:  # Its guard holds every change, and applying even an empty safe plan would end that guard.
         return False
     if closes_proposal:  # An approved run takes the proposal's place before the held plan is committed.
         return True
