@@ -10,6 +10,7 @@ import re
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from os.path import commonprefix
 from typing import Any
 
 from ledger.core.text import format_count, shorten_text
@@ -34,6 +35,7 @@ SAME_NAME_NOTE = "another object with the same name"
 MAX_INLINE_LENGTH = 160
 """Longer text, and any multi-line text, is displayed as a diff."""
 
+_CONTEXT_LENGTH = 40
 MAX_EXCERPT_LINES = 40
 """The maximum number of diff lines per field. JSON output has the full values."""
 
@@ -203,13 +205,8 @@ def _format_text_diff(observed: Any, desired: Any) -> ChangeText:
     old, new = observed.split("\n"), desired.split("\n")
     size = f"{len(old)} → {len(new)} lines" if len(old) != len(new) else format_count(len(new), "line")
     if len(old) == len(new) == 1:
-        return ChangeText(
-            f"differs ({size}, {len(observed):,} → {len(desired):,} characters)",
-            (
-                f"- {format_value(observed, limit=MAX_INLINE_LENGTH)}",
-                f"+ {format_value(desired, limit=MAX_INLINE_LENGTH)}",
-            ),
-        )
+        summary = f"differs ({size}, {len(observed):,} → {len(desired):,} characters)"
+        return ChangeText(summary, _format_line_excerpts(observed, desired))
     if max(len(old), len(new)) > MAX_COMPARED_LINES:
         return ChangeText(f"differs ({size}; too many to compare here, --output json shows all)")
     delta = list(difflib.unified_diff(old, new, lineterm="", n=1))[2:]  # The first two lines would name files.
@@ -218,6 +215,17 @@ def _format_text_diff(observed: Any, desired: Any) -> ChangeText:
         sign, text = line[0], line[1:]
         excerpt.append(line if sign == "@" else f"{sign} {shorten_text(text, MAX_LINE)}")
     return ChangeText(f"differs ({size})", (*excerpt, *_format_omitted(len(delta) - len(excerpt))))
+
+
+def _format_line_excerpts(observed: str, desired: str) -> tuple[str, str]:
+    """Return the old and the new line, each from shortly before their first difference."""
+    common = len(commonprefix([observed, desired]))
+    start = common - _CONTEXT_LENGTH if common > MAX_INLINE_LENGTH // 2 else 0
+    omission = "…" if start else ""
+    return (
+        f"- {omission}{format_value(observed[start:], limit=MAX_INLINE_LENGTH)}",
+        f"+ {omission}{format_value(desired[start:], limit=MAX_INLINE_LENGTH)}",
+    )
 
 
 def _format_peer_diff(kind: str, field: str, observed: list[Any], desired: list[Any]) -> ChangeText:

@@ -24,6 +24,16 @@ from tests.support.plans.validation import (
 
 
 @pytest.mark.rules("H21", "A92")
+def test_change_at_the_end_of_a_long_line_is_visible(tmp_path: Path) -> None:
+    old, new = "x" * 500 + " permit", "x" * 500 + " deny"
+    planned = update("B", {"name": "b"}, {"text": new})
+    differences = {"text": Difference(observed=old, desired=new)}
+    plan = save_plan(tmp_path / "a", [planned], [line("update", "B", {"name": "b"}, differences=differences)])
+    text = render_text(plan, detail=True)
+    assert 'x permit"' in text
+    assert 'x deny"' in text
+
+
 def test_very_long_text_is_not_diffed(tmp_path: Path) -> None:
     old, new = ("\n".join(f"{number} {word}" for number in range(2_001)) for word in ("old", "new"))
     planned = update("B", {"name": "b"}, {"text": new})
