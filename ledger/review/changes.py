@@ -10,7 +10,6 @@ import re
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from os.path import commonprefix
 from typing import Any
 
 from ledger.core.text import format_count, shorten_text
@@ -36,6 +35,8 @@ MAX_INLINE_LENGTH = 160
 """Longer text, and any multi-line text, is displayed as a diff."""
 
 _CONTEXT_LENGTH = 40
+"""The number of equal characters that are shown before the first difference in a long line."""
+
 MAX_EXCERPT_LINES = 40
 """The maximum number of diff lines per field. JSON output has the full values."""
 
@@ -219,7 +220,9 @@ def _format_text_diff(observed: Any, desired: Any) -> ChangeText:
 
 def _format_line_excerpts(observed: str, desired: str) -> tuple[str, str]:
     """Return the old and the new line, each from shortly before their first difference."""
-    common = len(commonprefix([observed, desired]))
+    common = 0
+    while common < min(len(observed), len(desired)) and observed[common] == desired[common]:
+        common += 1
     start = common - _CONTEXT_LENGTH if common > MAX_INLINE_LENGTH // 2 else 0
     omission = "…" if start else ""
     return (
