@@ -167,7 +167,7 @@ def _report_stale(message: str, *, checked: str, expected: str, found: str) -> F
 
 @dataclass(slots=True)
 class _Target:
-    """An object that a pending operation writes.
+    """An object that a pending operation writes. Not to be confused with ``operation.target``, which is an id.
 
     Attributes:
         desired: The final value of each readable field that is written.
@@ -286,7 +286,15 @@ def _collect_identifiers(schema: DestinationSchema, names: Container[str]) -> se
 
 
 class ObjectCheck:
-    """Compares the pending creates and updates of one valid plan with the destination."""
+    """Compares the pending creates and updates of one valid plan with the destination.
+
+    A field is fresh if it has one of these *expected* values, or differs only through the run's own writes:
+
+    * The *baseline*: the *observed* value, with peers by node id if the plan has those. The observed value is that at
+      planning. It is None for a new object, and equals the desired one if the plan lists no difference.
+    * The *desired* value, which the field has after all steps.
+    * The *intermediate* value, which the run has given to the field ahead of a step.
+    """
 
     def __init__(
         self, artifact: PlanArtifact, schema: DestinationSchema, reader: NodeReader, history: RunHistory
@@ -301,6 +309,7 @@ class ObjectCheck:
         self._removed = collect_removed(artifact.operations)
 
         self._updated_ids: dict[str | None, str] = {}  # By operation id.
+        # The next two are also read by ``operation.target``: the node id, or for a new object an id with no entry.
         self._observed: dict[str, dict[str, Any]] = {}  # The values that the plan replaces, by node id and field.
         self._observed_peer_ids: dict[tuple[str, str], list[str]] = {}  # By node id and field.
         for line in artifact.coverage or ():
@@ -319,7 +328,9 @@ class ObjectCheck:
     async def check(self, start: int, stop: int | None = None) -> list[Finding]:
         """Return the stale fields of the operations from ordinal ``start``, the first that has not succeeded.
 
-        Call it once without ``stop``, and then for each batch of the run.
+        Call it once without ``stop``, and then with it to recheck each batch. The first call seeds ``_expected_counts``
+        in ``_find_kinds_to_skip``. ``_note_own_writes`` adjusts them, and must come first in each call: the sizes that
+        are read already include the operations before ``start``.
         """
         self._note_own_writes(start)
         findings: list[Finding] = []

@@ -9,6 +9,9 @@ the peer:
 
 If nothing in the plan releases it, the row gets an error now, instead of stopping the run later.
 
+An *end* is one object's side of a link, such as the ``port`` of an address. A *step* is a further write to an object,
+which sets the fields that its main operation has deferred to break a cycle.
+
 Start with :func:`find_dependencies`. ``graph`` turns its result into an order.
 """
 
@@ -66,13 +69,14 @@ class Dependencies:
         if name in draft.desired.values:
             return self.unique_values.can_clear(draft, name)
         if self.unique_values.is_constrained(draft.row.kind, name):
-            return False
+            return False  # The state in between could collide, and only attributes are checked for that.
         relationship = draft.desired.kind.relationships[name]
         if draft.node is None:  # A new object has no peers in between.
             return relationship.optional
         end = (draft.desired.id, name)
         if end not in self.releasing_ends:
             return True
+        # This end lets go early. The peers that stay must be enough, and no peer may be left without a link it needs.
         minimum = max(relationship.min_count, 0 if relationship.optional else 1)
         return len(draft.list_staying_peers(name)) >= minimum and end not in self.required_ends
 
@@ -368,12 +372,14 @@ def _add_link_dependencies(context: Context, diff: Diff, recorder: _Recorder) ->
         if not change.reverse.optional:
             recorder.dependencies.required_ends.add((change.object_id, change.field))
         if change.peer_id in recorder.removed and is_required_by_peer(change.relationship, change.reverse):
+            # A device stops listing a deleted interface. Any other deleted peer is checked below, as if it stayed.
             recorder.wait_for_delete(change.draft, change.field, change.peer_id)
         elif change.is_contradicted and not recorder.is_never_created(change.peer_id):
+            # Port q adds an address whose own row names port p.
             problem = f"{recorder.describe(change.peer_id)} contradicts it in {change.reverse.name}"
             advice = "make both ends agree, or set only one of them"
             recorder.add_error(change.draft, change.field, "contradicts its reverse", problem, advice)
-        elif _has_limit(change.reverse):
+        elif _has_limit(change.reverse):  # Port q adds or drops an address, which has room for only one port.
             competing[change.peer_end].append(change)
 
     for peer_end, holders in _find_holders(context, competing).items():
@@ -532,6 +538,7 @@ def _wait_for_holder(end: _LimitedEnd, taker: _LinkChange, holder: ObjectId, rec
         recorder.wait_for_link(taker, leaver.draft, leaver.field)
     elif holder in end.deleted:
         recorder.wait_for_delete(taker.draft, taker.field, holder)
+    # Otherwise the end's own row omits the holder but has no write, so nothing in the plan can be waited for.
 
 
 def _report_full_end(end: _LimitedEnd, taker: _LinkChange, rival: ObjectId, recorder: _Recorder) -> None:

@@ -96,7 +96,10 @@ class _FieldIndex:
 
 
 class _Matcher:
-    """Applies each kind of evidence to the rows and nodes that are still unmatched."""
+    """Applies each kind of evidence to the rows and nodes that are still unmatched.
+
+    A match belongs to an identity (``row.ref``), so matching one row also gives a node to its pending namesakes.
+    """
 
     def __init__(self, context: Context, matches: Matches, index: _FieldIndex, problems: Problems) -> None:
         self._context = context
@@ -115,6 +118,9 @@ class _Matcher:
         self._match_by_identifiers()
         # Each match can complete the identifiers of its children, or leave another row only one candidate.
         # ``any`` stops at the first finder that makes a match, so that stronger evidence is always tried again first.
+        # A row id can succeed late, once other matches have taken all but one of its nodes, or of its node's rows.
+        # The current key is not a finder, because it is greedy: the first row that fits takes the node, and one pass
+        # can thus match both parents and children. A finder gives a node to nobody if several rows find only that one.
         finders = (self._find_by_row_id, self._find_by_remembered_key, self._find_by_schema_key)
         while any(self._match_one_to_one(find) for find in finders):
             self._match_by_identifiers()
@@ -245,6 +251,8 @@ def _hand_over_keys(context: Context, matches: Matches, renames: Sequence[Rename
     """Return the displaced nodes: their rows are gone, and renamed objects take their keys.
 
     Only a row id can show that the row of such a node is gone. If the node may survive, the renamed row is skipped.
+    For example, a is renamed to b while a node b without a row still exists. That node is a *holder* of the key. It is
+    *displaced* if its row is gone and nothing else needs it, and otherwise a *survivor*.
     """
     if not renames:
         return set()

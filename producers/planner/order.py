@@ -3,6 +3,7 @@
 This takes the diff and gives :class:`OrderedChanges`. Leaving one change out has consequences. A skipped create fails
 the rows that refer to it, a skipped update can block a delete, and a blocked delete fails the write that needs its key.
 The stage therefore repeats until nothing more is left out. That ends, because a skipped row never comes back.
+Each repeat also skips a further row: ``Problems.add_error`` and ``block`` make a row skipped, just as ``skip`` does.
 """
 
 from __future__ import annotations
@@ -53,13 +54,14 @@ class OrderedChanges:
 def order_changes(context: Context, diff: Diff, problems: Problems) -> OrderedChanges:
     """Return the operations in tiers, and skip the rows that no order of writes can serve."""
     context.progress("ordering operations", 0, len(diff.drafts))
-    prune = prepare_prune(context, diff, problems)
+    prune = prepare_prune(context, diff, problems)  # The candidates for deletion, and their cascades.
     # What the source may delete is executed or blocked. The other deletes are only recorded.
     recorded = [delete for delete in diff.deletes if delete.node.id not in prune.candidates]
 
     tentative_deletes = plan_prune(context, diff, prune, problems)  # Rows that are skipped below can block some.
-    # A displaced node counts as removed even if its delete is blocked. The write that takes its key then waits for
-    # that delete and is skipped, whereas a collision would be an error that refuses the plan.
+    # Unlike the final ``pruned.removed``, ``removed`` has a displaced node even if its delete is blocked. The write
+    # that takes its key then waits for that delete, and ``_skip_writes_after_blocked_deletes`` skips it. Otherwise
+    # it would be a collision, which is an error that refuses the plan.
     removed = tentative_deletes.removed.keys() | (diff.matches.displaced & prune.candidates)
     key_index = check_collisions(context, diff.matches, diff.drafts, removed, problems)
     # These are found once, for all drafts. If a write or a delete is left out later, so is whatever waits for it.
@@ -154,7 +156,7 @@ def _explain_missing_release(name: str, holder: str) -> str:
 
 
 def _report_cycle(cycle: Sequence[Draft], dependencies: Dependencies, problems: Problems) -> None:
-    """Leave out the rows of writes that wait for each other."""
+    """Leave out the rows of writes that wait for each other. Every branch must, or the caller's loop never ends."""
     path = " -> ".join(draft.row.label for draft in [*cycle, cycle[0]])
     has_only_creates = all(draft.node is None for draft in cycle)
     doubts_row_ids = any(hold.cause == "reassigned_ids" for hold in problems.holds.values())

@@ -117,6 +117,9 @@ class _IdentityBuilder:
 
     An identity can contain peers, as that of an interface contains its device, so this works in rounds, peers first.
     It does not report bad references, because ``_PeerResolver`` meets them again.
+
+    ``ignored_kinds`` are the kinds whose *nodes* must not be consulted yet, because a record that is still to be
+    identified may get the same unique id. No record is passed over.
     """
 
     def __init__(self, context: Context, rows: _RowIndex, nodes: _NodeIndex, problems: Problems) -> None:
@@ -133,7 +136,7 @@ class _IdentityBuilder:
             waiting = self._run_round(records, ignored_kinds={record.kind for record in records})
             if len(waiting) == len(records):  # No record will get those unique ids, so try the nodes.
                 waiting = self._run_round(records, ignored_kinds=set())
-            if len(waiting) == len(records):
+            if len(waiting) == len(records):  # The nodes did not help either.
                 self._fail_stuck_records(waiting)
             records = [record for record in waiting if record not in self._failed]
 
@@ -198,7 +201,11 @@ class _IdentityBuilder:
     def _find_by_unique_id(
         self, kinds: Sequence[str], reference: UniqueId, ignored_kinds: set[str]
     ) -> ObjectRef | _Unidentified:
-        """Return the first row that fits or, unless one of the kinds is ignored, the first node."""
+        """Return the first row that fits or, unless one of the kinds is ignored, the first node.
+
+        If several fit, the identity is provisional, and ``_PeerResolver._resolve`` reports the ambiguity later. Both
+        must try rows before nodes, or an identity could contain another peer than the one that its row links to.
+        """
         if refs := self._rows.find_by_unique_id(kinds, reference.text):
             return refs[0]
         nodes = self._nodes.find(kinds, reference.text) if ignored_kinds.isdisjoint(kinds) else []
@@ -600,6 +607,7 @@ def _drop_borrowed_row_ids(groups: Sequence[Sequence[Row]]) -> None:
             single[index] += 1
     for group in groups:
         record = group[0].record
+        # This is "most rows": zones of 3, 1 and 1 hosts give 3 > 2, so all three zones lose their ids.
         is_entry_derived = merged[record.entry.index] > single[record.entry.index]
         if is_entry_derived or _has_several_ids(group):
             record.row_id = None

@@ -26,6 +26,9 @@ _LIST_TYPES = ("multiobject", "multiselect", "multi-select")
 class Inventory:
     """A source whose endpoints are read at most once, and only when they are needed. Methods block.
 
+    It also acts as a ``Source`` for the report: that protocol defines ``count``, ``rows`` and the upper-case flags.
+    ``count`` reads the rows, and does not use ``counts``.
+
     Attributes:
         counts: The number of objects in each endpoint that the source lists, or 0 if the source cannot tell.
         unreadable: The error for each endpoint that could not be read, usually for lack of a permission.
@@ -93,6 +96,7 @@ def list_tables(inventory: Inventory) -> list[Table]:
     """Return the known tables that the source has, and then a table for each other endpoint that has rows."""
     tables: list[Table] = []
     for table in inventory.catalog.tables:
+        # In a catalog, exactly this selection means "one table for each location type", and not "the remaining rows".
         if table.where == Selection(column="location_type.name"):
             tables += _split_locations(inventory, table)
         elif table.endpoint in inventory.counts or inventory.read_if_possible(table.endpoint):
@@ -157,6 +161,7 @@ def _is_choice(value: Any) -> bool:
 
 def _add_choice_path(column: Column, sample: Any) -> Column:
     """Return a column that reads the value of a choice, which has the form ``{value, label}``."""
+    # "Plain" means that no path is to be added: the column has one, is a link, or has data of another form.
     is_plain = column.value or column.peers or (has_data(sample) and not _is_choice(sample))
     if column.choices is None or is_plain:
         return column
@@ -230,10 +235,10 @@ class Pair:
 
 
 class _Rank(NamedTuple):
-    """How well a kind fits a table. The lowest rank wins, and earlier fields count more.
+    """How well a kind fits a table. The lowest rank wins, across all tables, and earlier fields count more.
 
     Attributes:
-        is_room: A NetBox location is a room. A schema's Location more likely holds sites, if nothing else does.
+        is_room: The table chooses last: a NetBox location is a room, and a schema's Location more likely holds sites.
         is_substitute: The kind's name is only among the table's ``guesses``.
         is_isolated: The kind may be about something else, as an IdentityProvider is no provider of circuits.
         name_position: The position of the kind's name among the table's synonyms.

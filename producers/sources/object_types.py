@@ -31,7 +31,11 @@ def parse_type_name(value: Any) -> str | None:
 
 @lru_cache(maxsize=1024)
 def is_same_type(first: str, second: str) -> bool:
-    """Return whether two names denote one type. A name without an app, such as ``sites``, fits any app."""
+    """Return whether two names denote one type.
+
+    A name without an app, such as ``sites``, fits that model in any app. ``_IRREGULAR_TYPES`` does not apply then, so
+    ``interfaces`` does not fit ``virtualization.vminterface``.
+    """
     first_app, first_stem = _split_type(first)
     second_app, second_stem = _split_type(second)
     if not first_app or not second_app:
