@@ -166,7 +166,8 @@ class _IdentityBuilder:
                 identity[name] = part
 
         if missing := list_missing_identifiers(mapped, record):
-            if unreported := [name for name in missing if name not in record.invalid_fields]:
+            unreported = [name for name in missing if name not in record.invalid_fields]
+            if unreported:
                 error = build_identifier_error(mapped, record, unreported)
                 self._problems.add_error(record, error, subject=", ".join(unreported))
             return _Unidentified.FAILED
@@ -215,7 +216,8 @@ class _IdentityBuilder:
 
     def _fail_stuck_records(self, records: Sequence[SourceRecord]) -> None:
         """Fail the records that refer to an unknown unique id. If there are none, all wait for each other and fail."""
-        if with_unknown_peer := [record for record in records if self._has_unknown_peer(record)]:
+        with_unknown_peer = [record for record in records if self._has_unknown_peer(record)]
+        if with_unknown_peer:
             self._failed.update(with_unknown_peer)
             return
         for record in records:
