@@ -715,8 +715,8 @@ MUTANTS = (
     Mutant(
         "a safe plan does not confirm settings that hide rows",
         "producers/planner/guards.py",
-        "context.ledger.fingerprints if may_hide_rows else context.fingerprints",
-        "context.fingerprints",
+        "context.ledger.fingerprints if may_hide_rows else context.sync.fingerprints",
+        "context.sync.fingerprints",
         "tests/ownership/test_prune.py::test_prune_is_held_until_the_settings_are_confirmed",
     ),
     Mutant(

@@ -253,7 +253,7 @@ def warn_about_unwritable(objects: Iterable[DesiredObject], problems: Problems) 
 
 def warn_about_untracked_renames(context: Context, matches: Matches, drafts: Sequence[Draft]) -> list[str]:
     """Return a warning for each kind in which a create looks like the rename of an object that the source dropped."""
-    if context.track_renames:
+    if context.sync.track_renames:
         return []
     dropped = {node for node in matches.unmatched if node.id in context.claims.own}
     warnings = []

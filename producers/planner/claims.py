@@ -159,7 +159,7 @@ class _ClaimBuilder:
         if item is None:  # The source does not map the object, but a row may still set a link from the other end.
             return Claim(links=links) if links else None
         rows = {}
-        if self._context.track_renames and item.record.row_id is not None:
+        if self._context.sync.track_renames and item.record.row_id is not None:
             rows[item.record.entry.endpoint] = item.record.row_id
         return Claim(
             rows=rows,

@@ -317,7 +317,7 @@ def prepare_prune(context: Context, diff: Diff, problems: Problems) -> Prune:
     One read is enough for all calls of :func:`plan_prune`: rows that are skipped later only take candidates away.
     """
     nothing = Prune(frozenset(), DeleteGraph(context.schema))
-    read_cascades = context.read_cascades
+    read_cascades = context.sync.read_cascades
     may_delete = context.options.prune_mode or bool(diff.drafts)  # Without a write, nothing is replaced.
     if read_cascades is None or not context.records_deletes or not may_delete:
         return nothing

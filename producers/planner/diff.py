@@ -84,7 +84,7 @@ def compute_diff(context: Context, resolution: Resolution, problems: Problems) -
                 desired[item.id], observed[item.id] = wanted, current
         elif namesake := _find_namesake(context, matches, unmatched, item):
             _report_namesake(item, namesake, _find_new_parent(resolution, item), problems)
-        elif context.flags & DiffSyncFlags.SKIP_UNMATCHED_SRC:  # diffsync would drop the row without a trace.
+        elif context.sync.flags & DiffSyncFlags.SKIP_UNMATCHED_SRC:  # diffsync would drop the row without a trace.
             reason = "not at the destination, and diffsync_flags has SKIP_UNMATCHED_SRC"
             problems.skip(item.record, reason, because=_find_new_parent(resolution, item))
         else:
@@ -123,7 +123,7 @@ def is_ignored(context: Context, node: Node) -> bool:
     """Return whether a node without a row is no concern of this source."""
     if context.claims.is_used_by_others(node.id):
         return True
-    return context.ignore_unclaimed and context.claims.get_last_claimant(node.id) != context.source
+    return context.sync.ignore_unclaimed and context.claims.get_last_claimant(node.id) != context.source
 
 
 def _find_namesake(context: Context, matches: Matches, unmatched: Set[Node], item: DesiredObject) -> Node | None:
@@ -218,7 +218,7 @@ def _compare(
         batch = ids[start : start + _BATCH_SIZE]
         source = _build_side("source", desired, batch)
         destination = _build_side("destination", observed, batch)
-        yield from source.diff_to(destination, flags=context.flags).get_children()
+        yield from source.diff_to(destination, flags=context.sync.flags).get_children()
         context.progress("comparing", start + len(batch), len(ids))
 
 

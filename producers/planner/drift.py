@@ -82,10 +82,10 @@ def block_default_only_rows(context: Context, matches: Matches, problems: Proble
 
     Infrahub refuses to create such an object on a branch if it has a key. Otherwise the merge would duplicate it.
     """
-    if not context.default_only:
+    if not context.sync.default_only:
         return
-    missing = _index_by_name_and_row(context, context.default_only)
-    for node_id in context.default_only:
+    missing = _index_by_name_and_row(context, context.sync.default_only)
+    for node_id in context.sync.default_only:
         missing.update(dict.fromkeys(_list_recorded_names(context, node_id), node_id))
     for row in matches.rows:
         if matches.get_node(row) is None and _find_former_node(missing, row) is not None:
@@ -162,7 +162,7 @@ def _list_fields_to_judge(context: Context, draft: Draft) -> Sequence[str]:
 def report_undone_edits(context: Context, matches: Matches, drafts: Sequence[Draft], problems: Problems) -> list[Need]:
     """Note or hold the final writes of a sync that undo an edit, and return the needs that follow from that."""
     judge = DriftJudge(context, matches)
-    deleted_ids = context.claims.own.difference(context.destination.nodes, context.default_only) if drafts else ()
+    deleted_ids = context.claims.own.difference(context.destination.nodes, context.sync.default_only) if drafts else ()
     deleted_nodes = _index_by_name_and_row(context, deleted_ids)
     needs = []
     for draft in drafts:
@@ -170,7 +170,7 @@ def report_undone_edits(context: Context, matches: Matches, drafts: Sequence[Dra
         deleted_id = _find_former_node(deleted_nodes, draft.row)
         if draft.node is None and deleted_id is not None:
             # Even with ``keep``, a person decides, because staying deleted also stops the rows that need the object.
-            verdicts["the deletion"] = _decide(_Edit.REPLACE, context.on_drift)
+            verdicts["the deletion"] = _decide(_Edit.REPLACE, context.sync.on_drift)
             # Only the claim on the old node shows the deletion, so it must not be released before the create.
             needs.append(Need(deleted_id, draft.operation_id))
         for subject, verdict in verdicts.items():  # The subject is the name of a field, or "the deletion".
@@ -238,7 +238,7 @@ class DriftJudge:
         field = row.record.entry.get_field(name)
         if field.create_only:
             return _Verdict.KEEP
-        return _decide(self._find_value_edit(node, name, wanted), field.on_drift or self._context.on_drift)
+        return _decide(self._find_value_edit(node, name, wanted), field.on_drift or self._context.sync.on_drift)
 
     def _judge_peers(
         self, row: Row, node: Node | None, name: str, wanted: Iterable[ObjectRef]
@@ -270,7 +270,7 @@ class DriftJudge:
 
         # If both ends are mapped, they must come to the same verdict, so each also applies the policy of the other.
         policies = [mapped.on_drift for mapped in (field, peer_field) if mapped is not None and mapped.on_drift]
-        policies = policies or [self._context.on_drift]
+        policies = policies or [self._context.sync.on_drift]
         return max(_decide(edit, policy) for edit, policy in product(edits, policies))
 
     def _find_mapped_field(self, peer: PeerPointer, name: str) -> FieldMapping | None:

@@ -56,8 +56,8 @@ def find_holds(context: Context, content: PlanContent) -> list[tuple[str, Hold]]
 def _doubt_all_deletes(context: Context) -> Iterator[Hold]:
     if not context.options.prune_mode:
         yield Hold(cause="unconfirmed_delete", reason="it deletes without --prune")
-    if context.incomplete_read:
-        yield Hold(cause="incomplete_source", reason=f"{context.incomplete_read}, so missing rows may still exist")
+    if context.sync.incomplete_read:
+        yield Hold(cause="incomplete_source", reason=f"{context.sync.incomplete_read}, so missing rows may still exist")
     if change := _describe_changed_settings(context):
         yield Hold(cause="source_changed", reason=f"{change}, so missing rows may only be hidden")
 
@@ -128,14 +128,14 @@ def select_fingerprints(context: Context, matches: Matches, holds: Iterable[Hold
         return None
     is_confirmed_by_approval = any(hold.cause == "source_changed" for hold in holds)
     if is_confirmed_by_approval or _describe_changed_settings(context) is None:
-        return context.fingerprints
+        return context.sync.fingerprints
     may_hide_rows = any(context.claims.get_last_claimant(node.id) == context.source for node in matches.unmatched)
-    return context.ledger.fingerprints if may_hide_rows else context.fingerprints
+    return context.ledger.fingerprints if may_hide_rows else context.sync.fingerprints
 
 
 def _describe_changed_settings(context: Context) -> str | None:
     """Return a clause on how the source's settings differ from the confirmed ones, or None if they do not."""
-    current, confirmed = context.fingerprints, context.ledger.fingerprints
+    current, confirmed = context.sync.fingerprints, context.ledger.fingerprints
     if current is None or confirmed is None:  # There is nothing to compare, which differs from an empty record.
         return None
     if not confirmed:  # For example, the source got its objects by a transfer.

@@ -49,6 +49,35 @@ End = tuple[ObjectId, str]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class SyncContext:
+    """The input that only a sync has. A document or a revert is planned with the defaults.
+
+    Attributes:
+        flags: The setting ``diffsync_flags``.
+        track_renames: Match rows by their ids, and record the ids in the claims.
+        ignore_unclaimed: Record deletes only for the objects that this source has dropped.
+        on_drift: What to do about manual edits of the fields that have no policy of their own.
+        fingerprints: Hashes of the current settings that decide which rows are read.
+        issuer: A hash of the source's address, which is recorded with the row ids.
+        incomplete_read: Why rows may be missing although the source was read without an error.
+        excluded_rows: The rows that filters have excluded.
+        default_only: The nodes of any source that the default branch has and the destination, another branch, lacks.
+        read_cascades: Needed to plan deletes. Documents and reverts plan theirs outside the pipeline.
+    """
+
+    flags: DiffSyncFlags = DiffSyncFlags.NONE
+    track_renames: bool = False
+    ignore_unclaimed: bool = False
+    on_drift: DriftPolicy = "overwrite"
+    fingerprints: Mapping[str, str] | None = None
+    issuer: str = ""
+    incomplete_read: str | None = None
+    excluded_rows: ExcludedRows = field(default_factory=dict)
+    default_only: frozenset[str] = frozenset()
+    read_cascades: ReadCascades | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Context:
     """What every stage can read, and none changes.
 
@@ -58,17 +87,7 @@ class Context:
         ledger: What else the ledger knows about the source.
         providers: The names of both adapters, for the coverage report.
         progress: Called with a phase, the number done and the total. It raises an error if planning was cancelled.
-        flags: The sync's ``diffsync_flags``.
-        track_renames: Match rows by their ids, and record the ids in the claims.
-        issuer: A hash of the source's address, which is recorded with those ids.
-        ignore_unclaimed: Record deletes only for the objects that this source has dropped.
         is_sync: Whether the objects come from the rows of a source, and not from a document or a revert.
-        fingerprints: Those of a sync's current settings. A document or a revert has none.
-        incomplete_read: Why rows may be missing although the source was read without an error.
-        on_drift: What to do about manual edits of the fields that have no policy of their own.
-        excluded_rows: The rows that filters have excluded.
-        default_only: The nodes of any source that the default branch has and the destination, another branch, lacks.
-        read_cascades: Set only for a sync. Documents and reverts plan their deletes themselves.
     """
 
     source: str
@@ -79,17 +98,8 @@ class Context:
     ledger: LedgerState = field(default_factory=LedgerState)
     providers: Providers
     progress: Callable[[str, int, int], None]
-    flags: DiffSyncFlags = DiffSyncFlags.NONE
-    track_renames: bool = False
-    issuer: str = ""
-    ignore_unclaimed: bool = False
     is_sync: bool = False
-    fingerprints: Mapping[str, str] | None = None
-    incomplete_read: str | None = None
-    on_drift: DriftPolicy = "overwrite"
-    excluded_rows: ExcludedRows = field(default_factory=dict)
-    default_only: frozenset[str] = frozenset()
-    read_cascades: ReadCascades | None = None
+    sync: SyncContext = field(default_factory=SyncContext)
 
     @property
     def schema(self) -> DestinationSchema:
@@ -99,7 +109,7 @@ class Context:
     @property
     def records_deletes(self) -> bool:
         """Whether the plan accounts for the nodes that have no row."""
-        return not self.flags & DiffSyncFlags.SKIP_UNMATCHED_DST
+        return not self.sync.flags & DiffSyncFlags.SKIP_UNMATCHED_DST
 
     def is_in_scope(self, node: Node) -> bool:
         """Return False for an address or prefix in another namespace, if the mapping only knows the default one."""
@@ -123,7 +133,7 @@ class Context:
 
     def get_tracked_ids(self, record: SourceRecord) -> Sequence[str]:
         """Return the nodes that a row's id stood for so far. There are several if several entries selected the row."""
-        if not self.track_renames or record.row_id is None:
+        if not self.sync.track_renames or record.row_id is None:
             return ()
         return self.claims.find_by_row_id(record.kind, record.entry.endpoint, record.row_id)
 

@@ -392,7 +392,7 @@ class _PeerResolver:
         """Return the row that a reference would mean if a filter had not excluded it."""
         untyped = RowId(reference.text) if isinstance(reference, RowId) else reference  # The index has no types.
         for kind in kinds:
-            row = self._context.excluded_rows.get((kind, untyped))
+            row = self._context.sync.excluded_rows.get((kind, untyped))
             if row is None:
                 continue
             if isinstance(reference, UniqueId) or reference.accepts(row.url_type, row.entry.endpoint):

@@ -46,7 +46,7 @@ def _find_former_addresses(context: Context, matches: Matches) -> dict[tuple[str
     claimed: Counter[tuple[str, str]] = Counter()
     unchanged: Counter[tuple[str, str]] = Counter()  # Those whose row still has both the id and the key.
     for node_id, issuer in context.claims.issuers.items():
-        if issuer == context.issuer or node_id in context.claims.dropped:
+        if issuer == context.sync.issuer or node_id in context.claims.dropped:
             continue
         node, row = context.destination.nodes[node_id], matches.get_row(node_id)
         claimed[node.kind, issuer] += 1
@@ -61,7 +61,7 @@ def choose_issuers(context: Context, matches: Matches) -> dict[str, str]:
     It is the present address. A large kind keeps an earlier address of the same system, because a source in dated
     folders would otherwise change every claim in every pass.
     """
-    issuers = dict.fromkeys(context.mapping.kinds, context.issuer)
+    issuers = dict.fromkeys(context.mapping.kinds, context.sync.issuer)
     for (kind, issuer), count in _find_former_addresses(context, matches).items():
         if count > MAX_REISSUED_IDS:
             issuers[kind] = issuer
@@ -77,7 +77,7 @@ def hold_doubtful_renames(context: Context, matches: Matches, renames: Sequence[
     mass_rename = _explain_mass_rename(context, matches, by_id)
     for rename in by_id:
         kind, issuer = rename.node.kind, context.claims.issuers[rename.node.id]
-        if issuer != context.issuer and (kind, issuer) not in former_addresses:
+        if issuer != context.sync.issuer and (kind, issuer) not in former_addresses:
             sign = "the row ids were recorded at another address of the source, which may have been another system"
         elif mass_rename:
             sign = mass_rename

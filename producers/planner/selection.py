@@ -111,7 +111,8 @@ class Selection:
             if self._selects(held.claim.kind, held.target) and held.approval.run_id not in shared_runs:
                 waiting_claims.append(held)
         narrowed = replace(ledger, waiting=waiting, waiting_claims=waiting_claims, rejected=())
-        return replace(self._context, ledger=narrowed, fingerprints=ledger.fingerprints or None)
+        sync = replace(self._context.sync, fingerprints=ledger.fingerprints or None)
+        return replace(self._context, ledger=narrowed, sync=sync)
 
     def find_left_waiting(self) -> dict[str, str]:
         """Return the run id of each waiting change that this pass must not withdraw or replace, by target."""
@@ -270,7 +271,7 @@ def iter_objects(context: Context, matches: Matches) -> Iterator[NamedObject]:
             yield NamedObject(node.kind, name, (node.id,), node.id, own_row.record if own_row else None)
     records = [*matches.unidentified, *(row.record for row in matches.rows)]
     included = {(record.kind, record.entry.endpoint, record.row_number) for record in records}
-    for excluded in context.excluded_rows.values():
+    for excluded in context.sync.excluded_rows.values():
         entry = excluded.entry
         if (entry.kind, entry.endpoint, excluded.row_number) not in included:  # Another entry may map the row.
             yield NamedObject(entry.kind, excluded.name, excluded=excluded)

@@ -26,9 +26,10 @@ from producers.planner.extract.destination import DestinationSide
 from producers.planner.extract.loading import load_sides
 from producers.planner.extract.mapping import CompiledMapping, compile_mapping
 from producers.planner.extract.snapshots import SnapshotSet
+from producers.planner.extract.source import SourceSide
 from producers.planner.guards import compute_fingerprints, compute_issuer, require_prunable
 from producers.planner.lineage import resolve_lineage
-from producers.planner.model import Context, ReadCascades
+from producers.planner.model import Context, ReadCascades, SyncContext
 from producers.planner.pipeline import compute_plan
 from producers.planner.problems import require_valid_rows
 from producers.planner.request import PlanRequest
@@ -113,13 +114,7 @@ async def _plan(run: Run, loaded: LoadedConfiguration, source: Source, environ: 
         run.details.filtered_rows = {entry.label: extracted.filtered[entry.index] for entry in mapping.entries}
         run.details.source_rows = extracted.rows
 
-        context = replace(
-            await _build_context(run, config, mapping, destination),
-            fingerprints=fingerprints,
-            issuer=compute_issuer(get_location(source) or fingerprints["address"]),
-            incomplete_read=extracted.incomplete_read,
-            excluded_rows=extracted.excluded,
-        )
+        context = await _build_context(run, config, mapping, extracted, destination, fingerprints)
         computed = await run.reporter.run_in_thread(compute_plan, context, extracted.records)
         if computed.findings and not options.continue_on_error:
             reported = Selection(context, computed.matches).narrow_problems(computed) if options.only else computed
@@ -138,20 +133,28 @@ async def _plan(run: Run, loaded: LoadedConfiguration, source: Source, environ: 
 
 
 async def _build_context(
-    run: Run, config: SyncConfiguration, mapping: CompiledMapping, destination: DestinationSide
+    run: Run,
+    config: SyncConfiguration,
+    mapping: CompiledMapping,
+    extracted: SourceSide,
+    destination: DestinationSide,
+    fingerprints: Mapping[str, str],
 ) -> Context:
     providers = Providers(source=config.source.name, destination=config.destination.name)
     context = await run.reporter.run_in_thread(run.build_context, mapping, destination, providers)
-    return replace(
-        context,
-        is_sync=True,
+    sync = SyncContext(
         flags=config.flags,
         track_renames=config.is_tracking_renames,
         ignore_unclaimed=config.ignore_unclaimed,
         on_drift=config.on_drift,
+        fingerprints=fingerprints,
+        issuer=compute_issuer(run.details.source_location or fingerprints["address"]),
+        incomplete_read=extracted.incomplete_read,
+        excluded_rows=extracted.excluded,
         default_only=await _find_default_only_nodes(context, run.request.default_reader),
         read_cascades=_bind_cascade_reader(run, mapping.schema),
     )
+    return replace(context, is_sync=True, sync=sync)
 
 
 async def _find_default_only_nodes(context: Context, default_reader: InfrahubReader | None) -> frozenset[str]:

@@ -25,7 +25,7 @@ from producers.planner.extract.mapping import CompiledMapping
 from producers.planner.extract.records import SourceRecord
 from producers.planner.extract.snapshots import SnapshotSet
 from producers.planner.extract.source import load_source
-from producers.planner.model import ComputedPlan, Context
+from producers.planner.model import ComputedPlan, Context, SyncContext
 from producers.planner.pipeline import compute_plan
 from producers.planner.problems import list_problems
 from producers.planner.request import PlanOptions
@@ -146,8 +146,8 @@ def _build_context(config: SyncConfiguration, mapping: CompiledMapping, destinat
         options=PlanOptions(continue_on_error=True),
         providers=Providers(source=config.source.name, destination=config.destination.name),
         progress=_ignore_progress,
-        ignore_unclaimed=True,
         is_sync=True,
+        sync=SyncContext(ignore_unclaimed=True),
     )
 
 
