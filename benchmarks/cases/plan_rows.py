@@ -34,7 +34,7 @@ from producers.config.transforms import apply_transforms
 from producers.planner.extract.mapping import CompiledMapping, compile_mapping
 from producers.planner.extract.source import get_path_value
 from producers.planner.request import LedgerState, PlanOptions, PlanRequest
-from producers.planner.run import PlannedRun
+from producers.planner.result import Plan
 from producers.planner.sync import make_plan
 from tests.support.fakes.reader import DATA, real_schema
 
@@ -113,7 +113,7 @@ def _add_suffix(name: str, value: Any, copy: int) -> Any:
     return value
 
 
-def _write_destination(folder: Path, run: PlannedRun) -> None:
+def _write_destination(folder: Path, run: Plan) -> None:
     """Write the objects that ``run`` would create, with about 5% changed and 5% missing."""
     folder.mkdir()
     files: dict[str, list[str]] = {}
@@ -213,9 +213,7 @@ def time_plan(scratch: Path) -> tuple[float, int]:
     return time.perf_counter() - started, sum(run.counts.values())
 
 
-async def run_planner(
-    scratch: Path, *, destination: str = _DESTINATION, ownership: Ownership | None = None
-) -> PlannedRun:
+async def run_planner(scratch: Path, *, destination: str = _DESTINATION, ownership: Ownership | None = None) -> Plan:
     """Plan the rows in ``scratch`` against the objects in its folder ``destination``."""
     silence_logs()
     return await make_plan(

@@ -18,13 +18,13 @@ from consumers.writer.settings import WriterHooks
 from ledger.app.apply import create_writer
 from ledger.app.context import Context
 from ledger.app.inputs import ResolvedSource
-from ledger.app.plans import Plan
 from ledger.app.settings import DestinationSettings
 from ledger.core.errors import ApplyLedgerError, format_sentence
 from ledger.plan.files import MANIFEST_FILE
 from ledger.store.errors import StoreError
 from ledger.store.syncs import OpenProblem, SyncTarget
 from producers.errors import RunDirectoryError
+from producers.planner.result import Plan
 from producers.run_directory import RUN_FILE, read_run_record, write_run_record
 
 _DAY = 86_400

@@ -28,10 +28,9 @@ from ledger.app.destinations import (
     select_destination,
 )
 from ledger.app.inputs import ResolvedSource, Source, check_source, report_warnings, resolve_source
-from ledger.app.lookup import find_plan_origin, get_run_name, parse_run_id, read_manifest, require_kind
+from ledger.app.lookup import find_plan_origin, parse_run_id, read_manifest, require_kind
 from ledger.app.ownership import read_ownership, warn_about_misspelt_source
 from ledger.app.passes import get_sync_target
-from ledger.app.plans import Plan
 from ledger.app.submit import select_run_binding
 from ledger.approvals import list_approval_reasons, validate_approval_kinds
 from ledger.core.binding import DestinationBinding
@@ -56,7 +55,8 @@ from producers.documents.planning import make_document_plan
 from producers.documents.reader import is_stream, read_files
 from producers.documents.snapshot import Snapshot, take_snapshot
 from producers.planner.request import LedgerState, PlanOptions, PlanRequest
-from producers.planner.run import PlannedRun, open_run, reduce_gc_frequency
+from producers.planner.result import Plan
+from producers.planner.run import open_run, reduce_gc_frequency
 from producers.planner.sync import make_plan
 from producers.revert.changes import StoredRun
 from producers.revert.ownership import OwnershipHistory
@@ -117,8 +117,7 @@ async def plan_source(
                 progress=lambda step: report(step.phase, step.done, step.total),
                 explain=partial(_explain_incomplete_read, context, binding, state.position),
             )
-            planned = await run_planner(context, source, request)
-    plan = describe_plan(planned)
+            plan = await run_planner(context, source, request)
     report_warnings(context, source, plan.warnings)
     warn_about_max_deletes(context, plan, state.max_deletes)
     return plan
@@ -192,7 +191,7 @@ async def _add_earlier_runs(state: LedgerState, ledger: Ledger, row: BindingRow,
     )
 
 
-async def run_planner(context: Context, source: ResolvedSource, request: PlanRequest) -> PlannedRun:
+async def run_planner(context: Context, source: ResolvedSource, request: PlanRequest) -> Plan:
     """Read a source and save its plan below ``request.root``."""
     if isinstance(source.content, LoadedConfiguration):
         infrahub = source.build_infrahub_settings(context.settings)
@@ -207,46 +206,15 @@ async def run_planner(context: Context, source: ResolvedSource, request: PlanReq
     files = read_files(source.content)
     with reduce_gc_frequency():
         document = await asyncio.to_thread(parse_document, files, await request.reader.schema())
-    planned = await make_document_plan(
+    plan = await make_document_plan(
         document, request, name=source.name, tenant_relationship=source.destination.tenant_relationship
     )
     stream_content = files[0].content  # Used only for a stream, which is a single file.
-    _record_document(planned.run_dir, source.content, stream_content)
-    if planned.held is not None:
-        _record_document(planned.held.run_dir, source.content, stream_content)
+    _record_document(plan.run_dir, source.content, stream_content)
+    if plan.held is not None:
+        _record_document(plan.held.run_dir, source.content, stream_content)
     is_idempotent = not any(operation.action in ("create", "destroy") for operation in document.operations)
-    return replace(planned, is_repeatable=is_idempotent and not is_stream(source.content))
-
-
-def describe_plan(planned: PlannedRun) -> Plan:
-    """Return the summary of a new plan."""
-    manifest = planned.manifest
-    return Plan(
-        run=get_run_name(planned.run_dir),
-        run_id=planned.run_id,
-        run_dir=planned.run_dir,
-        is_repeatable=planned.is_repeatable,
-        plan_checksum=manifest.plan_checksum,
-        counts=dict(planned.counts),
-        operations_count=manifest.operations_count,
-        deletes_count=planned.deletes_count,
-        conflicts=dict(planned.conflicts),
-        claims_count=None if manifest.claims is None else manifest.claims.count,
-        filtered_rows=dict(planned.filtered_rows),
-        source_rows=dict(planned.source_rows),
-        source_read=planned.source_read,
-        source_read_detail=planned.source_read_detail,
-        destination_read=planned.destination_read,
-        full_read_due_at=planned.full_read_due_at,
-        needs_second_pass=planned.needs_second_pass,
-        findings=planned.findings,
-        warnings=tuple(planned.warnings),
-        holds=tuple(manifest.holds or ()),
-        duplicate_of=planned.duplicate_of,
-        backlog=planned.backlog,
-        selected=planned.selected,
-        held=None if planned.held is None else describe_plan(planned.held),
-    )
+    return plan.model_copy(update={"is_repeatable": is_idempotent and not is_stream(source.content)})
 
 
 def warn_about_max_deletes(context: Context, plan: Plan, max_deletes: int | None) -> None:
@@ -380,17 +348,14 @@ async def plan_revert(context: Context, run: str, target: Target = Target()) -> 
             request = PlanRequest(
                 reader, context.settings.cache_dir, progress=lambda step: report(step.phase, step.done, step.total)
             )
-            planned = await save_revert_plan(
-                ledger, row.id, run_id, request, log=written_to, configuration=configuration
-            )
-        for warning in planned.warnings:
+            plan = await save_revert_plan(ledger, row.id, run_id, request, log=written_to, configuration=configuration)
+        for warning in plan.warnings:
             context.reporter.warning(warning)
         for sync in await ledger.list_syncs():
-            if sync.schedule and (sync.source, sync.binding_id) == (planned.manifest.source, row.id):
+            if sync.schedule and (sync.source, sync.binding_id) == (plan.manifest.source, row.id):
                 context.reporter.info(
                     f"Applying this plan pauses the sync '{sync.name}', which would undo it otherwise."
                 )
-        plan = describe_plan(planned)
         await _report_policy(context, plan, reader)
         if written_to.branch == get_branch_name(run_id):
             context.reporter.info(f"Run {run_id} was a Proposed Change. Use `apply --propose` to revert it with one.")
@@ -437,7 +402,7 @@ async def save_revert_plan(
     *,
     log: BindingRow | None = None,
     configuration: str | None = None,
-) -> PlannedRun:
+) -> Plan:
     """Save the inverse plan of a run. This sets the options and the ledger state of ``request`` itself.
 
     ``log`` is the branch that has the run, if that was merged into ``binding_id``.

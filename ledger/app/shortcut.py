@@ -28,7 +28,6 @@ from ledger.app.context import Context
 from ledger.app.destinations import get_schema_cache, has_unrecorded_policy, open_infrahub_connector
 from ledger.app.inputs import ResolvedSource
 from ledger.app.passes import get_sync_target
-from ledger.app.plans import Plan
 from ledger.core.errors import ApplyLedgerError
 from ledger.events.commit import Policy
 from ledger.infrahub.branches import Branch
@@ -42,6 +41,7 @@ from producers.config.settings import expand_variables
 from producers.config.transforms import is_deterministic
 from producers.documents.reader import compute_digest, is_stream, read_files
 from producers.planner.request import PlanOptions
+from producers.planner.result import Plan
 from producers.run_directory import SHORTCUT_FILE
 from producers.sources import close_source, has_revision, open_source, read_source_revision
 from producers.sources.context import SourceContext

@@ -30,7 +30,7 @@ from ledger.app.passes import (
     remove_old_branches,
     remove_old_runs,
 )
-from ledger.app.plans import Plan, Review, review_plan
+from ledger.app.plans import Review, review_plan
 from ledger.app.runs import WaitOptions, get_run, wait_for_run
 from ledger.app.shortcut import Shortcut
 from ledger.app.submit import commit_plan, resume_run, validate_reason
@@ -47,6 +47,7 @@ from ledger.retries import RetryPolicy
 from ledger.store.errors import StoreError
 from producers.errors import SyncBusyError
 from producers.planner.request import PlanOptions
+from producers.planner.result import Plan
 
 MAX_REPLANS = 10
 

@@ -14,7 +14,7 @@ from rich.console import Console
 from ledger.app.context import Context
 from ledger.app.inputs import ConfigSource, DocumentSource, Source
 from ledger.app.lookup import require_kind
-from ledger.app.plans import Plan, Review, review_plan
+from ledger.app.plans import Review, review_plan
 from ledger.cli.invocation import call_app
 from ledger.cli.options import (
     BranchOption,
@@ -43,6 +43,7 @@ from ledger.review.document import build_review_document
 from ledger.review.render import render_markdown, render_review
 from producers.config.loader import find_configuration
 from producers.planner.request import PlanOptions
+from producers.planner.result import Plan
 
 DetailOption = Annotated[bool, typer.Option("--detail", help="Show every resource with its fields.")]
 DetailedExitcodeOption = Annotated[

@@ -10,7 +10,7 @@ import typer
 
 from ledger.app.context import Context, describe_ledger
 from ledger.app.lookup import get_replan_command
-from ledger.app.plans import Plan, Review
+from ledger.app.plans import Review
 from ledger.app.runs import WaitOptions
 from ledger.app.settings import Settings
 from ledger.cli.apply import FreshnessOption, OnCrashOption, OnUnknownOption, ProposeOption
@@ -42,6 +42,7 @@ from ledger.projections.run import Run
 from ledger.proposals import Backlog
 from ledger.review.printer import Printer
 from ledger.review.summary import print_selected
+from producers.planner.result import Plan
 
 if TYPE_CHECKING:
     from ledger.app.sync import SyncResult

@@ -26,13 +26,14 @@ from producers.planner.declared_planner import (
 )
 from producers.planner.model import ComputedPlan, Context, Row
 from producers.planner.request import PlanRequest
-from producers.planner.run import PlannedRun, Run, open_run
+from producers.planner.result import Plan
+from producers.planner.run import Run, open_run
 from producers.planner.templates import check_unlisted_copies
 
 
 async def make_document_plan(
     document: Document, request: PlanRequest, *, name: str, tenant_relationship: str | None = None
-) -> PlannedRun:
+) -> Plan:
     """Plan a parsed document, and write the run directory.
 
     Args:
@@ -53,7 +54,7 @@ async def make_document_plan(
         return await run.plan_incrementally(partial(_plan, run, document, tenant_relationship or ""))
 
 
-async def _plan(run: Run, document: Document, tenant: str) -> PlannedRun:
+async def _plan(run: Run, document: Document, tenant: str) -> Plan:
     schema = await run.request.reader.schema()
     fields = select_fields(document.operations, schema)  # What to read from the destination, by kind.
     add_template_fields(schema, fields)

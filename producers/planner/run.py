@@ -18,12 +18,11 @@ from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.core.text import escape_text
 from ledger.plan.coverage import CoverageLine, Providers, UnchangedLine, count_by_action
 from ledger.plan.files import DESTINATION_SIDE, SOURCE_SIDE, write_durably
-from ledger.plan.manifest import Lineage, PlanHeader, PlanManifest
+from ledger.plan.manifest import Lineage, PlanHeader
 from ledger.plan.model import collect_removed
 from ledger.plan.report import Problem, SelectedObject, list_occurrences
 from ledger.plan.table import write_plan_table
 from ledger.plan.write import write_plan_artifact
-from ledger.proposals import Backlog
 from producers.cache import CachePolicy, FullReadRequiredError, ReadMode
 from producers.config.model import FULL_RESYNC_EVERY
 from producers.planner.claim_index import ClaimIndex
@@ -36,6 +35,7 @@ from producers.planner.model import ComputedPlan, Context
 from producers.planner.needs import record_needs
 from producers.planner.problems import list_problems, require_no_conflicts
 from producers.planner.request import PlanRequest, ProgressReporter
+from producers.planner.result import Plan
 from producers.planner.selection import Selection, explain_selection
 from producers.planner.templates import order_after_templates
 from producers.planner.triage import PlanPart, triage_changes
@@ -77,52 +77,6 @@ def reduce_gc_frequency() -> Iterator[None]:
         gc.set_threshold(*before)
 
 
-@dataclass(frozen=True, slots=True)
-class PlannedRun:
-    """A newly saved plan.
-
-    Attributes:
-        counts: The number of objects per coverage action.
-        deletes_count: The number of objects that executed deletes remove.
-        conflicts: The number of conflicts per status.
-        findings: What cannot be applied until something changes, by root cause.
-        filtered_rows: The number of rows that filters excluded, by mapping entry.
-        source_rows: Row counts by endpoint.
-        source_read: Whether the source was read in full.
-        source_read_detail: The same in words, with the reason, if the source has a change log.
-        destination_read: Whether the destination was read in full.
-        full_read_due_at: When the caches stop serving the next plan. None if the plan was made without them.
-        needs_second_pass: Whether there may be more to plan once Infrahub has copied the templates that the plan uses.
-        held: The second plan of the pass, with the changes that wait for a person. If no change is safe, there is no
-            second plan, and the manifest of this one has the holds.
-        is_repeatable: False for a document that must not be planned twice: it creates or destroys, or is a stream.
-        duplicate_of: A run that already waits with the changes of this held plan.
-        backlog: The proposals that are ahead of this plan's changes.
-        selected: The result for each object that ``PlanOptions.only`` names.
-    """
-
-    run_dir: Path
-    run_id: str
-    manifest: PlanManifest
-    counts: Mapping[str, int]
-    deletes_count: int
-    conflicts: Mapping[str, int]
-    findings: tuple[Problem, ...]
-    warnings: tuple[str, ...]
-    filtered_rows: Mapping[str, int]
-    source_rows: Mapping[str, EndpointRows]
-    source_read: ReadMode
-    source_read_detail: str | None
-    destination_read: ReadMode
-    full_read_due_at: datetime | None = None
-    needs_second_pass: bool = False
-    held: PlannedRun | None = None
-    is_repeatable: bool = True
-    duplicate_of: str | None = None
-    backlog: Backlog = field(default_factory=Backlog)
-    selected: tuple[SelectedObject, ...] = ()
-
-
 @dataclass
 class RunDetails:
     """The fields of ``RunRecord`` that the planner of a sync or a revert fills in as it learns them."""
@@ -160,8 +114,8 @@ class Run:
         self.details = RunDetails()
 
     async def plan_incrementally(
-        self, plan: Callable[[], Awaitable[PlannedRun]], full_resync_every: int = FULL_RESYNC_EVERY
-    ) -> PlannedRun:
+        self, plan: Callable[[], Awaitable[Plan]], full_resync_every: int = FULL_RESYNC_EVERY
+    ) -> Plan:
         """Call ``plan`` with the sync's caches, and once more if the plan turns out to need a full read.
 
         Until it raises ``FullReadRequiredError``, ``plan`` may write only snapshots into the run's directory. Whatever
@@ -211,7 +165,7 @@ class Run:
 
     async def save(
         self, context: Context, computed: ComputedPlan, *, lineage: Lineage | None = None, **header: Any
-    ) -> PlannedRun:
+    ) -> Plan:
         """Triage a plan, and write its parts. ``header`` has the fields of ``PlanHeader`` that only the caller knows.
 
         Raises:
@@ -266,7 +220,7 @@ class Run:
         write_run_record(directory, record)
         return record
 
-    def _write_plans(self, context: Context, computed: ComputedPlan, header: PlanHeader) -> PlannedRun:
+    def _write_plans(self, context: Context, computed: ComputedPlan, header: PlanHeader) -> Plan:
         computed = order_after_templates(context, computed)
         wanted = record_needs(context, computed)
         selection = Selection(context, computed.matches) if header.only else None
@@ -292,12 +246,12 @@ class Run:
         created_at = self.request.clock()  # The same for both plans, so that neither makes the other stale.
         _log_problems(problems)
         first = self._write_plan(self.directory, header, parts[0], created_at, problems, computed.unchanged, selected)
-        first = replace(first, needs_second_pass=computed.problems.needs_second_pass)
+        first = first.model_copy(update={"needs_second_pass": computed.problems.needs_second_pass})
         if len(parts) == 1:
             return first
         held_directory = create_run_directory(self.directory.parent, created_at)
         held_header = header.model_copy(update={"source_snapshot": []})  # The snapshots stay with the first plan.
-        return replace(first, held=self._write_plan(held_directory, held_header, parts[1], created_at))
+        return first.model_copy(update={"held": self._write_plan(held_directory, held_header, parts[1], created_at)})
 
     def _write_plan(
         self,
@@ -308,7 +262,7 @@ class Run:
         findings: Sequence[Problem] = (),
         unchanged: Sequence[UnchangedLine] = (),
         selected: Sequence[SelectedObject] = (),
-    ) -> PlannedRun:
+    ) -> Plan:
         """Write one plan, and its ``run.json`` last. Only the first plan of a pass has the optional arguments."""
         operations = part.content.operations
         coverage: list[CoverageLine | UnchangedLine] = [*part.content.coverage, *unchanged]
@@ -325,10 +279,14 @@ class Run:
         write_plan_table(directory)
         counts = count_by_action(coverage)
         record = self.finish(directory, "planned", counts, findings, selected)
-        return PlannedRun(
-            run_dir=directory,
+        return Plan(
+            run=f"{self.name}/{directory.name}",
             run_id=directory.name,
-            manifest=manifest,
+            run_dir=directory,
+            plan_checksum=manifest.plan_checksum,
+            operations_count=manifest.operations_count,
+            claims_count=None if manifest.claims is None else manifest.claims.count,
+            holds=tuple(part.holds),
             counts=counts,
             deletes_count=len(collect_removed(operations)),
             conflicts=Counter(conflict.status for line in part.content.coverage for conflict in line.conflicts),

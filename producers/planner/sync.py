@@ -33,7 +33,8 @@ from producers.planner.model import Context, ReadCascades, SyncContext
 from producers.planner.pipeline import compute_plan
 from producers.planner.problems import require_valid_rows
 from producers.planner.request import PlanRequest
-from producers.planner.run import PlannedRun, Run, open_run
+from producers.planner.result import Plan
+from producers.planner.run import Run, open_run
 from producers.planner.selection import Selection
 from producers.sources import Source, close_source, get_location, open_configured_source
 from producers.sources.cache import CachingSource
@@ -50,7 +51,7 @@ async def make_plan(
     environ: Mapping[str, str] | None = None,
     infrahub: InfrahubConnector | None = None,
     credentials: Sequence[SecretStr] = (),
-) -> PlannedRun:
+) -> Plan:
     """Plan one source against one destination, and write the run directory.
 
     Args:
@@ -77,7 +78,7 @@ async def make_plan(
         return await run.plan_incrementally(partial(_open_and_plan, run, loaded, source_context), full_resync_every)
 
 
-async def _open_and_plan(run: Run, loaded: LoadedConfiguration, source_context: SourceContext) -> PlannedRun:
+async def _open_and_plan(run: Run, loaded: LoadedConfiguration, source_context: SourceContext) -> Plan:
     source = open_configured_source(loaded, source_context, await run.request.reader.schema(), run.warnings.append)
     try:
         return await _plan(run, loaded, source, source_context.environ)
@@ -85,7 +86,7 @@ async def _open_and_plan(run: Run, loaded: LoadedConfiguration, source_context: 
         close_source(source)
 
 
-async def _plan(run: Run, loaded: LoadedConfiguration, source: Source, environ: Mapping[str, str]) -> PlannedRun:
+async def _plan(run: Run, loaded: LoadedConfiguration, source: Source, environ: Mapping[str, str]) -> Plan:
     config, request, options = loaded.config, run.request, run.request.options
     run.details.source_location = get_location(source)
     # A source may complete its settings from the environment, such as its address.

@@ -24,7 +24,8 @@ from producers.planner.claim_index import ClaimIndex
 from producers.planner.declared_planner import DeleteRequest, compute_declared_plan, delete_first, observe_destination
 from producers.planner.deletes import schedule_deletes
 from producers.planner.model import ComputedPlan, Context, End, Row
-from producers.planner.run import PlannedRun, Run
+from producers.planner.result import Plan
+from producers.planner.run import Run
 from producers.revert.changes import ChangedLinks, ChangeReader, RunChanges, StoredRun
 from producers.revert.inverse import Inverse
 from producers.revert.ownership import OwnershipHistory
@@ -33,7 +34,7 @@ _PROVIDERS = Providers(source="revert", destination="infrahub")
 _DELETE_ORIGIN = "created by the run"
 
 
-async def make_revert_plan(run: Run, stored: StoredRun, history: OwnershipHistory) -> PlannedRun:
+async def make_revert_plan(run: Run, stored: StoredRun, history: OwnershipHistory) -> Plan:
     """Save the plan that undoes ``stored``. The options of ``run`` must have ``continue_on_error`` and no ownership."""
     reader, manifest = run.request.reader, stored.manifest
     schema = await reader.schema()

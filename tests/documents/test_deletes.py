@@ -9,12 +9,12 @@ from rich.console import Console
 
 from ledger.plan import read_saved_plan
 from ledger.review.render import render_review
-from producers.planner.run import PlannedRun
+from producers.planner.result import Plan
 from tests.support.harness.documents import DocumentLab, create, destroy, reconcile, update, upsert
 from tests.support.harness.pipeline import operations
 
 
-def render(run: PlannedRun, *, detail: bool = False) -> str:
+def render(run: Plan, *, detail: bool = False) -> str:
     render_review(read_saved_plan(run.run_dir), Console(file=(output := io.StringIO()), width=200), detail=detail)
     return output.getvalue()
 

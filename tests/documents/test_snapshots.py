@@ -17,7 +17,7 @@ from producers.documents.planning import make_document_plan
 from producers.documents.reader import DocumentFile
 from producers.documents.snapshot import Snapshot, take_snapshot
 from producers.planner.request import LedgerState, PlanOptions, PlanRequest
-from producers.planner.run import PlannedRun
+from producers.planner.result import Plan
 from scripts.paths import ROOT
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.lab import SCHEMA, Lab, is_settled
@@ -70,7 +70,7 @@ def lab(tmp_path: Path) -> Iterator[Lab]:
         yield Lab(open_branch(sandbox, tmp_path))
 
 
-async def plan(pipeline: Pipeline, text: str) -> PlannedRun:
+async def plan(pipeline: Pipeline, text: str) -> Plan:
     ledger = LedgerState(ownership=await pipeline.read_ownership())
     async with open_reader(pipeline.settings()) as reader:
         document = parse_document([DocumentFile("doc.ndjson", text.encode())], await reader.schema())
@@ -81,7 +81,7 @@ async def plan(pipeline: Pipeline, text: str) -> PlannedRun:
         )
 
 
-async def sync(pipeline: Pipeline, text: str) -> PlannedRun:
+async def sync(pipeline: Pipeline, text: str) -> Plan:
     run, policy = await plan(pipeline, text), Policy(on_unknown="converge", allow_deletes=True)
     outcome = await pipeline.apply(run, policy=policy, ledger_position=len(pipeline.log))
     assert outcome.exit_code is ExitCode.DONE, pipeline.log[-2:]

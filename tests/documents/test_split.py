@@ -16,7 +16,7 @@ from ledger.plan.manifest import PlanHeader
 from ledger.plan.split import PlanContent, find_dependants, split_plan
 from ledger.plan.write import write_plan_artifact
 from producers.documents.model import DocumentRefusedError
-from producers.planner.run import PlannedRun
+from producers.planner.result import Plan
 from producers.run_directory import create_run_directory
 from tests.documents.test_properties import draw_operation
 from tests.support.harness.documents import DocumentLab, Operation, destroy, reconcile, update, upsert
@@ -30,12 +30,12 @@ BASE = [
 SEEDS = range(int(os.getenv("SPLIT_SEEDS", "2")))
 
 
-def read_content(run: PlannedRun) -> PlanContent:
+def read_content(run: Plan) -> PlanContent:
     plan = read_saved_plan(run.run_dir)
     return PlanContent(plan.operations, plan.coverage or (), list(plan.claims or ()))
 
 
-def list_dependants(run: PlannedRun, action: str, name: str) -> list[str]:
+def list_dependants(run: Plan, action: str, name: str) -> list[str]:
     """Return the changes that need one change, as "action name"."""
     content = read_content(run)
     labels = {line.target: f"{line.action} {line.identity['name']}" for line in content.coverage if line.target}
@@ -43,7 +43,7 @@ def list_dependants(run: PlannedRun, action: str, name: str) -> list[str]:
     return sorted(labels.get(dependant, "a claim") for dependant in find_dependants(content, [target]))
 
 
-async def apply_in_two_parts(lab: DocumentLab, run: PlannedRun, random: Random) -> None:
+async def apply_in_two_parts(lab: DocumentLab, run: Plan, random: Random) -> None:
     content = read_content(run)
     targets = sorted(line.target for line in content.coverage if line.target in content.targets and line.target)
     held = set(random.sample(targets, min(len(targets), random.choice([1, 1, 2]))))

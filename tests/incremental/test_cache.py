@@ -17,7 +17,7 @@ from ledger.core.schema import parse_schema
 from ledger.infrahub.errors import DestinationReadError
 from ledger.infrahub.reader import InfrahubReader, open_reader
 from producers.planner.extract.cache import CACHE_FILE
-from producers.planner.run import PlannedRun
+from producers.planner.result import Plan
 from tests.support.harness.documents import DocumentLab, destroy, upsert
 from tests.support.harness.lab import BY_NAME, NAME, Inventory
 from tests.support.harness.pipeline import Pipeline
@@ -39,7 +39,7 @@ def lab(tmp_path: Path) -> Iterator[DocumentLab]:
         yield DocumentLab(Pipeline(tmp_path, sandbox, "main"))
 
 
-def describe(run: PlannedRun) -> str | None:
+def describe(run: Plan) -> str | None:
     return read_plan_origin(run.run_dir).destination_read
 
 

@@ -12,7 +12,7 @@ from ledger.infrahub.gateway import InfrahubSettings
 from ledger.infrahub.reader import open_reader
 from ledger.plan.saved import read_saved_plan
 from producers.errors import PlanRefusedError
-from producers.planner.run import PlannedRun
+from producers.planner.result import Plan
 from producers.planner.sync import make_plan
 from tests.live.infrahub import LiveBranch, LiveInfrahub
 from tests.live.objects import put_cable_ends
@@ -36,9 +36,7 @@ ADDRESSES = entry(
 """A mapping with more identifiers than the destination's key of address and namespace."""
 
 
-async def plan(
-    branch: LiveBranch, folder: Path, *rows: dict[str, Any], mapping: dict[str, Any] = ADDRESSES
-) -> PlannedRun:
+async def plan(branch: LiveBranch, folder: Path, *rows: dict[str, Any], mapping: dict[str, Any] = ADDRESSES) -> Plan:
     folder.mkdir()
     settings = InfrahubSettings(url=branch.url, branch=branch.name, token=SecretStr(branch.token))
     async with open_reader(settings) as reader:

@@ -11,14 +11,14 @@ from ledger.events.catalog import Precedence
 from ledger.ownership import Ownership
 from ledger.plan import read_saved_plan
 from producers.errors import PlanRefusedError
-from producers.planner.run import PlannedRun
+from producers.planner.result import Plan
 from tests.support.fakes.reader import FakeDestination
 from tests.support.plans.planning import entry, mapped, operations, plan, write_config
 
 ZONES = entry("BuiltinTag", "sites", ["name"], mapped("name", "zone"), mapped("description"))
 
 
-async def plan_zones(folder: Path, zones: list[str], *mapping: dict[str, Any], **keys: Any) -> PlannedRun:
+async def plan_zones(folder: Path, zones: list[str], *mapping: dict[str, Any], **keys: Any) -> Plan:
     sites = [{"id": n, "name": f"s{n}", "zone": zone, "own": {"id": n}} for n, zone in enumerate(zones)]
     loaded = write_config(folder, {"sites": sites}, [ZONES, *mapping], **keys)
     return await plan(loaded, FakeDestination(namespaces=()), folder, ownership=Ownership({}, Precedence(), position=0))

@@ -10,13 +10,13 @@ import pytest
 from ledger.core.exit_codes import ExitCode
 from ledger.events.catalog import Precedence
 from producers.errors import PlanRefusedError
-from producers.planner.run import PlannedRun
+from producers.planner.result import Plan
 from tests.support.harness.lab import Inventory, Lab, is_settled, review
 from tests.support.harness.pipeline import operations
 from tests.support.plans.reviewed import render_text
 
 
-def get_deletes(run: PlannedRun) -> dict[str, str | None]:
+def get_deletes(run: Plan) -> dict[str, str | None]:
     resources = review(run)["resources"]
     return {item["identity"]["name"]: item["orphan_of"] for item in resources if item["action"] == "remove"}
 

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from ledger.plan.coverage import CoverageLine
-from producers.planner.run import PlannedRun
+from producers.planner.result import Plan
 from tests.support.harness.lab import Inventory, Lab, is_settled
 from tests.support.plans.artifacts import read_coverage
 
@@ -19,12 +19,12 @@ def hosts(**fields: Any) -> Inventory:
     return {"Campus": {"ams": {}, "ber": {}, "cph": {}}, "Tag": {"red": {}, "blue": {}}, "Host": {"h": fields}}
 
 
-def get_line(run: PlannedRun, name: str) -> CoverageLine:
+def get_line(run: Plan, name: str) -> CoverageLine:
     (line,) = (line for line in read_coverage(run.run_dir) if line.identity["name"] == name)
     return line
 
 
-def list_holds(run: PlannedRun) -> list[str]:
+def list_holds(run: Plan) -> list[str]:
     return [hold.cause for hold in (run.held or run).manifest.holds or ()]
 
 

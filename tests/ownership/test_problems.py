@@ -13,12 +13,12 @@ from ledger.app.lookup import read_plan_origin
 from ledger.plan import read_saved_plan
 from ledger.review.render import render_review
 from producers.errors import PlanRefusedError
-from producers.planner.run import PlannedRun
+from producers.planner.result import Plan
 from tests.support.harness.lab import Inventory, Lab
 from tests.support.plans.planning import entry, mapped
 
 
-def render(run: PlannedRun, *, detail: bool = False) -> str:
+def render(run: Plan, *, detail: bool = False) -> str:
     text = StringIO()
     origin = read_plan_origin(run.run_dir)
     render_review(read_saved_plan(run.run_dir), Console(file=text, width=1000), detail=detail, origin=origin)

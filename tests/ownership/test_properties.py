@@ -23,7 +23,7 @@ from consumers.writer.settings import Failpoint, WriterHooks
 from ledger.core.exit_codes import ExitCode
 from ledger.events.catalog import Precedence
 from ledger.plan.errors import StoppedBeforeStartError
-from producers.planner.run import PlannedRun
+from producers.planner.result import Plan
 from tests.ownership.model import SOURCES, TAGS, Cell, Cells, Model, put
 from tests.support.harness.lab import Inventory, Lab, is_settled
 
@@ -81,7 +81,7 @@ class Pass:
     stated: Cells
     forced: set[Cell]
     new_hosts: set[int]
-    run: PlannedRun
+    run: Plan
     is_stopped: bool = False
 
 

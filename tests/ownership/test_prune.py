@@ -13,7 +13,7 @@ from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.plan.read import load_plan_artifact
 from producers.errors import PlanningError, PlanRefusedError
-from producers.planner.run import PlannedRun
+from producers.planner.result import Plan
 from tests.support.harness.lab import BY_NAME, NAME, REFERENCES, Inventory, Lab
 from tests.support.harness.pipeline import Pipeline, operations
 from tests.support.plans.sandbox_schema import attribute, kind, relationship
@@ -73,7 +73,7 @@ async def load(lab: Lab, inventory: Inventory, source: str = "a") -> None:
     assert await lab.apply(await lab.plan(source, inventory)) is ExitCode.DONE
 
 
-async def prune(lab: Lab, inventory: Inventory, **options: Any) -> PlannedRun:
+async def prune(lab: Lab, inventory: Inventory, **options: Any) -> Plan:
     """Plan and apply, and check that exactly the reviewed objects disappear."""
     pipeline, defaults = lab.pipeline, {"prune": True, "allow_rowcount_drop": True}
     run = await lab.plan("a", inventory, **defaults | options)
@@ -85,7 +85,7 @@ async def prune(lab: Lab, inventory: Inventory, **options: Any) -> PlannedRun:
     return run
 
 
-def list_writes(run: PlannedRun) -> list[str]:
+def list_writes(run: Plan) -> list[str]:
     return [
         " ".join(
             [item.action, item.identity["name"], *sorted(one.identity["name"] for one in (item.cascade or [])[1:])]
@@ -95,7 +95,7 @@ def list_writes(run: PlannedRun) -> list[str]:
     ]
 
 
-def get_blocked(run: PlannedRun) -> dict[str, str]:
+def get_blocked(run: Plan) -> dict[str, str]:
     lines = load_plan_artifact(run.run_dir).coverage or ()
     return {line.identity["name"]: line.blocker for line in lines if line.blocker}
 

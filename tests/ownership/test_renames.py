@@ -15,7 +15,7 @@ from ledger.plan.describe import format_name
 from ledger.review.render import render_markdown
 from producers.errors import PlanRefusedError
 from producers.planner import renames
-from producers.planner.run import PlannedRun
+from producers.planner.result import Plan
 from tests.support.harness.lab import Inventory, Lab, is_settled, review
 from tests.support.harness.pipeline import operations
 
@@ -32,15 +32,15 @@ def numbered(*names: str, first_id: int = 1) -> Inventory:
     }
 
 
-def count_changes(run: PlannedRun) -> dict[str, int]:
+def count_changes(run: Plan) -> dict[str, int]:
     return {action: count for action, count in run.counts.items() if count and action != "none"}
 
 
-def list_causes(run: PlannedRun) -> list[str]:
+def list_causes(run: Plan) -> list[str]:
     return [hold.cause for hold in (run.held or run).manifest.holds or ()]
 
 
-async def approve(lab: Lab, run: PlannedRun) -> None:
+async def approve(lab: Lab, run: Plan) -> None:
     """Apply both plans of a pass."""
     pipeline = lab.pipeline
     for part in filter(None, (run, run.held)):
@@ -51,7 +51,7 @@ async def approve(lab: Lab, run: PlannedRun) -> None:
         assert outcome.exit_code is ExitCode.DONE, pipeline.log[-2:]
 
 
-async def reject(lab: Lab, run: PlannedRun) -> list[HeldChange]:
+async def reject(lab: Lab, run: Plan) -> list[HeldChange]:
     """Reject a held plan, and return what the next pass of source a learns about that."""
     pipeline = lab.pipeline
     assert await lab.apply(run) is ExitCode.APPROVAL_MISSING

@@ -11,15 +11,15 @@ from ledger.core.exit_codes import ExitCode
 from ledger.plan import read_saved_plan
 from ledger.plan.describe import format_name
 from producers.errors import PlanRefusedError
-from producers.planner.run import PlannedRun
+from producers.planner.result import Plan
 from tests.support.harness.lab import Inventory, Lab
 
 
-def list_operations(run: PlannedRun) -> set[str]:
+def list_operations(run: Plan) -> set[str]:
     return {f"{item.action} {format_name(item.identity)}" for item in read_saved_plan(run.run_dir).operations}
 
 
-def get_outcomes(run: PlannedRun) -> dict[str, str]:
+def get_outcomes(run: Plan) -> dict[str, str]:
     return {item.term: item.outcome for item in run.selected}
 
 

@@ -10,7 +10,7 @@ import yaml
 
 from producers.config.loader import load_configuration
 from producers.config.model import FilterOperation
-from producers.planner.run import PlannedRun
+from producers.planner.result import Plan
 from scripts.paths import ROOT
 from tests.support.fakes.reader import FakeDestination
 from tests.support.plans.planning import operations, plan
@@ -31,7 +31,7 @@ def _write_example(folder: Path) -> dict[str, Any]:
     return document
 
 
-async def _plan_example(folder: Path) -> PlannedRun:
+async def _plan_example(folder: Path) -> Plan:
     return await plan(load_configuration(folder / "sync.yml"), FakeDestination(), folder)
 
 

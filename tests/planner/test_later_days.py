@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from ledger.core.exit_codes import ExitCode
 from ledger.plan.coverage import CoverageLine
 from producers.errors import PlanRefusedError
-from producers.planner.run import PlannedRun
+from producers.planner.result import Plan
 from tests.support.harness.pipeline import Pipeline, names, open_branch, operations
 from tests.support.plans.artifacts import read_coverage
 from tests.support.plans.planning import Rows, entry, mapped, write_config
@@ -74,7 +74,7 @@ def sandbox() -> Iterator[RunningSandbox]:
         yield running
 
 
-async def plan(pipeline: Pipeline, inventory: Inventory, *, ordered: bool = False, **options: Any) -> PlannedRun:
+async def plan(pipeline: Pipeline, inventory: Inventory, *, ordered: bool = False, **options: Any) -> Plan:
     def refer(value: Any) -> Any:
         return [refer(item) for item in value] if isinstance(value, list) else value and {"id": value}
 
@@ -90,7 +90,7 @@ async def plan(pipeline: Pipeline, inventory: Inventory, *, ordered: bool = Fals
     return await pipeline.plan_loaded(write_config(pipeline.folder, rows, mapping, order=order), **options)
 
 
-def read_lines(run: PlannedRun, action: str) -> list[CoverageLine]:
+def read_lines(run: Plan, action: str) -> list[CoverageLine]:
     return [line for line in read_coverage(run.run_dir) if line.action == action]
 
 
@@ -115,7 +115,7 @@ def find_differences(pipeline: Pipeline, inventory: Inventory) -> set[str]:
     }
 
 
-async def sync(pipeline: Pipeline, inventory: Inventory, **options: Any) -> PlannedRun:
+async def sync(pipeline: Pipeline, inventory: Inventory, **options: Any) -> Plan:
     """Plan and apply once, and check that exactly the rows reported as skipped still differ."""
     run = await plan(pipeline, inventory, **options)
     assert (await pipeline.apply(run)).exit_code is ExitCode.DONE, pipeline.log[-2:]

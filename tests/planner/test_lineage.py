@@ -15,7 +15,7 @@ from ledger.plan.manifest import Account
 from ledger.plan.saved import read_saved_plan
 from ledger.review.document import build_review_document
 from ledger.review.render import render_review
-from producers.planner.run import PlannedRun
+from producers.planner.result import Plan
 from tests.support.fakes.reader import FakeDestination
 from tests.support.plans.planning import entry, mapped, plan, write_config
 
@@ -30,7 +30,7 @@ ROWS: dict[str, list[dict[str, Any]]] = {
 NOC, OPS = Account(id="id-noc", name="noc"), Account(id="id-ops", name="ops")
 
 
-async def plan_with(destination: FakeDestination, folder: Path, **settings: Any) -> PlannedRun:
+async def plan_with(destination: FakeDestination, folder: Path, **settings: Any) -> Plan:
     destination.groups = {"noc", "ops"}
     loaded = write_config(folder, ROWS, MAPPING, destination={"name": "infrahub", "settings": settings})
     return await plan(loaded, destination, folder)

@@ -12,7 +12,7 @@ from ledger.approvals import HeldChange
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.plan import read_saved_plan
-from producers.planner.run import PlannedRun
+from producers.planner.result import Plan
 from tests.support.harness.documents import SCHEMA, DocumentLab, Operation, create, destroy, reconcile, upsert
 from tests.support.harness.lab import REFERENCES, Inventory, is_settled
 from tests.support.harness.pipeline import open_branch, operations
@@ -40,7 +40,7 @@ def extend(**rows: dict[str, dict[str, Any]]) -> Inventory:
     return {kind: items | rows.get(kind, {}) for kind, items in EMPTY.items()}
 
 
-async def reject(lab: DocumentLab, run: PlannedRun) -> list[HeldChange]:
+async def reject(lab: DocumentLab, run: Plan) -> list[HeldChange]:
     """Reject a plan, and return all rejected changes."""
     policy = Policy(allow_deletes=True)
     outcome = await lab.pipeline.request_approval(run, policy=policy, ledger_position=len(lab.pipeline.log))
@@ -50,7 +50,7 @@ async def reject(lab: DocumentLab, run: PlannedRun) -> list[HeldChange]:
         return await ledger.list_rejected_changes(lab.pipeline.binding_id, "git")
 
 
-def get_skips(run: PlannedRun) -> dict[str, str]:
+def get_skips(run: Plan) -> dict[str, str]:
     """Check that a plan is idle, and return the reason for each skipped object."""
     assert (operations(run), is_settled(run)) == ([], True)
     lines = read_saved_plan(run.run_dir).coverage or ()

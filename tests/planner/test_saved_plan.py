@@ -16,7 +16,7 @@ from ledger.plan.snapshots import snapshot_digest
 from ledger.plan.verify import verify_plan
 from producers.errors import PlanRefusedError
 from producers.planner.extract.destination import DestinationSide
-from producers.planner.run import PlannedRun
+from producers.planner.result import Plan
 from producers.run_directory import read_run_record
 from tests.support.fakes.reader import FakeDestination
 from tests.support.plans.artifacts import read_coverage
@@ -47,7 +47,7 @@ def _make_destination() -> FakeDestination:
     return destination
 
 
-def _read_coverage(run: PlannedRun) -> dict[str, CoverageLine]:
+def _read_coverage(run: Plan) -> dict[str, CoverageLine]:
     lines = read_coverage(run.run_dir)
     return {line.identity["name"]: line for line in lines}
 

@@ -11,7 +11,7 @@ import pytest
 
 from ledger.events.catalog import ApprovalRules
 from ledger.plan import read_saved_plan
-from producers.planner.run import PlannedRun
+from producers.planner.result import Plan
 from tests.support.harness.cli import TOKEN, CommandLine
 from tests.support.harness.documents import DocumentLab, Operation, reconcile, upsert
 from tests.support.harness.lab import BY_NAME, NAME
@@ -101,7 +101,7 @@ def template(action: str, name: str, kind_name: str, scope: Any = None, **fields
     return operation | ({"scope": scope} if scope else {})
 
 
-def list_tiers(run: PlannedRun) -> list[set[str]]:
+def list_tiers(run: Plan) -> list[set[str]]:
     tiers: dict[int, set[str]] = {}
     for operation in read_saved_plan(run.run_dir).operations:
         tiers.setdefault(operation.tier, set()).add(f"{operation.action} {operation.kind}")

@@ -18,14 +18,14 @@ from ledger.plan.read import read_raw_artifact
 from producers.commit import build_commit
 from producers.config.loader import load_configuration
 from producers.errors import RunDirectoryError, UnexpectedChecksumError
-from producers.planner.run import PlannedRun
+from producers.planner.result import Plan
 from tests.support.fakes.reader import FakeDestination
 from tests.support.plans.planning import entry, mapped, plan, write_config
 
 TAGS = entry("BuiltinTag", "tags", ["name"], mapped("name"))
 
 
-async def _make_run(folder: Path) -> PlannedRun:
+async def _make_run(folder: Path) -> Plan:
     loaded = write_config(folder, {"tags": [{"id": 1, "name": "t"}]}, [TAGS])
     overridden = load_configuration(loaded.path, source_settings={"directory": str(folder / "rows")})
     return await plan(overridden, FakeDestination(), folder, ledger_position=41)

@@ -12,7 +12,7 @@ from ledger.events.commit import Policy
 from ledger.infrahub.reader import open_reader
 from ledger.plan import read_saved_plan
 from producers.planner.request import PlanRequest
-from producers.planner.run import PlannedRun
+from producers.planner.result import Plan
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.documents import DocumentLab
 from tests.support.harness.lab import Inventory
@@ -21,10 +21,10 @@ from tests.support.harness.lab import Inventory
 class RevertLab(DocumentLab):
     """Applies, interrupts and reverts runs."""
 
-    async def load(self, source: str, inventory: Inventory, **options: Any) -> PlannedRun:
+    async def load(self, source: str, inventory: Inventory, **options: Any) -> Plan:
         return await self.execute(await self.plan(source, inventory, **options))
 
-    async def execute(self, run: PlannedRun, *, fail_at: int = 0, write: bool = True) -> PlannedRun:
+    async def execute(self, run: Plan, *, fail_at: int = 0, write: bool = True) -> Plan:
         """Apply a plan. The outcome of operation number ``fail_at`` is unknown, and ends the run."""
         pipeline, log = self.pipeline, self.pipeline.log
         if fail_at:
@@ -36,14 +36,14 @@ class RevertLab(DocumentLab):
         assert outcome.exit_code is expected, b"\n".join(event.body for event in log[-2:]).decode()
         return run
 
-    async def plan_revert(self, run: PlannedRun | Path) -> PlannedRun:
+    async def plan_revert(self, run: Plan | Path) -> Plan:
         run_id = run.name if isinstance(run, Path) else run.run_id
         async with open_reader(self.pipeline.settings()) as reader, self.pipeline.open_ledger() as ledger:
             return await save_revert_plan(
                 ledger, self.pipeline.binding_id, run_id, PlanRequest(reader, self.pipeline.root)
             )
 
-    async def revert(self, run: PlannedRun | Path) -> PlannedRun:
+    async def revert(self, run: Plan | Path) -> Plan:
         return await self.execute(await self.plan_revert(run))
 
     def edit(self, name: str, /, **fields: Any) -> None:
@@ -71,7 +71,7 @@ class RevertLab(DocumentLab):
         return {"content": self.pipeline.content(), **{name: state for name, state in owned.items() if state}}
 
 
-def list_reasons(run: PlannedRun) -> list[str]:
+def list_reasons(run: Plan) -> list[str]:
     """Return the reasons in a plan's coverage report."""
     return sorted(
         item.line.reason for item in read_saved_plan(run.run_dir).resources(None) if item.line and item.line.reason

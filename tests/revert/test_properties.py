@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from producers.planner.run import PlannedRun
+from producers.planner.result import Plan
 from tests.revert.lab import RevertLab, list_reasons
 from tests.support.harness.documents import destroy, reconcile
 from tests.support.harness.lab import Inventory
@@ -41,12 +41,12 @@ def draw_inventory(random: Random) -> Inventory:
     }
 
 
-async def plan_mapping(lab: RevertLab, random: Random) -> PlannedRun:
+async def plan_mapping(lab: RevertLab, random: Random) -> Plan:
     options: dict[str, Any] = dict.fromkeys(["prune", "allow_rowcount_drop"], True)
     return await lab.plan("git", draw_inventory(random), config={"track_renames": True}, **options)
 
 
-async def plan_document(lab: RevertLab, random: Random) -> PlannedRun:
+async def plan_document(lab: RevertLab, random: Random) -> Plan:
     inventory = draw_inventory(random)
     ports = [f"#{name}" for name in inventory["Port"]]
     for row in (row for rows in inventory.values() for row in rows.values()):

@@ -12,7 +12,7 @@ import pytest
 from pydantic import SecretStr
 
 from ledger.core.errors import ApplyLedgerError
-from producers.planner.run import PlannedRun
+from producers.planner.result import Plan
 from producers.planner.sync import make_plan
 from tests.support.fakes.reader import FakeDestination
 from tests.support.plans.planning import build_request, entry, mapped, operations, write_config
@@ -82,7 +82,7 @@ async def plan(
     environ: dict[str, str] | None = None,
     options: dict[str, Any] | None = None,
     **settings: Any,
-) -> PlannedRun:
+) -> Plan:
     (folder / "infrahub_sync").mkdir(exist_ok=True)
     for name, text in STAND_IN.items():
         (folder / "infrahub_sync" / name).write_text(text)

@@ -14,7 +14,7 @@ import pytest
 from ledger.core.exit_codes import ExitCode
 from ledger.plan.report import list_occurrences
 from producers.errors import PlanRefusedError
-from producers.planner.run import PlannedRun
+from producers.planner.result import Plan
 from tests.support.fakes.memory_source import MemorySource
 from tests.support.harness.pipeline import Pipeline, operations
 from tests.support.plans.planning import Rows, entry, mapped, write_config
@@ -31,7 +31,7 @@ DEVICES = entry(
 METADATA_COLUMNS = {"_source_id", "_tombstone", "_extract_ts"}
 
 
-def read_snapshot_rows(run: PlannedRun, kind: str, side: str = "A") -> list[dict[str, Any]]:
+def read_snapshot_rows(run: Plan, kind: str, side: str = "A") -> list[dict[str, Any]]:
     """Return a snapshot's rows without the metadata columns."""
     rows = pq.read_table(run.run_dir / side / f"{kind}.parquet").to_pylist()
     return [{name: value for name, value in row.items() if name not in METADATA_COLUMNS} for row in rows]

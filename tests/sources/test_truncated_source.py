@@ -11,7 +11,7 @@ from ledger.core.exit_codes import ExitCode
 from ledger.plan.saved import read_saved_plan
 from ledger.review.render import render_review
 from producers.errors import SourceUnreadableError
-from producers.planner.run import PlannedRun
+from producers.planner.result import Plan
 from tests.support.fakes.memory_source import MemorySource
 from tests.support.harness.pipeline import Pipeline, operations
 from tests.support.plans.planning import Rows, entry, mapped, write_config
@@ -77,7 +77,7 @@ async def test_missing_endpoint_fails_planning(pipeline: Pipeline) -> None:
     assert pipeline.saved_plans() == []
 
 
-def render_to_text(run: PlannedRun) -> str:
+def render_to_text(run: Plan) -> str:
     out = io.StringIO()
     render_review(read_saved_plan(run.run_dir), Console(file=out, width=200))
     return out.getvalue()

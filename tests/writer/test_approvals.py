@@ -19,7 +19,7 @@ from ledger.events.catalog import ApprovalRules, Precedence
 from ledger.events.commit import Policy
 from ledger.plan.errors import StalePlanError
 from ledger.store.errors import ApprovalMissingError, CommandRefusedError
-from producers.planner.run import PlannedRun
+from producers.planner.result import Plan
 from scripts.servers.sandbox import FaultAnswer, FaultRule
 from tests.support.harness.lab import SCHEMA, Inventory, Lab
 from tests.support.harness.pipeline import open_branch
@@ -52,7 +52,7 @@ async def lab(sandbox: RunningSandbox, tmp_path: Path) -> Lab:
     return lab
 
 
-async def commit(lab: Lab, run: PlannedRun, policy: Policy = DELETES) -> str:
+async def commit(lab: Lab, run: Plan, policy: Policy = DELETES) -> str:
     return await lab.pipeline.commit(run, policy=policy)
 
 

@@ -15,7 +15,7 @@ from consumers.writer.run import RunOutcome
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.infrahub.errors import DestinationUnavailableError
-from producers.planner.run import PlannedRun
+from producers.planner.result import Plan
 from scripts.servers.sandbox import FaultAnswer, FaultRule
 from tests.planner.test_later_days import NODES, Inventory, host, plan, ports, sync
 from tests.support.harness.pipeline import Pipeline, open_branch, operations
@@ -45,7 +45,7 @@ def during_next_write(lab: Pipeline, action: Callable[[], Any]) -> None:
     lab.sandbox.faults.add(FaultRule(), before=action)
 
 
-async def plan_two_updates(lab: Pipeline) -> PlannedRun:
+async def plan_two_updates(lab: Pipeline) -> Plan:
     await sync(lab, hosts(a="old", b="old"))
     return await plan(lab, hosts(a="new", b="new"))
 

@@ -17,7 +17,7 @@ from ledger.ownership import Ownership
 from ledger.plan.canonical import object_key
 from ledger.plan.model import PlannedOperation, RelationshipReference
 from ledger.store.ledger import Ledger
-from producers.planner.run import PlannedRun
+from producers.planner.result import Plan
 from tests.support.harness.real_writer import RealWriter
 from tests.support.harness.sync import SyncHarness
 from tests.support.plans.inventory_operations import changed_manufacturer, device_type, interface_template, manufacturer
@@ -40,11 +40,11 @@ class Sources:
         await self.real.commit(f"run-{head}", operations, source=source, position=head)
         return await self.real.writer().drain(f"run-{head}", actor="ada")
 
-    async def plan(self, source: str, description: str, **options: Any) -> PlannedRun:
+    async def plan(self, source: str, description: str, **options: Any) -> Plan:
         rows = {"makers": [{"id": "1", "name": "M", "description": description}]}
         return await SyncHarness(self.real, MAPPING, source).plan(rows, **{"ownership": await self.read(), **options})
 
-    async def apply(self, run: PlannedRun) -> RunOutcome:
+    async def apply(self, run: Plan) -> RunOutcome:
         return await SyncHarness(self.real, MAPPING).apply(run, Policy(freshness="none"))
 
     async def sync(self, source: str, description: str, **options: Any) -> None:

@@ -15,11 +15,11 @@ from consumers.writer.writer import BindingWriter
 from ledger.app import Application, apply, planning
 from ledger.app.inputs import ResolvedSource
 from ledger.app.planning import plan_source
-from ledger.app.plans import Plan
 from ledger.app.schedules import get_sync, run_pass
 from ledger.approvals import HeldChange
 from ledger.plan.coverage import CoverageLine
 from ledger.store.syncs import SyncStatus
+from producers.planner.result import Plan
 from tests.schedules.month.model import Model
 from tests.support.ledgers.store import expire_lease
 from tests.support.plans.artifacts import read_coverage

@@ -14,7 +14,7 @@ from producers.documents.model import DocumentRefusedError
 from producers.documents.parser import parse_document
 from producers.documents.planning import make_document_plan
 from producers.documents.reader import DocumentFile
-from producers.planner.run import PlannedRun
+from producers.planner.result import Plan
 from tests.support.harness.lab import BY_NAME, NAME, Lab, is_settled
 from tests.support.plans.planning import build_request
 from tests.support.plans.sandbox_schema import attribute, kind, relationship
@@ -82,7 +82,7 @@ class DocumentLab(Lab):
 
     tenant: str | None = None
 
-    async def compile(self, *operations: Operation, source: str = "git", **options: Any) -> PlannedRun:
+    async def compile(self, *operations: Operation, source: str = "git", **options: Any) -> Plan:
         file = DocumentFile("lab.ndjson", "\n".join(map(json.dumps, operations)).encode())
         async with open_reader(self.pipeline.settings()) as reader:
             return await make_document_plan(
@@ -94,14 +94,14 @@ class DocumentLab(Lab):
                 tenant_relationship=self.tenant,
             )
 
-    async def run(self, *operations: Operation, **options: Any) -> PlannedRun:
+    async def run(self, *operations: Operation, **options: Any) -> Plan:
         """Plan and apply."""
         run, log = await self.compile(*operations, **options), self.pipeline.log
         outcome = await self.pipeline.apply(run, policy=Policy(allow_deletes=True), ledger_position=len(log))
         assert outcome.exit_code is ExitCode.DONE, [event.body for event in log[-3:]]
         return run
 
-    async def converge(self, *operations: Operation, **options: Any) -> PlannedRun:
+    async def converge(self, *operations: Operation, **options: Any) -> Plan:
         """Plan and apply, and check that another pass would neither write nor claim anything."""
         run = await self.run(*operations, **options)
         again = await self.compile(*operations, **options)

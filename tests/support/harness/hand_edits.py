@@ -15,7 +15,7 @@ from ledger.infrahub.reader import InfrahubReader, open_reader
 from ledger.infrahub.revisions import Revision, Watch
 from ledger.infrahub.server import SchemaCache
 from ledger.plan.read import read_raw_artifact
-from producers.planner.run import PlannedRun
+from producers.planner.result import Plan
 from producers.planner.sync import make_plan
 from tests.live.infrahub import LiveBranch
 from tests.support.plans.planning import build_request, entry, mapped, operations, write_config
@@ -116,7 +116,7 @@ class HandEdits:
         settings = InfrahubSettings(url=self.branch.url, branch=self.branch.name, token=SecretStr(self.branch.token))
         return open_reader(settings, schema_cache=SchemaCache(self._folder / "schemas"), watch=watch)
 
-    async def plan(self, watch: Watch | None = None, **options: Any) -> PlannedRun:
+    async def plan(self, watch: Watch | None = None, **options: Any) -> Plan:
         loaded = write_config(self._folder, self._rows, _MAPPING, incremental={"full_resync_every": 0})
         async with self._open_reader(watch) as reader:
             # A device type cannot lose its manufacturer.

@@ -9,7 +9,7 @@ from ledger.core.exit_codes import ExitCode
 from ledger.ownership import ObjectOwnership, Ownership
 from ledger.plan import read_saved_plan
 from ledger.review.document import build_review_document
-from producers.planner.run import PlannedRun
+from producers.planner.result import Plan
 from tests.support.harness.pipeline import Pipeline
 from tests.support.plans.planning import entry, mapped, write_config
 from tests.support.plans.sandbox_schema import attribute, kind, relationship
@@ -69,7 +69,7 @@ class Lab:
         by_place: bool = False,
         config: dict[str, Any] | None = None,
         **options: Any,
-    ) -> PlannedRun:
+    ) -> Plan:
         """Plan an inventory. ``config`` has keys for the top of the file, and the option ``settings`` by field."""
         settings = options.pop("settings", {})
         rows = {name: [{"name": key} | row for key, row in items.items()] for name, items in inventory.items()}
@@ -84,10 +84,10 @@ class Lab:
         loaded = write_config(self.pipeline.folder, rows, mapping, name=source, **(config or {}))
         return await self.pipeline.plan_loaded(loaded, **{"ownership": await self.read_ownership(), **options})
 
-    async def apply(self, run: PlannedRun) -> ExitCode:
+    async def apply(self, run: Plan) -> ExitCode:
         return (await self.pipeline.apply(run, ledger_position=len(self.pipeline.log))).exit_code
 
-    async def sync(self, source: str, inventory: Inventory, **options: Any) -> PlannedRun:
+    async def sync(self, source: str, inventory: Inventory, **options: Any) -> Plan:
         """Plan and apply, and check that another pass would neither write nor claim anything."""
         run = await self.plan(source, inventory, **options)
         assert await self.apply(run) is ExitCode.DONE, self.pipeline.log[-2:]
@@ -112,9 +112,9 @@ class Lab:
         return (await self.read_ownership()).objects[self.find(name).id]
 
 
-def is_settled(run: PlannedRun) -> bool:
+def is_settled(run: Plan) -> bool:
     return not (run.counts["create"] or run.counts["update"] or read_saved_plan(run.run_dir).claims)
 
 
-def review(run: PlannedRun) -> dict[str, Any]:
+def review(run: Plan) -> dict[str, Any]:
     return build_review_document(read_saved_plan(run.run_dir))

@@ -32,7 +32,7 @@ from ledger.plan.read import load_plan_artifact
 from ledger.plan.report import list_occurrences
 from ledger.store.ledger import Ledger
 from producers.config.loader import LoadedConfiguration
-from producers.planner.run import PlannedRun
+from producers.planner.result import Plan
 from producers.planner.sync import make_plan
 from scripts.servers.sandbox import JournalEntry
 from tests.support.fakes.scripted_infrahub import RUN_ID, Guard
@@ -116,11 +116,11 @@ class Pipeline:
 
     async def plan(
         self, rows: Rows, mapping: Sequence[Mapping[str, Any]], *, page_size: int = 50, **options: Any
-    ) -> PlannedRun:
+    ) -> Plan:
         """Plan these rows with this mapping against the branch as it is now."""
         return await self.plan_loaded(write_config(self.folder, rows, mapping), page_size=page_size, **options)
 
-    async def plan_loaded(self, loaded: LoadedConfiguration, *, page_size: int = 50, **options: Any) -> PlannedRun:
+    async def plan_loaded(self, loaded: LoadedConfiguration, *, page_size: int = 50, **options: Any) -> Plan:
         """Plan a configuration whose rows are in place."""
         async with open_reader(self.settings(page_size=page_size)) as reader:
             return await make_plan(loaded, build_request(reader, self.root, **options), environ={})
@@ -146,28 +146,28 @@ class Pipeline:
         finally:
             self.log += [event async for event in ledger.iter_events(self.binding_id, after=len(self.log))]
 
-    def build_commit(self, run: PlannedRun | Path, *, policy: Policy | None = None, **commit: Any) -> PlanCommit:
+    def build_commit(self, run: Plan | Path, *, policy: Policy | None = None, **commit: Any) -> PlanCommit:
         """Return the commit of a plan. ``commit`` overrides its fields."""
         run_dir = run if isinstance(run, Path) else run.run_dir
         manifest = load_plan_artifact(run_dir).manifest
         facts = {"config_version": manifest.config_version, "run_id": manifest.run_id, "ledger_position": None}
         return commit_of(self.root, run_dir, binding=self.binding, policy=policy, **(facts | commit))
 
-    async def commit(self, run: PlannedRun | Path, **options: Any) -> str:
+    async def commit(self, run: Plan | Path, **options: Any) -> str:
         """Commit a plan without applying it, and return its run id."""
         commit = self.build_commit(run, **options)
         async with self.open_ledger() as ledger:
             await ledger.submit_commit(self.binding_id, commit)
         return commit.run_id
 
-    async def apply(self, run: PlannedRun | Path, **options: Any) -> RunOutcome:
+    async def apply(self, run: Plan | Path, **options: Any) -> RunOutcome:
         """Commit a plan and apply it. See :meth:`build_commit` for the options."""
         commit = self.build_commit(run, **options)
         async with self.open_ledger() as ledger:
             await ledger.submit_commit(self.binding_id, commit)
             return await self.writer().drain(commit.run_id, actor="ada")
 
-    async def request_approval(self, run: PlannedRun | Path, **options: Any) -> RunOutcome:
+    async def request_approval(self, run: Plan | Path, **options: Any) -> RunOutcome:
         """Commit a plan while the destination requires an approval of every change."""
         usual, self.require_approval = self.require_approval or "never", "always"
         try:
@@ -300,7 +300,7 @@ def open_branch(sandbox: RunningSandbox, folder: Path) -> Pipeline:
     return Pipeline(folder, sandbox, name, freshness_batch_size=1)
 
 
-def operations(run: PlannedRun) -> list[PlannedOperation]:
+def operations(run: Plan) -> list[PlannedOperation]:
     """Read the stored operations of a plan."""
     return list(load_plan_artifact(run.run_dir).operations)
 

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from random import Random
 from typing import Any
 
-from producers.planner.run import PlannedRun
+from producers.planner.result import Plan
 from tests.live.sources.server import Row, SourceServer
 from tests.support.harness.lab import BY_NAME, NAME
 from tests.support.harness.pipeline import Pipeline
@@ -46,7 +46,7 @@ class SourceEdits:
         self._load()
         self.views = self._build_views()
 
-    async def plan(self, **options: Any) -> PlannedRun:
+    async def plan(self, **options: Any) -> Plan:
         mapping = []
         for number, (endpoint, facts) in enumerate(self.views.items()):
             transforms = [
@@ -59,7 +59,7 @@ class SourceEdits:
         loaded = write_config(self._pipeline.folder, {}, mapping, source=source, incremental={"full_resync_every": 0})
         return await self._pipeline.plan_loaded(loaded, **options)
 
-    async def assert_plans_agree(self) -> PlannedRun:
+    async def assert_plans_agree(self) -> Plan:
         """Plan with the cache and without it, and return the first plan."""
         cached, full = await self.plan(), await self.plan(use_cache=False)
         assert operations(cached) == operations(full), cached.source_read_detail

@@ -11,7 +11,7 @@ from ledger.events.commit import PlanCommit, Policy
 from ledger.infrahub.gateway import InfrahubSettings
 from ledger.infrahub.reader import open_reader
 from producers.commit import build_commit
-from producers.planner.run import PlannedRun
+from producers.planner.result import Plan
 from producers.planner.sync import make_plan
 from tests.support.harness.real_writer import TOKEN, RealWriter
 from tests.support.plans.planning import Rows, build_request, write_config
@@ -25,7 +25,7 @@ class SyncHarness:
     mapping: Sequence[Mapping[str, Any]]
     name: str = "small"
 
-    async def plan(self, rows: Rows, **options: Any) -> PlannedRun:
+    async def plan(self, rows: Rows, **options: Any) -> Plan:
         """Note the ledger's position, read both sides and save the plan."""
         loaded = write_config(self.real.root, rows, self.mapping, name=self.name)
         settings = InfrahubSettings.model_validate(
@@ -35,11 +35,11 @@ class SyncHarness:
         async with open_reader(settings) as reader:
             return await make_plan(loaded, build_request(reader, self.real.root, **options), environ={})
 
-    def build_commit(self, run: PlannedRun, policy: Policy | None = None) -> PlanCommit:
+    def build_commit(self, run: Plan, policy: Policy | None = None) -> PlanCommit:
         """Build the commit of a planned run."""
         return build_commit(run.run_dir, actor="ada", reason="", policy=policy or Policy())
 
-    async def apply(self, run: PlannedRun, policy: Policy | None = None) -> RunOutcome:
+    async def apply(self, run: Plan, policy: Policy | None = None) -> RunOutcome:
         """Commit the run and apply it."""
         await self.real.submit(self.build_commit(run, policy))
         return await self.real.writer().drain(run.run_id, actor="ada")

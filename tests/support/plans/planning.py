@@ -15,7 +15,7 @@ from ledger.plan.model import PlannedOperation
 from ledger.plan.read import load_plan_artifact
 from producers.config.loader import LoadedConfiguration, load_configuration
 from producers.planner.request import LedgerState, PlanOptions, PlanRequest
-from producers.planner.run import PlannedRun
+from producers.planner.result import Plan
 from producers.planner.sync import make_plan
 from tests.support.fakes.reader import DATA, FakeDestination
 
@@ -46,7 +46,7 @@ def build_request(reader: Any, root: Path, *, ledger_position: int | None = None
     return PlanRequest(reader, root, PlanOptions(**options), LedgerState(position=ledger_position, **known), CLOCK)
 
 
-async def plan(loaded: LoadedConfiguration, destination: FakeDestination, root: Path, **options: Any) -> PlannedRun:
+async def plan(loaded: LoadedConfiguration, destination: FakeDestination, root: Path, **options: Any) -> Plan:
     """Make a plan with these options."""
     return await make_plan(loaded, build_request(destination, root, **options), environ={})
 
@@ -81,7 +81,7 @@ def entries(document: Mapping[str, Any], kind: str) -> list[dict[str, Any]]:
     return [entry for entry in document["schema_mapping"] if entry["name"] == kind]
 
 
-def operations(run: PlannedRun) -> tuple[PlannedOperation, ...]:
+def operations(run: Plan) -> tuple[PlannedOperation, ...]:
     """Return the stored operations of a plan."""
     return tuple(load_plan_artifact(run.run_dir).operations)
 

@@ -1,0 +1,92 @@
+"""What the planner returns: the summary of the plan that it has saved. The plan itself is in the run directory."""
+
+from __future__ import annotations
+
+from datetime import datetime
+from pathlib import Path
+
+from pydantic import BaseModel, ConfigDict, Field
+
+from ledger.core.errors import SafeText
+from ledger.plan.files import MANIFEST_FILE
+from ledger.plan.manifest import Hold, PlanManifest, decode_manifest, parse_manifest
+from ledger.plan.report import Problem, SelectedObject
+from ledger.proposals import Backlog
+from producers.cache import ReadMode
+from producers.run_directory import EndpointRows
+
+
+class Plan(BaseModel):
+    """A newly saved plan, as ``plan --output json`` prints it.
+
+    Attributes:
+        run: ``<sync-name>/<run-id>``, the name by which other methods find the plan.
+        plan_checksum: The value to pass as ``expected_checksum`` after the review.
+        counts: The number of objects per action, such as ``create`` or ``none``.
+        deletes_count: The number of objects that executed deletes remove, cascades included.
+        conflicts: The number of conflicts per status: ``open``, ``overruled``, ``prevails`` or ``forced``.
+        claims_count: The number of objects whose claim changes, or None if the plan was made without ownership.
+        filtered_rows: The number of rows that filters excluded, by mapping entry.
+        source_rows: Row counts by endpoint.
+        source_read: ``incremental`` if only the rows that changed since the last plan were fetched.
+        source_read_detail: The same in words, with the reason, if the source has a change log.
+        destination_read: ``incremental`` if only the objects that changed since the last plan were fetched.
+        full_read_due_at: When the caches stop serving the next plan. None if the plan was made without them.
+        findings: What cannot be applied until something changes, by root cause.
+        warnings: What looks wrong but leaves nothing out, such as a column that no row has.
+        holds: Why this plan will wait for a person's decision. Empty for a safe plan.
+        needs_second_pass: Whether there may be more to plan once Infrahub has copied the templates that the plan uses.
+        held: A second plan with the changes that wait, to be committed after this one. If no change is safe, there
+            is no second plan, and this one has the ``holds``.
+        is_repeatable: False for a document that must not be planned twice: it creates or destroys, or is a stream.
+        duplicate_of: A run that already waits with the changes of this held plan, so that it need not be committed.
+        backlog: The source's open proposal, and the number of changes that wait for a later one.
+        selected: The result for each object that ``PlanOptions.only`` names, in this plan or the held one.
+    """
+
+    model_config = ConfigDict(frozen=True)
+
+    run: str
+    run_id: str
+    run_dir: Path
+    plan_checksum: str
+    counts: dict[str, int]
+    operations_count: int
+    deletes_count: int
+    conflicts: dict[str, int]
+    claims_count: int | None
+    filtered_rows: dict[str, int]
+    source_rows: dict[str, EndpointRows]
+    source_read: ReadMode = "full"
+    source_read_detail: SafeText | None = None
+    destination_read: ReadMode
+    findings: tuple[Problem, ...]
+    warnings: tuple[SafeText, ...] = ()
+    is_repeatable: bool = Field(default=True, exclude=True)
+    full_read_due_at: datetime | None = Field(default=None, exclude=True)
+    holds: tuple[Hold, ...] = ()
+    needs_second_pass: bool = False
+    held: Plan | None = None
+    duplicate_of: str | None = None
+    backlog: Backlog = Backlog()
+    selected: tuple[SelectedObject, ...] = ()
+
+    @property
+    def manifest(self) -> PlanManifest:
+        """The manifest, which is read from ``run_dir`` and not verified."""
+        return parse_manifest(decode_manifest((self.run_dir / MANIFEST_FILE).read_bytes()))
+
+    @property
+    def parts(self) -> list[Plan]:
+        """This plan and the held one, in the order in which to commit them."""
+        return [self] if self.held is None else [self, self.held]
+
+    @property
+    def has_changes(self) -> bool:
+        """Whether the plan creates, updates or deletes anything."""
+        return bool(self.counts.get("create") or self.counts.get("update") or self.deletes_count)
+
+    @property
+    def needs_apply(self) -> bool:
+        """Whether applying the plan would change the destination or the source's claims."""
+        return self.has_changes or bool(self.claims_count)
