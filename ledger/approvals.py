@@ -313,6 +313,102 @@ class Approval(BaseModel):
         return self.admission is None and self.request.fingerprint == fingerprint
 
 
+def fold_approval(events: Iterable[StoredEvent]) -> Approval | None:
+    """Return a run's approval from its events, given oldest first, or None if it has not asked for one."""
+    return reduce(advance_approval, events, None)
+
+
+def advance_approval(approval: Approval | None, event: StoredEvent) -> Approval | None:
+    """Return a run's approval after its next event. An unreadable event changes nothing, and ``verify`` reports it."""
+    with suppress(ValidationError):
+        request = _parse_request(event)
+        # A run asks again if a rule has come to apply since its committer released it.
+        if request is not None and (approval is None or approval.state == "approved"):
+            return Approval(
+                run_id=str(event.run_id),
+                request=request,
+                requested_at=event.recorded_at,
+                requested_position=event.position,
+            )
+        if approval is not None:
+            return approval.model_copy(update=_get_updates(approval, event))
+    return approval
+
+
+def _parse_request(event: StoredEvent) -> ApprovalRequested | None:
+    if event.kind == "approval.requested":
+        return ApprovalRequested.model_validate_json(event.body)
+    if event.kind == "proposal.ended":  # A closed Proposed Change is a request that was rejected.
+        return ProposalEnded.model_validate_json(event.body).request
+    return None
+
+
+def _get_updates(approval: Approval, event: StoredEvent) -> dict[str, object]:
+    """Return the fields that an event changes. An event that does not fit the state changes none."""
+    match approval.state, event.kind:
+        case "waiting", "plan.approved":
+            return _get_decision_updates(approval, event, state="approved", field="decision")
+        case "waiting", "plan.rejected":
+            return _get_decision_updates(approval, event, state="rejected", field="decision")
+        case "rejected" | "withdrawn", "rejection.lifted":
+            return _get_decision_updates(approval, event, state="lifted", field="lifted")
+        case "rejected", "rejection.withdrawn":
+            withdrawal = RejectionWithdrawn.model_validate_json(event.body)
+            state = "rejected" if withdrawal.remaining else "withdrawn"
+            return {"state": state, "withdrawn_by": [*approval.withdrawn_by, withdrawal.withdrawn_by]}
+        case "rejected", "proposal.ended":  # A person has merged the branch of the closed proposal after all.
+            return {"state": "withdrawn"}
+        case _, "plan.narrowed":
+            return {"is_narrowed": True, "remainder": PlanNarrowed.model_validate_json(event.body).remainder}
+        case "waiting" | "approved", "plan.superseded":
+            successor = PlanSuperseded.model_validate_json(event.body).superseded_by
+            return {"state": "superseded", "superseded_by": successor}
+        case "approved", "run.started" | "run.resumed" | "delivery.started":
+            return {"admission": "passed"}
+        case "approved", "plan.refused" if approval.admission != "passed":
+            codes = {finding.code for finding in PlanRefused.model_validate_json(event.body).findings}
+            return {"admission": "deferred" if codes == {ProposalOpenError.code} else "refused"}
+    return {}
+
+
+def _get_decision_updates(approval: Approval, event: StoredEvent, *, state: str, field: str) -> dict[str, object]:
+    """Return the new ``state`` and the decision as ``field``, unless the decision is about another plan."""
+    body = PlanDecided.model_validate_json(event.body)
+    if body.plan_checksum != approval.request.plan_checksum:
+        return {}
+    return {"state": state, field: Decision(**dict(body), position=event.position, at=event.recorded_at)}
+
+
+def describe_as_request(artifact: PlanArtifact, source: str, policy: Policy) -> ApprovalRequested:
+    """Describe a proposed plan as a request. Any committer may lift its rejection, which only leads to a new one."""
+    manifest = artifact.manifest
+    return ApprovalRequested(
+        plan_checksum=manifest.plan_checksum,
+        source=source,
+        holds=[],
+        needs_approver=False,
+        fingerprint=fingerprint_plan(artifact),
+        policy=policy,
+        created_at=manifest.created_at,
+        reverts=manifest.reverts,
+        narrows=manifest.narrows,
+    )
+
+
+def is_same_person(actor: str, other: str) -> bool:
+    """Return whether two actors are one person, as the database decides before it accepts an approval."""
+    return _parse_person(actor) == _parse_person(other)
+
+
+def _parse_person(actor: str) -> bytes:
+    """Mirror the SQL function ``parse_person``, which changes the case of ASCII letters only."""
+    name = _TOKEN_SUFFIX.sub("", unicodedata.normalize("NFKC", actor))
+    return name.strip(" ").encode().lower()
+
+
+# The changes of a request, as later plans are compared with them
+
+
 @dataclass(frozen=True, slots=True)
 class HeldChange:
     """A change to one object that waits for a decision, or was rejected.
@@ -423,22 +519,6 @@ def list_enforced_rejections(rejected: Sequence[HeldChange]) -> list[HeldChange]
     return forbidden
 
 
-def describe_as_request(artifact: PlanArtifact, source: str, policy: Policy) -> ApprovalRequested:
-    """Describe a proposed plan as a request. Any committer may lift its rejection, which only leads to a new one."""
-    manifest = artifact.manifest
-    return ApprovalRequested(
-        plan_checksum=manifest.plan_checksum,
-        source=source,
-        holds=[],
-        needs_approver=False,
-        fingerprint=fingerprint_plan(artifact),
-        policy=policy,
-        created_at=manifest.created_at,
-        reverts=manifest.reverts,
-        narrows=manifest.narrows,
-    )
-
-
 def list_held_changes(approval: Approval, artifact: PlanArtifact) -> list[HeldChange]:
     """Return all changes of a request's plan."""
     holds_by_cause = {hold.cause: hold for hold in reversed(approval.request.holds)}  # The first of a cause wins.
@@ -457,80 +537,3 @@ def list_held_changes(approval: Approval, artifact: PlanArtifact) -> list[HeldCh
         row_ids = row_ids_by_node.get(operation.target, {})
         changes.append(HeldChange(approval, operation, observed, hold, forced, operation.target in dependants, row_ids))
     return changes
-
-
-def is_same_person(actor: str, other: str) -> bool:
-    """Return whether two actors are one person, as the database decides before it accepts an approval."""
-    return _parse_person(actor) == _parse_person(other)
-
-
-def _parse_person(actor: str) -> bytes:
-    """Mirror the SQL function ``parse_person``, which changes the case of ASCII letters only."""
-    name = _TOKEN_SUFFIX.sub("", unicodedata.normalize("NFKC", actor))
-    return name.strip(" ").encode().lower()
-
-
-def advance_approval(approval: Approval | None, event: StoredEvent) -> Approval | None:
-    """Return a run's approval after its next event. An unreadable event changes nothing, and ``verify`` reports it."""
-    with suppress(ValidationError):
-        request = _parse_request(event)
-        # A run asks again if a rule has come to apply since its committer released it.
-        if request is not None and (approval is None or approval.state == "approved"):
-            return Approval(
-                run_id=str(event.run_id),
-                request=request,
-                requested_at=event.recorded_at,
-                requested_position=event.position,
-            )
-        if approval is not None:
-            return approval.model_copy(update=_get_updates(approval, event))
-    return approval
-
-
-def _parse_request(event: StoredEvent) -> ApprovalRequested | None:
-    if event.kind == "approval.requested":
-        return ApprovalRequested.model_validate_json(event.body)
-    if event.kind == "proposal.ended":  # A closed Proposed Change is a request that was rejected.
-        return ProposalEnded.model_validate_json(event.body).request
-    return None
-
-
-def fold_approval(events: Iterable[StoredEvent]) -> Approval | None:
-    """Return a run's approval from its events, given oldest first, or None if it has not asked for one."""
-    return reduce(advance_approval, events, None)
-
-
-def _get_updates(approval: Approval, event: StoredEvent) -> dict[str, object]:
-    """Return the fields that an event changes. An event that does not fit the state changes none."""
-    match approval.state, event.kind:
-        case "waiting", "plan.approved":
-            return _get_decision_updates(approval, event, state="approved", field="decision")
-        case "waiting", "plan.rejected":
-            return _get_decision_updates(approval, event, state="rejected", field="decision")
-        case "rejected" | "withdrawn", "rejection.lifted":
-            return _get_decision_updates(approval, event, state="lifted", field="lifted")
-        case "rejected", "rejection.withdrawn":
-            withdrawal = RejectionWithdrawn.model_validate_json(event.body)
-            state = "rejected" if withdrawal.remaining else "withdrawn"
-            return {"state": state, "withdrawn_by": [*approval.withdrawn_by, withdrawal.withdrawn_by]}
-        case "rejected", "proposal.ended":  # A person has merged the branch of the closed proposal after all.
-            return {"state": "withdrawn"}
-        case _, "plan.narrowed":
-            return {"is_narrowed": True, "remainder": PlanNarrowed.model_validate_json(event.body).remainder}
-        case "waiting" | "approved", "plan.superseded":
-            successor = PlanSuperseded.model_validate_json(event.body).superseded_by
-            return {"state": "superseded", "superseded_by": successor}
-        case "approved", "run.started" | "run.resumed" | "delivery.started":
-            return {"admission": "passed"}
-        case "approved", "plan.refused" if approval.admission != "passed":
-            codes = {finding.code for finding in PlanRefused.model_validate_json(event.body).findings}
-            return {"admission": "deferred" if codes == {ProposalOpenError.code} else "refused"}
-    return {}
-
-
-def _get_decision_updates(approval: Approval, event: StoredEvent, *, state: str, field: str) -> dict[str, object]:
-    """Return the new ``state`` and the decision as ``field``, unless the decision is about another plan."""
-    body = PlanDecided.model_validate_json(event.body)
-    if body.plan_checksum != approval.request.plan_checksum:
-        return {}
-    return {"state": state, field: Decision(**dict(body), position=event.position, at=event.recorded_at)}

@@ -10,16 +10,15 @@ Only an attribute, or a relationship of cardinality one, has an owner. The value
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Literal
 
 from pydantic import BaseModel, Field
 
-from ledger.core.errors import ConfigurationError
 from ledger.core.schema import DestinationSchema
-from ledger.core.text import with_close_match
-from ledger.events.catalog import Precedence, SchemaRecorded
+from ledger.events.catalog import Precedence
+from ledger.field_history import FieldHistory
 from ledger.plan.canonical import Identity, same_bytes
 from ledger.plan.claims import Claim, OwnedValue, Restoration, rename_keys
 
@@ -305,114 +304,10 @@ class ObjectOwnership(BaseModel):
             return
         heir = min(candidates, key=rank)
         self.owners[field] = heir
+        # If the destination lacks the heir's value, note that. The difference would otherwise look like a manual edit.
         claim = self.claims[heir]
         if field in former.unwritten or not same_bytes(claim.get(field), value):
             self.claims[heir] = claim.model_copy(update={"unwritten": sorted({*claim.unwritten, field})})
-
-
-# The names that fields have had, so that ownership follows a field that is renamed in the schema (ADR 0038).
-#
-# Claims name fields, but Infrahub identifies them by an id that survives a rename. Before a run starts, the writer
-# appends schema.recorded for each of its kinds whose fields are not on record as they are now. The projection then
-# renames the fields in all claims. Until that happens, whoever has the schema applies the renames while reading.
-#
-# Only the default branch renames claims. A branch's record adds the new fields and keeps the names of the others, so
-# claims use the same names on all branches, and can be inherited and merged.
-
-
-@dataclass(slots=True)
-class _KindHistory:
-    """The fields of one kind.
-
-    Attributes:
-        names: The present name of each field, by field id.
-        ids: The id of the field that had each name last, by name.
-        former_names: See :meth:`FieldHistory.get_former_names`.
-    """
-
-    names: dict[str, str] = dataclasses.field(default_factory=dict)
-    ids: dict[str, str] = dataclasses.field(default_factory=dict)
-    former_names: dict[str, str | None] = dataclasses.field(default_factory=dict)
-
-
-class FieldHistory:
-    """The ``schema.recorded`` events of one destination. A kind that was renamed is known by all of its names.
-
-    Attributes:
-        count: The number of events.
-    """
-
-    def __init__(self) -> None:
-        self.count = 0
-        self._kind_ids: dict[str, str] = {}  # By name.
-        self._kinds: dict[str, _KindHistory] = {}  # By id.
-
-    def get_former_names(self, kind: str) -> Mapping[str, str | None]:
-        """Return the names that no field of a kind has any more, each with the field's name now, or None if removed."""
-        return self._kinds[self._kind_ids[kind]].former_names if kind in self._kind_ids else {}
-
-    def list_kind_names(self, kind_id: str) -> list[str]:
-        """Return every name under which a kind was recorded."""
-        return [name for name, other_id in self._kind_ids.items() if other_id == kind_id]
-
-    def find_changes(self, schema: DestinationSchema, new_kinds: Iterable[str] = ()) -> list[SchemaRecorded]:
-        """Return the events that bring the recorded kinds up to date with a schema, and that add ``new_kinds``."""
-        added = set(new_kinds)
-        changes = []
-        for name, kind in sorted(schema.kinds.items()):
-            is_tracked = name in added or kind.id in self._kinds
-            if kind.id is None or not is_tracked:
-                continue
-            recorded = self._kinds[kind.id].names if kind.id in self._kinds else {}
-            if recorded == kind.field_names and self._kind_ids.get(name) == kind.id:
-                continue
-            renamed = {}
-            for field_id, old_name in recorded.items():
-                new_name = kind.field_names.get(field_id, old_name)
-                if new_name != old_name:
-                    renamed[old_name] = new_name
-            changes.append(SchemaRecorded(kind=name, kind_id=kind.id, fields=dict(kind.field_names), renamed=renamed))
-        return changes
-
-    def add(self, record: SchemaRecorded, *, is_from_branch: bool = False) -> None:
-        """Take account of the next event."""
-        self.count += 1
-        self._kind_ids[record.kind] = record.kind_id
-        kind = self._kinds.setdefault(record.kind_id, _KindHistory())
-        kind.names = {**record.fields, **kind.names} if is_from_branch else dict(record.fields)
-        # A branch's own names are noted too, so that its plans' claims can be translated to those of the default one.
-        kind.ids.update({name: field_id for field_id, name in record.fields.items()})
-        former_names = sorted(kind.ids.keys() - kind.names.values())
-        kind.former_names = {name: kind.names.get(kind.ids[name]) for name in former_names}
-
-
-@dataclass(frozen=True, slots=True)
-class Ownership:
-    """The ownership of a destination's objects, by node id, at a position of its log.
-
-    Attributes:
-        inherited: On a branch, the nodes whose ownership is that of the default branch. It may not have them all.
-    """
-
-    objects: Mapping[str, ObjectOwnership]
-    precedence: Precedence
-    position: int
-    field_history: FieldHistory = dataclasses.field(default_factory=FieldHistory)
-    inherited: Collection[str] = ()
-
-    def follow_renames(self, schema: DestinationSchema) -> Ownership:
-        """Return this ownership with the field names of a schema that may be newer than the log's last record."""
-        renames = {}
-        for change in self.field_history.find_changes(schema):
-            if change.renamed:
-                renames.update(dict.fromkeys(self.field_history.list_kind_names(change.kind_id), change.renamed))
-        if not renames:
-            return self
-        objects = {node_id: owned.model_copy() for node_id, owned in self.objects.items()}
-        for owned in objects.values():
-            owned.rename_fields(renames.get(owned.kind, {}))
-        # The result has no field history, so a second call cannot rename the fields again.
-        return Ownership(objects, self.precedence, self.position, inherited=self.inherited)
 
 
 def _remove_peers(claim: Claim, removed: Collection[str]) -> Claim:
@@ -445,92 +340,31 @@ def _merge_claims(old: Claim, new: Claim) -> Claim:
     )
 
 
-# Precedence
+@dataclass(frozen=True, slots=True)
+class Ownership:
+    """The ownership of a destination's objects, by node id, at a position of its log.
 
-
-def resolve_precedence(precedence: Precedence, schema: DestinationSchema) -> Precedence:
-    """Return the precedence for node kinds, with each relationship on its ends of cardinality one.
-
-    An entry for a node kind beats one for its generic. Resolving the result again changes nothing.
-
-    Raises:
-        ConfigurationError: An entry names an unknown kind or field, or a field that cannot have an owner.
+    Attributes:
+        inherited: On a branch, the nodes whose ownership is that of the default branch. It may not have them all.
     """
-    # A link to a generic has more than two ends. An entry for Port.address reaches Address.interface in one round, and
-    # Vlan.address in the next. This ends, because ends are only added, and only yield to entries that sort earlier.
-    while True:
-        resolved = _expand_entries(precedence, schema)
-        if resolved == precedence:
-            return resolved
-        precedence = resolved
 
+    objects: Mapping[str, ObjectOwnership]
+    precedence: Precedence
+    position: int
+    field_history: FieldHistory = dataclasses.field(default_factory=FieldHistory)
+    inherited: Collection[str] = ()
 
-def _expand_entries(precedence: Precedence, schema: DestinationSchema) -> Precedence:
-    kinds: dict[str, list[str]] = {}
-    for name in _sort_by_specificity(precedence.kinds, schema):
-        for kind in _list_node_kinds(name, schema):
-            kinds.setdefault(kind, precedence.kinds[name])
-    fields: dict[str, list[str]] = {}
-    for name in _sort_by_specificity(precedence.fields, schema):
-        for path in _resolve_field(name, schema):
-            fields.setdefault(path, precedence.fields[name])
-    for kind, order in sorted(kinds.items()):
-        # Both ends of a one-to-one link must have the same owner.
-        for relationship in schema.kinds[kind].relationships.values():
-            ends = list(_iter_owned_ends(kind, relationship.name, schema))
-            if relationship.cardinality == "one" and len(ends) > 1:
-                for end in ends:
-                    fields.setdefault(end, order)
-    return Precedence(sources=precedence.sources, kinds=kinds, fields=fields)
-
-
-def _sort_by_specificity(names: Iterable[str], schema: DestinationSchema) -> list[str]:
-    """Sort kinds or fields: those of node kinds first, then those of generics from the narrowest to the widest."""
-
-    def key(name: str) -> tuple[bool, int, str]:
-        kind = name.partition(".")[0]
-        return schema.node(kind) is None, len(schema.concrete_kinds(kind)), name
-
-    return sorted(names, key=key)
-
-
-def _list_node_kinds(name: str, schema: DestinationSchema) -> tuple[str, ...]:
-    if name not in schema.kinds:
-        raise _build_error(f"the unknown kind {with_close_match(name, schema.kinds)}")
-    return schema.concrete_kinds(name)
-
-
-def _resolve_field(name: str, schema: DestinationSchema) -> list[str]:
-    kind, _, field = name.partition(".")
-    if not field:
-        raise _build_error(f"the field {name}, which does not have the form Kind.field")
-    node_kinds = _list_node_kinds(kind, schema)
-    known = [*schema.kinds[kind].attributes, *schema.kinds[kind].relationships]
-    if field not in known:
-        raise _build_error(f"the unknown field {kind}.{with_close_match(field, known)}")
-    paths = [path for node_kind in node_kinds for path in _iter_owned_ends(node_kind, field, schema)]
-    if node_kinds and not paths:
-        raise _build_error(f"{name}, which has no owner because the peers of all sources are merged")
-    return paths
-
-
-def _iter_owned_ends(kind: str, field: str, schema: DestinationSchema) -> Iterator[str]:
-    """Yield ``Kind.field`` for an attribute, or for each end of a relationship that has cardinality one."""
-    relationship = schema.kinds[kind].relationships.get(field)
-    if relationship is None:
-        if field in schema.kinds[kind].attributes:
-            yield f"{kind}.{field}"
-        return
-    if relationship.cardinality == "one":
-        yield f"{kind}.{field}"
-    for peer_kind in schema.concrete_kinds(relationship.peer):
-        reverse = schema.find_reverse(relationship, peer_kind)
-        if reverse is not None and reverse.cardinality == "one":
-            yield f"{peer_kind}.{reverse.name}"
-
-
-def _build_error(found: str) -> ConfigurationError:
-    return ConfigurationError(
-        f"The destination's precedence names {found}.",
-        next_action="correct or remove that entry of [destination.precedence] in the writer's apply-ledger.toml",
-    )
+    def follow_renames(self, schema: DestinationSchema) -> Ownership:
+        """Return this ownership with the field names of a schema that may be newer than the log's last record."""
+        renames = {}
+        for change in self.field_history.find_changes(schema):
+            if change.renamed:
+                renames.update(dict.fromkeys(self.field_history.list_kind_names(change.kind_id), change.renamed))
+        if not renames:
+            return self
+        # A shallow copy is enough, because ``rename_fields`` replaces the attributes instead of changing them.
+        objects = {node_id: owned.model_copy() for node_id, owned in self.objects.items()}
+        for owned in objects.values():
+            owned.rename_fields(renames.get(owned.kind, {}))
+        # The result has no field history, so a second call cannot rename the fields again.
+        return Ownership(objects, self.precedence, self.position, inherited=self.inherited)

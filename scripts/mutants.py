@@ -197,7 +197,7 @@ MUTANTS = (
     Mutant(
         "objects in use count toward a mass delete",
         "producers/planner/guards.py",
-        "if node.id in removed or (is_mapped and node.id in released):",
+        "if node.id in removed or node.id in released:",
         "if node.id in removed:",
         "tests/ownership/test_prune.py::test_objects_in_use_count_toward_a_mass_delete",
     ),
@@ -714,9 +714,9 @@ MUTANTS = (
     ),
     Mutant(
         "a safe plan does not confirm settings that hide rows",
-        "producers/planner/guards.py",
-        "context.ledger.fingerprints if may_hide_rows else context.sync.fingerprints",
-        "context.sync.fingerprints",
+        "producers/planner/fingerprints.py",
+        "confirmed if may_hide_rows else current",
+        "current",
         "tests/ownership/test_prune.py::test_prune_is_held_until_the_settings_are_confirmed",
     ),
     Mutant(

@@ -12,8 +12,8 @@ from consumers.writer.settings import WriterSettings
 from ledger.approvals import validate_approval_kinds
 from ledger.core.schema import DestinationSchema
 from ledger.events.catalog import ApprovalRules, PolicyChanged
-from ledger.ownership import resolve_precedence
 from ledger.plan.read import PlanArtifact
+from ledger.precedence import resolve_precedence
 from ledger.store.ledger import Ledger
 from ledger.store.log import BindingRow
 

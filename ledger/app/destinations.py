@@ -26,7 +26,7 @@ from ledger.events.catalog import PolicyChanged, Precedence
 from ledger.infrahub.gateway import InfrahubSettings
 from ledger.infrahub.reader import InfrahubReader, open_reader
 from ledger.infrahub.server import SchemaCache
-from ledger.ownership import resolve_precedence
+from ledger.precedence import resolve_precedence
 from ledger.store.errors import LedgerUnavailableError
 from ledger.store.log import UNREGISTERED_ID, BindingRow
 from producers.config.loader import load_configuration

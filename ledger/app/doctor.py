@@ -27,8 +27,8 @@ from ledger.infrahub.branches import BranchClient
 from ledger.infrahub.errors import DestinationReadError
 from ledger.infrahub.gateway import InfrahubGateway, open_gateway
 from ledger.infrahub.reader import InfrahubReader
-from ledger.ownership import resolve_precedence
 from ledger.plan.remote import ObjectStore
+from ledger.precedence import resolve_precedence
 from producers import sources
 from producers.config.loader import LoadedConfiguration
 from producers.documents.parser import parse_document

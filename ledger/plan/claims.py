@@ -86,18 +86,22 @@ def merge_claims(*, base: Claim, preferred: Claim, other: Claim) -> Claim:
     The result has no ``unwritten`` fields, because it may go into a plan, and only the ledger sets those.
     """
     values = _merge_fields(base.values, preferred.values, other.values)
-    identity = preferred.identity
-    # An object stays mapped while it has values.
-    if preferred.identity == base.identity and (other.identity or not values):
-        identity = other.identity
     return Claim(
-        identity=identity,
+        identity=_merge_identity(base, preferred, other, has_values=bool(values)),
         rows=_merge_fields(base.rows, preferred.rows, other.rows),
         issuer=other.issuer if preferred.issuer == base.issuer else preferred.issuer,
         values=values,
         links=_merge_fields(base.links, preferred.links, other.links),
         peers=_merge_peers(base.peers, preferred.peers, other.peers),
     )
+
+
+def _merge_identity(base: Claim, preferred: Claim, other: Claim, *, has_values: bool) -> dict[str, Any] | None:
+    if preferred.identity != base.identity:
+        return preferred.identity
+    if has_values and not other.identity:  # An object stays mapped while it has values.
+        return preferred.identity
+    return other.identity
 
 
 def _merge_fields(base: dict[str, Any], preferred: dict[str, Any], other: dict[str, Any]) -> dict[str, Any]:
@@ -115,8 +119,8 @@ def _merge_peers(
 ) -> dict[str, list[str]]:
     merged = {}
     for name in sorted(other.keys() | preferred.keys()):
-        old, new = set(base.get(name, ())), set(other.get(name, ()))
-        added, dropped = new - old, old - new
+        in_base, in_other = set(base.get(name, ())), set(other.get(name, ()))
+        added, dropped = in_other - in_base, in_base - in_other
         peers = (set(preferred.get(name, ())) - dropped) | added
         if peers:
             merged[name] = sorted(peers)

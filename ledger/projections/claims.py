@@ -17,7 +17,8 @@ from pydantic import ValidationError
 
 from ledger.core.errors import TamperingError
 from ledger.events.catalog import OwnershipTransferred, PolicyChanged, Precedence, SchemaRecorded
-from ledger.ownership import FieldHistory, ObjectOwnership
+from ledger.field_history import FieldHistory
+from ledger.ownership import ObjectOwnership
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.claims import Claim, ClaimChange
 from ledger.plan.model import PlannedOperation

@@ -9,7 +9,8 @@ from typing import Any, NamedTuple
 
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import UnavailableError
-from ledger.ownership import FieldHistory, ObjectOwnership, Ownership
+from ledger.field_history import FieldHistory
+from ledger.ownership import ObjectOwnership, Ownership
 from ledger.plan.canonical import same_bytes
 from ledger.projections.branches import Base, read_base
 from ledger.projections.claims import OWNERSHIP_KINDS, StoredOwnership, read_field_history, read_nodes, read_precedence

@@ -2,6 +2,9 @@
 
 A source *claims* the objects that it maps, with their values and links. Of the sources that claim a field, one *owns*
 it. ``ledger.ownership`` has those rules, and ``claims`` computes what a plan changes about them.
+
+A source can also have a claim on an object that it does not map: if a site's row lists a device, the source claims that
+device's ``site``. Such a claim has no identity. Only the sources that map an object are called its *claimants*.
 """
 
 from __future__ import annotations
@@ -14,9 +17,10 @@ from typing import Any
 
 from ledger.events.catalog import Precedence
 from ledger.infrahub.nodes import PeerPointer
-from ledger.ownership import ObjectOwnership, Ownership, resolve_precedence
+from ledger.ownership import ObjectOwnership, Ownership
 from ledger.plan.canonical import Identity
-from ledger.plan.claims import Claim
+from ledger.plan.claims import Claim, ClaimChange
+from ledger.precedence import resolve_precedence
 from producers.planner.extract.destination import DestinationSide
 from producers.planner.extract.mapping import CompiledMapping
 from producers.planner.extract.records import Node, ObjectRef
@@ -86,6 +90,16 @@ class ClaimIndex:
         """Return the claim of this source on a node."""
         state = self.get(node_id) if node_id in self.own else None
         return None if state is None else state.claims[self.source]
+
+    def is_mapped(self, node_id: str) -> bool:
+        """Return whether this source has had a row for a node so far. Claiming only links to it does not count."""
+        claim = self.get_own_claim(node_id)
+        return claim is not None and claim.identity is not None
+
+    def is_release(self, change: ClaimChange) -> bool:
+        """Return whether this source stops mapping a node with a change of its claim."""
+        stays_mapped = change.claim is not None and change.claim.identity is not None
+        return not stays_mapped and self.is_mapped(change.node)
 
     def get_dropped_claim(self, node_id: str) -> Claim | None:
         """Return the last claim of this source on a node that it has dropped, if no other has mapped it since."""

@@ -307,6 +307,11 @@ class DesiredObject:
             return replace(self, values={**self.values, name: value})
         return replace(self, peers={**self.peers, name: value})
 
+    def with_identifier(self, name: str) -> DesiredObject:
+        """Return a copy in which an identifier has the value that it has in the object's name, ``row.ref``."""
+        part = self.row.ref.identity[name]
+        return self.with_field(name, part if name in self.kind.attributes else (ObjectRef.from_json(part),))
+
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Draft:

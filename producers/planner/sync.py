@@ -12,6 +12,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 
+from diffsync.enum import DiffSyncFlags
 from pydantic import SecretStr
 
 from ledger.core.schema import DestinationSchema
@@ -22,17 +23,18 @@ from ledger.plan.coverage import Providers
 from producers.config.loader import LoadedConfiguration
 from producers.config.model import IncrementalTable, SyncConfiguration
 from producers.config.settings import expand_variables
+from producers.errors import PlanningError
 from producers.planner.extract.destination import DestinationSide
 from producers.planner.extract.loading import load_sides
 from producers.planner.extract.mapping import CompiledMapping, compile_mapping
 from producers.planner.extract.snapshots import SnapshotSet
 from producers.planner.extract.source import SourceSide
-from producers.planner.guards import compute_fingerprints, compute_issuer, require_prunable
+from producers.planner.fingerprints import compute_fingerprints, compute_issuer
 from producers.planner.lineage import resolve_lineage
 from producers.planner.model import Context, ReadCascades, SyncContext
 from producers.planner.pipeline import compute_plan
 from producers.planner.problems import require_valid_rows
-from producers.planner.request import PlanRequest
+from producers.planner.request import LedgerState, PlanRequest
 from producers.planner.result import Plan
 from producers.planner.run import Run, open_run
 from producers.planner.selection import Selection
@@ -92,7 +94,7 @@ async def _plan(run: Run, loaded: LoadedConfiguration, source: Source, environ: 
     # A source may complete its settings from the environment, such as its address.
     settings = getattr(source, "effective_settings", None) or expand_variables(config.source.settings, environ)
     if options.prune_mode:
-        require_prunable(request.ledger, config)
+        _require_prunable(request.ledger, config)
     mapping = compile_mapping(config, await request.reader.schema())
     lineage = await resolve_lineage(config, request.reader, environ, run.warnings.append)
     fingerprints = compute_fingerprints(loaded, settings, mapping)
@@ -131,6 +133,17 @@ async def _plan(run: Run, loaded: LoadedConfiguration, source: Source, environ: 
         source_snapshot=source_snapshot,
         prune=options.prune_mode,
     )
+
+
+def _require_prunable(ledger: LedgerState, config: SyncConfiguration) -> None:
+    """Raise ``PlanningError`` if there is no way to tell which objects a source has dropped."""
+    refusal = f"Cannot prune {config.name}"
+    if ledger.ownership is None:
+        message = f"{refusal}: the ledger cannot be reached to find out what it owns."
+        raise PlanningError(message, next_action="plan again later, or without --prune")
+    if config.flags & DiffSyncFlags.SKIP_UNMATCHED_DST:
+        message = f"{refusal}: diffsync_flags tells it to ignore objects without a row."
+        raise PlanningError(message, next_action="remove that flag, or --prune")
 
 
 async def _build_context(

@@ -21,7 +21,8 @@ from ledger.plan.split import PlanContent, find_dependants, skip_changes, split_
 from ledger.proposals import Backlog
 from producers.errors import PlanningError
 from producers.planner.decisions import Earlier, EarlierDecisions
-from producers.planner.guards import find_holds, select_fingerprints
+from producers.planner.fingerprints import select_fingerprints
+from producers.planner.guards import find_holds
 from producers.planner.model import ComputedPlan, Context, Matches
 from producers.planner.problems import Occurrence, group_occurrences
 from producers.planner.proposals import ProposalQueue

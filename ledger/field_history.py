@@ -1,0 +1,83 @@
+"""The names that fields have had, so that ownership follows a field that is renamed in the schema (ADR 0038).
+
+Claims name fields, but Infrahub identifies them by an id that survives a rename. Before a run starts, the writer
+appends ``schema.recorded`` for each of its kinds whose fields are not on record as they are now. The projection then
+renames the fields in all claims. Until that happens, whoever has the schema applies the renames while reading.
+
+Only the default branch renames claims. A branch's record adds the new fields and keeps the names of the others, so
+claims use the same names on all branches, and can be inherited and merged.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+
+from ledger.core.schema import DestinationSchema
+from ledger.events.catalog import SchemaRecorded
+
+
+@dataclass(slots=True)
+class _KindHistory:
+    """The fields of one kind.
+
+    Attributes:
+        name_by_id: The present name of each field.
+        last_id_by_name: The id of the field that had each name last. It includes names that no field has any more.
+        former_names: See :meth:`FieldHistory.get_former_names`.
+    """
+
+    name_by_id: dict[str, str] = field(default_factory=dict)
+    last_id_by_name: dict[str, str] = field(default_factory=dict)
+    former_names: dict[str, str | None] = field(default_factory=dict)
+
+
+class FieldHistory:
+    """The ``schema.recorded`` events of one destination. A kind that was renamed is known by all of its names.
+
+    Attributes:
+        count: The number of events.
+    """
+
+    def __init__(self) -> None:
+        self.count = 0
+        self._kind_ids: dict[str, str] = {}  # By name.
+        self._kinds: dict[str, _KindHistory] = {}  # By id.
+
+    def get_former_names(self, kind: str) -> Mapping[str, str | None]:
+        """Return the names that no field of a kind has any more, each with the field's name now, or None if removed."""
+        return self._kinds[self._kind_ids[kind]].former_names if kind in self._kind_ids else {}
+
+    def list_kind_names(self, kind_id: str) -> list[str]:
+        """Return every name under which a kind was recorded."""
+        return [name for name, other_id in self._kind_ids.items() if other_id == kind_id]
+
+    def find_changes(self, schema: DestinationSchema, new_kinds: Iterable[str] = ()) -> list[SchemaRecorded]:
+        """Return the events that bring the recorded kinds up to date with a schema, and that add ``new_kinds``."""
+        added = set(new_kinds)
+        changes = []
+        for name, kind in sorted(schema.kinds.items()):
+            is_tracked = name in added or kind.id in self._kinds
+            if kind.id is None or not is_tracked:
+                continue
+            recorded = self._kinds[kind.id].name_by_id if kind.id in self._kinds else {}
+            if recorded == kind.field_names and self._kind_ids.get(name) == kind.id:
+                continue
+            renamed = {}
+            for field_id, old_name in recorded.items():
+                new_name = kind.field_names.get(field_id, old_name)
+                if new_name != old_name:
+                    renamed[old_name] = new_name
+            changes.append(SchemaRecorded(kind=name, kind_id=kind.id, fields=dict(kind.field_names), renamed=renamed))
+        return changes
+
+    def add(self, record: SchemaRecorded, *, is_from_branch: bool = False) -> None:
+        """Take account of the next event."""
+        self.count += 1
+        self._kind_ids[record.kind] = record.kind_id
+        kind = self._kinds.setdefault(record.kind_id, _KindHistory())
+        kind.name_by_id = {**record.fields, **kind.name_by_id} if is_from_branch else dict(record.fields)
+        # A branch's own names are noted too, so that its plans' claims can be translated to those of the default one.
+        kind.last_id_by_name.update({name: field_id for field_id, name in record.fields.items()})
+        former_names = sorted(kind.last_id_by_name.keys() - kind.name_by_id.values())
+        kind.former_names = {name: kind.name_by_id.get(kind.last_id_by_name[name]) for name in former_names}

@@ -1,0 +1,102 @@
+"""Check a destination's precedence against its schema, and spell it out for each kind and field that it covers.
+
+An operator may name a generic, or either end of a relationship. Ownership is recorded for node kinds, and on the ends
+that have cardinality one. An entry for ``LocationSite.devices`` therefore becomes one for ``DcimDevice.site``.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from ledger.core.errors import ConfigurationError
+from ledger.core.schema import DestinationSchema
+from ledger.core.text import with_close_match
+from ledger.events.catalog import Precedence
+
+
+def resolve_precedence(precedence: Precedence, schema: DestinationSchema) -> Precedence:
+    """Return the precedence for node kinds, with each relationship on its ends of cardinality one.
+
+    An entry for a node kind beats one for its generic. Resolving the result again changes nothing.
+
+    Raises:
+        ConfigurationError: An entry names an unknown kind or field, or a field that cannot have an owner.
+    """
+    # A link to a generic has more than two ends. An entry for Port.address reaches Address.interface in one round, and
+    # Vlan.address in the next. This ends, because ends are only added, and only yield to entries that sort earlier.
+    while True:
+        resolved = _expand_entries(precedence, schema)
+        if resolved == precedence:
+            return resolved
+        precedence = resolved
+
+
+def _expand_entries(precedence: Precedence, schema: DestinationSchema) -> Precedence:
+    kinds: dict[str, list[str]] = {}
+    for name in _sort_by_specificity(precedence.kinds, schema):
+        for kind in _list_node_kinds(name, schema):
+            kinds.setdefault(kind, precedence.kinds[name])
+    fields: dict[str, list[str]] = {}
+    for name in _sort_by_specificity(precedence.fields, schema):
+        for path in _resolve_field(name, schema):
+            fields.setdefault(path, precedence.fields[name])
+    for kind, order in sorted(kinds.items()):
+        # Both ends of a one-to-one link must have the same owner.
+        for relationship in schema.kinds[kind].relationships.values():
+            ends = list(_iter_owned_ends(kind, relationship.name, schema))
+            if relationship.cardinality == "one" and len(ends) > 1:
+                for end in ends:
+                    fields.setdefault(end, order)
+    return Precedence(sources=precedence.sources, kinds=kinds, fields=fields)
+
+
+def _sort_by_specificity(names: Iterable[str], schema: DestinationSchema) -> list[str]:
+    """Sort kinds or fields: those of node kinds first, then those of generics from the narrowest to the widest."""
+
+    def key(name: str) -> tuple[bool, int, str]:
+        kind = name.partition(".")[0]
+        return schema.node(kind) is None, len(schema.concrete_kinds(kind)), name
+
+    return sorted(names, key=key)
+
+
+def _list_node_kinds(name: str, schema: DestinationSchema) -> tuple[str, ...]:
+    if name not in schema.kinds:
+        raise _build_error(f"the unknown kind {with_close_match(name, schema.kinds)}")
+    return schema.concrete_kinds(name)
+
+
+def _resolve_field(name: str, schema: DestinationSchema) -> list[str]:
+    kind, _, field = name.partition(".")
+    if not field:
+        raise _build_error(f"the field {name}, which does not have the form Kind.field")
+    node_kinds = _list_node_kinds(kind, schema)
+    known = [*schema.kinds[kind].attributes, *schema.kinds[kind].relationships]
+    if field not in known:
+        raise _build_error(f"the unknown field {kind}.{with_close_match(field, known)}")
+    paths = [path for node_kind in node_kinds for path in _iter_owned_ends(node_kind, field, schema)]
+    if node_kinds and not paths:
+        raise _build_error(f"{name}, which has no owner because the peers of all sources are merged")
+    return paths
+
+
+def _iter_owned_ends(kind: str, field: str, schema: DestinationSchema) -> Iterator[str]:
+    """Yield ``Kind.field`` for an attribute, or for each end of a relationship that has cardinality one."""
+    relationship = schema.kinds[kind].relationships.get(field)
+    if relationship is None:
+        if field in schema.kinds[kind].attributes:
+            yield f"{kind}.{field}"
+        return
+    if relationship.cardinality == "one":
+        yield f"{kind}.{field}"
+    for peer_kind in schema.concrete_kinds(relationship.peer):
+        reverse = schema.find_reverse(relationship, peer_kind)
+        if reverse is not None and reverse.cardinality == "one":
+            yield f"{peer_kind}.{reverse.name}"
+
+
+def _build_error(found: str) -> ConfigurationError:
+    return ConfigurationError(
+        f"The destination's precedence names {found}.",
+        next_action="correct or remove that entry of [destination.precedence] in the writer's apply-ledger.toml",
+    )
