@@ -10,7 +10,8 @@ TOOLS := $(BIN)/.installed
 PIP_INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-compile
 STATE = .state/$@
 RUN = bash scripts/isolate.sh $(STATE) $(BIN)/python
-PYTEST := -m pytest --numprocesses 2 --dist loadfile
+# Files run in the order of their folders, so that a worker builds the fixtures of a folder only once.
+PYTEST := -m pytest --numprocesses 2 --dist loadfile --no-loadscope-reorder
 
 help: ## list the targets
 	@sed -nE 's/^([a-z-]+):.*## (.*)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 20

@@ -13,15 +13,18 @@ import hypothesis
 import pytest
 import structlog
 
+from ledger.cli.main import GC_THRESHOLDS
 from ledger.core.binding import DestinationBinding
 from tests.live.infrahub import LiveBranch, LiveInfrahub, get_live_infrahub
 from tests.support.servers.postgres import PostgresServer, get_shared_dsns, get_shared_server
+from tests.support.servers.sessions import close_sessions, keep_sessions, lend_sessions
 
 _MEMORY_FOLDER = "/dev/shm"
 
 
 def pytest_configure() -> None:
     """Keep temporary files in memory, and turn off Hypothesis's time limits, which a busy machine would exceed."""
+    gc.set_threshold(*GC_THRESHOLDS)  # As in the program. With the defaults, collections take an eighth of the time.
     if _has_room_in_memory():
         tempfile.tempdir = os.environ["TMPDIR"] = _MEMORY_FOLDER
     hypothesis.settings.register_profile(
@@ -61,6 +64,12 @@ def _reset_logging() -> Iterator[None]:
     structlog.reset_defaults()
 
 
+@pytest.fixture(scope="session", autouse=True)
+def _lend_sessions() -> Iterator[None]:
+    with lend_sessions():
+        yield
+
+
 @pytest.fixture(scope="session")
 def postgres() -> PostgresServer:
     """Run a cluster of the embedded PostgreSQL version."""
@@ -86,7 +95,10 @@ def binding() -> DestinationBinding:
 def private_dsns(postgres: PostgresServer) -> Iterator[dict[str, str]]:
     """Yield the DSNs of a new ledger, for tests that tamper with it or list all of its contents."""
     name = postgres.create_ledger()
-    yield postgres.get_dsns(name)
+    dsns = postgres.get_dsns(name)
+    keep_sessions(dsns.values())
+    yield dsns
+    close_sessions(dsns.values())
     postgres.drop_database(name)
 
 

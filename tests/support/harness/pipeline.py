@@ -40,7 +40,7 @@ from tests.support.harness.real_writer import build_writer_settings
 from tests.support.plans.committed import commit_of, in_order, save
 from tests.support.plans.planning import build_request, write_config
 from tests.support.servers.postgres import get_open_ledger, get_shared_dsns
-from tests.support.servers.sandbox import RunningSandbox, build_settings_lookup, dump_store
+from tests.support.servers.sandbox import SCHEMA_CACHE, RunningSandbox, build_settings_lookup, dump_store
 
 Rows = Mapping[str, Sequence[Mapping[str, Any]]]
 
@@ -122,7 +122,7 @@ class Pipeline:
 
     async def plan_loaded(self, loaded: LoadedConfiguration, *, page_size: int = 50, **options: Any) -> Plan:
         """Plan a configuration whose rows are in place."""
-        async with open_reader(self.settings(page_size=page_size)) as reader:
+        async with open_reader(self.settings(page_size=page_size), schema_cache=SCHEMA_CACHE) as reader:
             return await make_plan(loaded, build_request(reader, self.root, **options), environ={})
 
     def saved_plans(self) -> list[Path]:
@@ -230,7 +230,9 @@ class Pipeline:
             deliver=self.deliver,
             retention_days=self.retention_days,
         )
-        opener = InfrahubOpener(lambda binding: self.settings(branch=binding.branch), factory=self._wire)
+        opener = InfrahubOpener(
+            lambda binding: self.settings(branch=binding.branch), factory=self._wire, schema_cache=SCHEMA_CACHE
+        )
         return BindingWriter(get_shared_dsns()["writer"], self.binding, opener, settings, self.hooks)
 
     async def write_alone(self, operation: PlannedOperation, peers: InfrahubPeerResolver | None = None) -> str:
@@ -248,7 +250,7 @@ class Pipeline:
 
     @asynccontextmanager
     async def _surface(self) -> AsyncIterator[InfrahubWriteSurface]:
-        opener = InfrahubOpener(build_settings_lookup(self.settings()), factory=self._wire)
+        opener = InfrahubOpener(build_settings_lookup(self.settings()), factory=self._wire, schema_cache=SCHEMA_CACHE)
         async with opener(self.binding, run_id=RUN_ID, guard=Guard()) as opened:
             assert isinstance(opened.writes, InfrahubWriteSurface)
             yield opened.writes

@@ -15,7 +15,10 @@ from tests.support.waiting import until
 
 _CONTEXT = multiprocessing.get_context("forkserver")
 # Imported once in the server that the processes are forked from: a writer starts in milliseconds instead of seconds.
-_CONTEXT.set_forkserver_preload(["tests.faults.writer_process"])
+# The list includes what a writer imports only on first use.
+_CONTEXT.set_forkserver_preload(
+    ["tests.faults.writer_process", "ledger.infrahub.sdk", "httpcore", "anyio._backends._asyncio"]
+)
 
 
 _TIMEOUT = 100.0

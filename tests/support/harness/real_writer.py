@@ -23,7 +23,7 @@ from ledger.store.ledger import Ledger
 from scripts.paths import ROOT
 from scripts.servers.sandbox import JournalEntry
 from tests.support.plans.committed import CREATED_AT, SOURCE, commit_of, in_order, save
-from tests.support.servers.sandbox import RunningSandbox, build_settings_lookup, dump_store
+from tests.support.servers.sandbox import SCHEMA_CACHE, RunningSandbox, build_settings_lookup, dump_store
 
 REAL_SCHEMA = ROOT / "examples/data/schema-api.json"
 TOKEN = "sandbox-token"
@@ -99,7 +99,7 @@ class WriterOnLedger:
         return BindingWriter(
             dsn or self.dsn,
             self.binding,
-            opener or InfrahubOpener(build_settings_lookup(self.destination)),
+            opener or InfrahubOpener(build_settings_lookup(self.destination), schema_cache=SCHEMA_CACHE),
             self.settings,
             hooks,
         )

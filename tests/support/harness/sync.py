@@ -15,6 +15,7 @@ from producers.planner.result import Plan
 from producers.planner.sync import make_plan
 from tests.support.harness.real_writer import TOKEN, RealWriter
 from tests.support.plans.planning import Rows, build_request, write_config
+from tests.support.servers.sandbox import SCHEMA_CACHE
 
 
 @dataclass
@@ -32,7 +33,7 @@ class SyncHarness:
             {"url": self.real.sandbox.url, "branch": self.real.branch, "token": TOKEN}
         )
         options = {"ledger_position": await self.real.head(), **options}
-        async with open_reader(settings) as reader:
+        async with open_reader(settings, schema_cache=SCHEMA_CACHE) as reader:
             return await make_plan(loaded, build_request(reader, self.real.root, **options), environ={})
 
     def build_commit(self, run: Plan, policy: Policy | None = None) -> PlanCommit:

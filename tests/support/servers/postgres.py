@@ -26,6 +26,7 @@ import psutil
 from ledger.store.embedded import SUPERUSER, Cluster, find_bundled_binaries, get_server_account
 from ledger.store.ledger import Ledger
 from ledger.store.migrate import migrate
+from tests.support.servers.sessions import keep_sessions
 
 Version = Literal["15", "18"]
 PASSWORD = "test-only"
@@ -182,17 +183,16 @@ def get_shared_server() -> PostgresServer:
 def get_shared_dsns() -> dict[str, str]:
     """Return the DSNs of the ledger that the tests of this process share."""
     server = get_shared_server()
-    return server.get_dsns(server.create_ledger())
+    dsns = server.get_dsns(server.create_ledger())
+    keep_sessions(dsns.values())
+    return dsns
 
 
 _open_ledgers: dict[tuple[asyncio.AbstractEventLoop, str], tuple[Ledger, AsyncIterator[Ledger]]] = {}
 
 
 async def get_open_ledger(dsn: str) -> Ledger:
-    """Return a connection to a ledger, which stays open until the running event loop ends.
-
-    A new session must load the catalogue and plan every query, which costs more than most tests do.
-    """
+    """Return a connection to a ledger, which stays open until the running event loop ends."""
     key = (asyncio.get_running_loop(), dsn)
     if key not in _open_ledgers:
         holder = _hold_ledger(key)

@@ -17,6 +17,7 @@ from ledger.core.errors import ConfigurationError
 from ledger.core.http_server import get_listener_url, open_listener
 from ledger.infrahub.destination import SettingsLookup
 from ledger.infrahub.gateway import InfrahubSettings
+from ledger.infrahub.server import SchemaCache
 from scripts.servers.sandbox.app import VERSION, Sandbox, create_app
 from scripts.servers.sandbox.faults import SandboxFaults
 from scripts.servers.sandbox.journal import Journal
@@ -25,6 +26,8 @@ from scripts.servers.sandbox.model.records import Node
 from scripts.servers.sandbox.server import SandboxServer, load_schema_document
 from scripts.servers.sandbox.store.store import SandboxStore, utc_now
 
+SCHEMA_CACHE = SchemaCache()
+"""For the clients of all harnesses. They still ask for the hash, and so notice another schema."""
 _START_SECONDS = 30.0
 _STOP_SECONDS = 10.0
 _used_urls: set[str] = set()
