@@ -343,7 +343,7 @@ MUTANTS = (
     ),
     Mutant(
         "the ids of another system rename nothing",
-        "producers/planner/renames.py",
+        "producers/planner/row_ids.py",
         "2 * unchanged[key] > count",
         "count",
         "tests/ownership/test_renames.py::test_ids_of_another_system_rename_nothing",
@@ -357,8 +357,8 @@ MUTANTS = (
     ),
     Mutant(
         "a key is handed over only if its holder's row is gone",
-        "producers/planner/match.py",
-        "if survivor is None:",
+        "producers/planner/renames.py",
+        "if staying is None:",
         "if True:",
         "tests/ownership/test_renames.py::test_row_that_fits_two_nodes_is_skipped_with_its_dependants",
     ),
@@ -476,9 +476,9 @@ MUTANTS = (
     ),
     Mutant(
         "A derived object does not follow the id of a row",
-        "producers/planner/references.py",
-        "    _drop_borrowed_row_ids(list(groups.values()))",
-        "    pass",
+        "producers/planner/duplicates.py",
+        "row.record.row_id = None",
+        "pass",
         "tests/mapping/test_derived_objects.py::test_derived_object_does_not_follow_the_id_of_a_row",
     ),
     Mutant(

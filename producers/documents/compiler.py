@@ -27,8 +27,8 @@ from producers.documents.model import (
     find_default_key,
 )
 from producers.errors import InvalidRowError, PlanningError, UnresolvedReferenceError
-from producers.planner.checks import MAX_LISTED_ROWS
 from producers.planner.declared import DeclaredObject
+from producers.planner.duplicates import MAX_LISTED_ROWS
 from producers.planner.extract.mapping import NAMESPACE_FIELD, has_namespace
 
 

@@ -19,7 +19,7 @@ from ledger.plan.claims import Claim, ClaimChange
 from producers.planner.model import Context, DesiredObject, ObjectId
 from producers.planner.ownership import Resolution
 from producers.planner.problems import Problems
-from producers.planner.renames import choose_issuers
+from producers.planner.row_ids import choose_issuers
 
 
 def build_claim_changes(

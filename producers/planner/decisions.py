@@ -39,7 +39,7 @@ from producers.planner.diff import build_operation, list_changed_fields
 from producers.planner.extract.records import ObjectRef
 from producers.planner.model import ComputedPlan, Context, DesiredObject, End, Matches
 from producers.planner.ownership import Resolution
-from producers.planner.renames import find_rebound_nodes
+from producers.planner.row_ids import find_rebound_nodes
 from producers.planner.skipped import find_skipped_nodes
 
 

@@ -126,11 +126,14 @@ def match_declared_objects(context: Context, declaration: Declaration) -> Matche
         node_id: _build_row(context, DeclaredObject(nodes[node_id].kind, node_id, origin=""), 0, namer)
         for node_id in namer.peers_named_by_id
     }
-    matches = Matches(destination=context.destination, rows=list(rows.values()), refs=namer.taken)
-    for object_id, row in (rows | peer_rows).items():
-        if object_id in nodes:
-            matches.add(row, nodes[object_id])
-    return matches
+    rows_by_node = {object_id: row for object_id, row in (rows | peer_rows).items() if object_id in nodes}
+    return Matches(
+        destination=context.destination,
+        rows=list(rows.values()),
+        refs=namer.taken,
+        nodes={row.ref: nodes[node_id] for node_id, row in rows_by_node.items()},
+        rows_by_node=rows_by_node,
+    )
 
 
 def _build_row(context: Context, item: DeclaredObject, number: int, namer: _Namer) -> Row:

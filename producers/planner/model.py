@@ -192,7 +192,8 @@ class Matches:
         nodes: The node of each name that has one. Rows that share an identity share a node.
         rows_by_node: The row of each node that has one.
         unidentified: The records that have no identity. All of them are skipped.
-        unmatched: The nodes of mapped kinds that no row describes.
+        unmatched: The nodes of mapped kinds that no row describes. A node is not among them if an invalid row has its
+            name, unless that name passes to another object.
         displaced: The ids of those unmatched nodes whose key a renamed row takes. They must be deleted first.
         referenced: The nodes that rows refer to without describing them, each with a referring ``Kind.field``.
     """
@@ -200,17 +201,12 @@ class Matches:
     destination: DestinationSide
     rows: Sequence[Row]
     refs: Set[ObjectRef]
-    nodes: dict[ObjectRef, Node] = field(default_factory=dict)
-    rows_by_node: dict[str, Row] = field(default_factory=dict)
+    nodes: dict[ObjectRef, Node]
+    rows_by_node: dict[str, Row]
     unidentified: Sequence[SourceRecord] = ()
     unmatched: Sequence[Node] = ()
     displaced: Set[str] = frozenset()
     referenced: Mapping[str, str] = field(default_factory=dict)
-
-    def add(self, row: Row, node: Node) -> None:
-        """Record that a row describes a node. Only the function that builds this result may call it."""
-        self.nodes[row.ref] = node
-        self.rows_by_node.setdefault(node.id, row)
 
     def get_node(self, row: Row) -> Node | None:
         """Return the node of a row, or None if the row has no match."""

@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from producers.planner.checks import check_drafts, check_rows, warn_about_untracked_renames, warn_about_unwritable
+from producers.planner.checks import check_drafts, warn_about_untracked_renames, warn_about_unwritable
 from producers.planner.claims import build_claim_changes
 from producers.planner.coverage import build_coverage
 from producers.planner.decisions import drop_rejected_values
 from producers.planner.declared import Declaration, match_declared_objects
 from producers.planner.diff import Diff, compute_diff
 from producers.planner.drift import block_default_only_rows, keep_edits, report_undone_edits
+from producers.planner.duplicates import merge_identical_rows, skip_duplicate_rows
 from producers.planner.extract.records import SourceRecord
 from producers.planner.match import match_rows
 from producers.planner.model import ComputedPlan, Context, Matches
@@ -19,7 +20,7 @@ from producers.planner.needs import list_first_delete_needs
 from producers.planner.order import order_changes
 from producers.planner.ownership import Resolution, resolve_ownership
 from producers.planner.problems import Problems
-from producers.planner.references import merge_identical_rows, resolve_references
+from producers.planner.references import resolve_references
 from producers.planner.skipped import drop_unreachable_peers
 from producers.planner.templates import check_templated_creates, check_unlisted_copies
 
@@ -93,7 +94,7 @@ def _match(context: Context, extracted: Sequence[SourceRecord] | Declaration, pr
         return match_declared_objects(context, extracted)
     source = resolve_references(context, extracted, problems)
     source = replace(source, rows=merge_identical_rows(source.rows, problems))
-    check_rows(context, source.rows, problems)
+    skip_duplicate_rows(context, source.rows, problems)
     matches = match_rows(context, source, problems)
     block_default_only_rows(context, matches, problems)
     return matches

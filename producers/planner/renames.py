@@ -1,34 +1,38 @@
-"""Renames that follow a row id, and the signs that the id now means another object (ADR 0027).
+"""Renames: matched rows whose key differs from that of their node (ADR 0027).
 
-A source that is rebuilt, or replaced by another system, gives its ids to other rows. Each node would then take another
-object's identity. Such renames are held. If a person rejects them, the rows are *rebound*: matched by key instead.
+If row 17 was sw1 and is now sw2, its node is renamed. Matching calls the three public steps of this module in order:
+
+1. :func:`find_renames` lists such rows.
+2. :func:`free_new_keys` deals with any other node that is called sw2 so far.
+3. :func:`hold_doubtful_keys` makes the new keys that look accidental wait for a person.
 """
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Callable, Container, Sequence
 from dataclasses import dataclass
 
 from ledger.plan.manifest import Hold
-from producers.planner.extract.records import Node, ObjectRef
+from producers.errors import PlanningError
+from producers.planner.extract.records import Node, SourceRecord
+from producers.planner.guards import hold_similar_keys
 from producers.planner.model import Context, Matches, Row
 from producers.planner.problems import Problems
+from producers.planner.row_ids import IssuedIds, find_former_addresses
+from producers.planner.skipped import find_reserved_nodes
 
 MIN_MASS_RENAMES = 10
 """The number of renames from which renaming most objects of a kind is doubted, even if all keys are new."""
 
-MAX_REISSUED_IDS = 100
-"""The number of ids of a kind that are recorded again under a new address. More keep their old issuer."""
 
-
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Rename:
-    """A row whose key differs from that of its node.
+    """A row whose key differs from that of its node, as when sw1 becomes sw2.
 
     Attributes:
-        holders: The nodes that have the new key so far.
-        taker: The row that takes the old key. If sw1 becomes sw2, it is the row that is now called sw1.
+        holders: The nodes that have the new key so far: those called sw2.
+        taker: The row that takes the old key: the one now called sw1.
     """
 
     row: Row
@@ -37,47 +41,118 @@ class Rename:
     taker: Row | None
 
 
-def _find_former_addresses(context: Context, matches: Matches) -> dict[tuple[str, str], int]:
-    """Return the number of ids that this same system issued at each other address, by kind and issuer.
-
-    An address alone does not tell a NetBox that has moved, or the next dated folder, from another system. The rows do:
-    in the same system, most ids still have their keys.
-    """
-    claimed: Counter[tuple[str, str]] = Counter()
-    unchanged: Counter[tuple[str, str]] = Counter()  # Those whose row still has both the id and the key.
-    for node_id, issuer in context.claims.issuers.items():
-        if issuer == context.sync.issuer or node_id in context.claims.dropped:
+def find_renames(matches: Matches, find_holders: Callable[[Row], Sequence[Node]], problems: Problems) -> list[Rename]:
+    """Return the planned rows whose own key changes. ``find_holders`` returns the nodes that have a row's key."""
+    renamed: dict[Row, Node] = {}
+    for row in matches.rows:
+        node = matches.get_node(row)
+        if node is None or node.ref == row.ref or problems.is_skipped(row.record):
             continue
-        node, row = context.destination.nodes[node_id], matches.get_row(node_id)
-        claimed[node.kind, issuer] += 1
-        if row is not None and row.ref == node.ref and node_id in context.get_tracked_ids(row.record):
-            unchanged[node.kind, issuer] += 1
-    return {key: count for key, count in claimed.items() if 2 * unchanged[key] > count}
+        # A child's name changes with its parent's, but its key does not, because keys compare peers by node.
+        if node not in find_holders(row):
+            renamed[row] = node
+
+    kinds = {row.kind for row in renamed}
+    takers: dict[str, Row] = {}  # By node id: the row that asks for the key which the node has now.
+    for row in matches.rows:
+        if row.kind in kinds and row.has_valid_identity:
+            takers.update({node.id: row for node in find_holders(row)})
+    return [
+        Rename(row=row, node=node, holders=find_holders(row), taker=takers.get(node.id))
+        for row, node in renamed.items()
+    ]
 
 
-def choose_issuers(context: Context, matches: Matches) -> dict[str, str]:
-    """Return the issuer to record with the ids of each kind.
+# New keys that another node has
 
-    It is the present address. A large kind keeps an earlier address of the same system, because a source in dated
-    folders would otherwise change every claim in every pass.
+
+def free_new_keys(context: Context, matches: Matches, renames: Sequence[Rename], problems: Problems) -> set[str]:
+    """Return the ids of the *displaced* nodes, which must be deleted so that renamed objects can take their keys.
+
+    If a key cannot be freed, skip the row that wants it. When sw1 becomes sw2, the node that is called sw2 so far:
+
+    * gives up the key by itself if it has a row, because it is then renamed too;
+    * is displaced if its row is gone and nothing else needs it;
+    * otherwise stays, and the row of sw1 is skipped.
     """
-    issuers = dict.fromkeys(context.mapping.kinds, context.sync.issuer)
-    for (kind, issuer), count in _find_former_addresses(context, matches).items():
-        if count > MAX_REISSUED_IDS:
-            issuers[kind] = issuer
-    return issuers
+    if not renames:
+        return set()
+    reserved = find_reserved_nodes(context, matches.rows, matches.unidentified, problems)
+    displaced: set[str] = set()
+    for rename in renames:
+        holders = [node for node in rename.holders if matches.get_row(node.id) is None]
+        staying = next((node for node in holders if not _can_displace(context, node, reserved)), None)
+        if staying is None:
+            displaced.update(node.id for node in holders)
+        elif staying.id in reserved:
+            skip_row_behind(rename.row, reserved[staying.id], problems)
+        elif sources := context.claims.list_other_users(staying.id):
+            _block_rename(rename, staying, sources, problems)
+        else:
+            block_ambiguous_row(rename.row, [rename.node, *holders], problems)
+    return displaced
 
 
-def hold_doubtful_renames(context: Context, matches: Matches, renames: Sequence[Rename], problems: Problems) -> None:
-    """Hold the renames that look like reassigned ids, and the deletes of the nodes whose keys they take."""
+def _can_displace(context: Context, node: Node, reserved: Container[str]) -> bool:
+    """Return whether a node without a row may be deleted. ``reserved`` nodes may belong to skipped rows."""
+    had_row_id = node.id in context.claims.issuers  # Only a row id can show that its row is gone.
+    may_be_needed = node.id in reserved or context.claims.is_used_by_others(node.id)
+    return had_row_id and context.records_deletes and not may_be_needed
+
+
+def skip_row_behind(row: Row, skipped: SourceRecord, problems: Problems) -> None:
+    """Skip a row that wants the key of a node which belongs to a skipped row."""
+    problems.skip(row.record, f"its key still belongs to {skipped.label}, which is left out", because=skipped)
+
+
+def block_ambiguous_row(row: Row, nodes: Sequence[Node], problems: Problems) -> None:
+    """Leave out a row for which there is no telling which node it describes."""
+    error = PlanningError(
+        f"{row.label} could be {' or '.join(node.label for node in nodes)}.",
+        next_action="rename or delete the wrong object in Infrahub",
+    )
+    problems.block(row.record, error, "ambiguous row")
+
+
+def _block_rename(rename: Rename, holder: Node, sources: Sequence[str], problems: Problems) -> None:
+    # Deleting the holder in Infrahub is no remedy, because those sources would create it again.
+    names = " and ".join(sources)
+    error = PlanningError(
+        f"{rename.node.label} cannot take the key of {holder.label}, which is used by {names}.",
+        next_action=f"rename or remove that object in {names}, and sync that first",
+    )
+    problems.block(rename.row.record, error, f"key used by {names}")
+
+
+# New keys that look accidental
+
+
+def hold_doubtful_keys(
+    context: Context, matches: Matches, new_rows: Sequence[Row], renames: Sequence[Rename], problems: Problems
+) -> None:
+    """Hold the renames and creates that look accidental, and the deletes that would follow from them."""
+    # Only a key that has changed in the source is in doubt. If a row still has the key that it claimed, it merely
+    # undoes a rename by hand or by another source.
+    in_source = [rename for rename in renames if rename.node.id not in context.claims.find_renamed(rename.row.ref)]
+    _hold_reassigned_ids(context, matches, in_source, problems)
+    hold_similar_keys(context, [*new_rows, *(rename.row for rename in in_source)], problems)
+    _hold_deletes_of_children(matches, problems)
+
+
+def _hold_reassigned_ids(context: Context, matches: Matches, renames: Sequence[Rename], problems: Problems) -> None:
+    """Hold the renames that may follow from reassigned row ids, and the deletes of the nodes whose keys they take.
+
+    A source that is rebuilt, or replaced by another system, gives its ids to other rows. Each node would then take
+    another object's identity. If a person rejects these renames, ``row_ids`` has the rows matched by key instead.
+    """
     by_id = [rename for rename in renames if rename.node.id in context.get_tracked_ids(rename.row.record)]
     if not by_id:
         return
-    former_addresses = _find_former_addresses(context, matches)
+    former_addresses = find_former_addresses(context, matches)
     mass_rename = _explain_mass_rename(context, matches, by_id)
     for rename in by_id:
         kind, issuer = rename.node.kind, context.claims.issuers[rename.node.id]
-        if issuer != context.sync.issuer and (kind, issuer) not in former_addresses:
+        if issuer != context.sync.issuer and IssuedIds(kind, issuer) not in former_addresses:
             sign = "the row ids were recorded at another address of the source, which may have been another system"
         elif mass_rename:
             sign = mass_rename
@@ -116,46 +191,15 @@ def _is_in_chain(matches: Matches, rename: Rename) -> bool:
     return takes_from_renamed or gives_to_renamed or takes_and_gives
 
 
-def find_rebound_nodes(context: Context) -> set[str]:
-    """Return the nodes whose rename was rejected as a reassigned row id, and for which that id still stands.
+def _hold_deletes_of_children(matches: Matches, problems: Problems) -> None:
+    """Extend the hold on the delete of a node to its descendants that have no row.
 
-    A new id is recorded with the row's claim, which can take many passes if its write fails or waits for a merge.
+    If a device has been matched wrongly, its interfaces only seem to be dropped: their rows are under another device.
     """
-    node_ids = set()
-    for change in context.ledger.rejected:
-        if not change.is_doubted_rename:
-            continue
-        kind, row_ids = change.operation.kind, change.row_ids.items()
-        nodes_of_ids = [context.claims.find_by_row_id(kind, endpoint, row_id) for endpoint, row_id in row_ids]
-        if all(change.target in nodes for nodes in nodes_of_ids):  # Also if the request recorded no ids.
-            node_ids.add(change.target)
-    return node_ids
-
-
-def find_rebound_rows(context: Context, rows: Sequence[Row]) -> set[Row]:
-    """Return the rows whose ids no longer count, because a person has rejected a rename that followed from one.
-
-    Half of a swap cannot be matched by key, so this includes every row whose id or key leads to the same nodes. It also
-    includes their children. ``rows`` must have parents before children.
-    """
-    pending = list(find_rebound_nodes(context))
-    if not pending:
-        return set()
-    nodes_by_row: dict[Row, list[str]] = {}  # The nodes to which a row's id or its key leads.
-    rows_by_node: dict[str, list[Row]] = defaultdict(list)
-    for row in rows:
-        by_key = [node.id for node in context.destination.find(row.ref)]
-        nodes_by_row[row] = [*context.get_tracked_ids(row.record), *by_key]
-        for node_id in nodes_by_row[row]:
-            rows_by_node[node_id].append(row)
-
-    refs: set[ObjectRef] = set()  # The names of the rebound rows.
-    while pending:
-        node_id = pending.pop()
-        for row in rows_by_node.pop(node_id, ()):  # Each node is visited once.
-            refs.add(row.ref)
-            pending += nodes_by_row[row]
-    for row in rows:
-        if not refs.isdisjoint(row.parents):
-            refs.add(row.ref)
-    return {row for row in rows if row.ref in refs}
+    if not problems.delete_holds:
+        return
+    parents_first = sorted(matches.unmatched, key=lambda node: node.ref.parents_first if node.ref else 0)
+    for node in parents_first:
+        for parent_id in node.parent_ids:
+            if hold := problems.delete_holds.get(parent_id):
+                problems.hold_delete(node.id, hold)

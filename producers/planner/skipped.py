@@ -7,7 +7,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import Any
 
@@ -23,11 +23,13 @@ _Fields = tuple[str, ...]
 # The nodes of skipped rows
 
 
-def find_reserved_nodes(context: Context, matches: Matches, problems: Problems) -> dict[str, SourceRecord]:
-    """Return the rows that are skipped by now, by the nodes that their ids stand for. No other row may take those."""
-    skipped = [row.record for row in matches.rows if problems.is_skipped(row.record)]
+def find_reserved_nodes(
+    context: Context, rows: Iterable[Row], unidentified: Iterable[SourceRecord], problems: Problems
+) -> dict[str, SourceRecord]:
+    """Return the nodes that the ids of the rows skipped by now stand for, each with its row. No other may take them."""
+    skipped = [row.record for row in rows if problems.is_skipped(row.record)]
     reserved: dict[str, SourceRecord] = {}
-    for record in (*matches.unidentified, *skipped):
+    for record in (*unidentified, *skipped):
         reserved.update(dict.fromkeys(context.get_tracked_ids(record), record))
     return reserved
 
@@ -38,7 +40,7 @@ def find_skipped_nodes(context: Context, matches: Matches, problems: Problems) -
     A row without a match may describe any unmatched node that has its row id, or whose claimed identity agrees with
     the parts of the row's identity that are valid.
     """
-    reserved = find_reserved_nodes(context, matches, problems)
+    reserved = find_reserved_nodes(context, matches.rows, matches.unidentified, problems)
     node_ids = {node_id for node_id in reserved if matches.get_row(node_id) is None}
     partial_identities = _PartialIdentities(context)
     for record in matches.unidentified:
@@ -66,24 +68,25 @@ class _PartialIdentities:
     def __init__(self, context: Context) -> None:
         self._context = context
         # By kind and by the identifiers that are valid: the encoded values of those identifiers.
-        self._texts: dict[str, dict[_Fields, set[str]]] = {}
+        self._encoded_parts: dict[str, dict[_Fields, set[str]]] = {}
 
     def add(self, record: SourceRecord, values: Mapping[str, Any], invalid_fields: frozenset[str]) -> None:
         """Add a record. If no part of its identity is valid, it fits every node of its kind."""
         identifiers = self._context.mapping.kinds[record.kind].identifiers
         fields = tuple(name for name in identifiers if name not in invalid_fields and is_usable(values.get(name)))
-        by_fields = self._texts.setdefault(record.kind, {})
+        by_fields = self._encoded_parts.setdefault(record.kind, {})
         by_fields.setdefault(fields, set()).add(self._encode(values, fields))
 
     def fits_claim(self, node_id: str) -> bool:
         """Return whether any of them agrees with the identity under which this source has claimed a node."""
         node = self._context.destination.nodes.get(node_id)
-        if node is None or node.kind not in self._texts:
+        if node is None or node.kind not in self._encoded_parts:
             return False
         claim = self._context.claims.get_own_claim(node_id)
         if claim is None or claim.identity is None:
             return False
-        return any(self._encode(claim.identity, fields) in texts for fields, texts in self._texts[node.kind].items())
+        by_fields = self._encoded_parts[node.kind]
+        return any(self._encode(claim.identity, fields) in texts for fields, texts in by_fields.items())
 
     @staticmethod
     def _encode(values: Mapping[str, Any], fields: _Fields) -> str:

@@ -114,10 +114,11 @@ async def test_explain_hook_applies_only_to_destination_errors(
 
 
 @pytest.mark.rules("C37")
-async def test_dangling_peer_fails_extraction(tmp_path: Path) -> None:
+@pytest.mark.parametrize("kind", ["BuiltinTag", "NewerThanTheSchema"])
+async def test_dangling_peer_fails_extraction(tmp_path: Path, kind: str) -> None:
     destination = FakeDestination(namespaces=())
     site = destination.add("LocationSite", name="s")
-    site.many["tags"] = [PeerPointer("BuiltinTag", "not-there")]
+    site.many["tags"] = [PeerPointer(kind, "not-there")]
     with pytest.raises(IncompleteExtractionError, match="not-there"):
         await plan(write_config(tmp_path, {"tags": [], "sites": []}, [TAGS, SITES]), destination, tmp_path)
 

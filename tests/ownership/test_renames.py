@@ -14,7 +14,7 @@ from ledger.plan import read_saved_plan
 from ledger.plan.describe import format_name
 from ledger.review.render import render_markdown
 from producers.errors import PlanRefusedError
-from producers.planner import renames
+from producers.planner import row_ids
 from producers.planner.result import Plan
 from tests.support.harness.lab import Inventory, Lab, is_settled, review
 from tests.support.harness.pipeline import operations
@@ -280,7 +280,7 @@ async def test_ids_of_another_system_rename_nothing(lab: Lab) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("limit", [0, 100], ids=["large", "small"])
 async def test_ids_still_count_after_a_move(lab: Lab, monkeypatch: pytest.MonkeyPatch, limit: int) -> None:
-    monkeypatch.setattr(renames, "MAX_REISSUED_IDS", limit)
+    monkeypatch.setattr(row_ids, "MAX_REISSUED_IDS", limit)
     await lab.sync("a", numbered("x", "y", "z"), config=TRACKED)
     move_source(lab, "day2")
     assert is_settled(await lab.plan("a", numbered("x", "y", "z"), config=TRACKED)) == (limit == 0)

@@ -128,7 +128,9 @@ async def load_destination(
     pending = list(dict.fromkeys([*mapping.kinds, *mapping.find_peer_kinds(), *mapping.find_sibling_kinds()]))
     while pending:  # A peer can be of a kind that the mapping does not name, such as another kind of its generic.
         await extraction.read(pending)
-        pending = sorted({pointer.kind for pointer in extraction.pointers} - set(side.by_id))
+        # A kind that is newer than the schema cannot be read. ``require_all_peers`` reports its objects.
+        peer_kinds = {pointer.kind for pointer in extraction.pointers if pointer.kind in mapping.schema.kinds}
+        pending = sorted(peer_kinds - side.by_id.keys())
     extraction.require_all_peers()
     await reader.save()  # This frees the cache, so the identities can take its memory.
     _mark_inherited_links(side, mapping)

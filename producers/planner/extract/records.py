@@ -42,6 +42,11 @@ class ObjectRef:
     def __hash__(self) -> int:
         return hash(self.text)  # Faster than the default, and a plan looks up each ref many times.
 
+    @property
+    def parents_first(self) -> int:
+        """A sort key that puts parents before their children. A child's text is longer, as it contains the parent's."""
+        return len(self.text)
+
     @classmethod
     def build(cls, kind: str, identity: Identity) -> ObjectRef:
         """Return the ref of an object."""

@@ -1,0 +1,133 @@
+"""Rows that share an identity: merge those that are identical, and skip the others.
+
+A mapping can derive a parent from a column. A thousand hosts in three zones then give a thousand zone rows, which merge
+into three. Two devices that are both called sw1 but differ in another field are an error.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Hashable, Mapping, Sequence
+from itertools import islice
+
+from ledger.plan.canonical import canonical_json_text
+from ledger.plan.errors import DestinationIdentityCollisionError
+from producers.errors import InvalidRowError
+from producers.planner.extract.records import ObjectRef, describe_typed_value
+from producers.planner.model import Context, Row
+from producers.planner.problems import Problems
+
+MAX_LISTED_ROWS = 2
+"""The number of duplicates that one error lists."""
+
+
+def merge_identical_rows(rows: Sequence[Row], problems: Problems) -> Sequence[Row]:
+    """Return the rows without those that repeat an earlier one. Rows that share only their identity all remain.
+
+    Call this after the references are resolved, so that the id of any of those rows refers to the merged object. It
+    clears the row ids of derived objects.
+    """
+    uses = Counter(row.ref for row in rows)
+    if len(uses) == len(rows):
+        return rows
+    groups: dict[Hashable, list[Row]] = defaultdict(list)
+    for row in rows:
+        content = _encode_content(row) if uses[row.ref] > 1 else None  # Encoding is slow, and most rows are unique.
+        groups[row.ref, content, problems.is_skipped(row.record)].append(row)
+    # If a zone kept the id of its first host, moving that host would rename the zone. The record is changed in place,
+    # because ``problems`` already knows it by object identity.
+    for row in _find_derived_rows(list(groups.values())):
+        row.record.row_id = None
+    return [group[0] for group in groups.values()]
+
+
+def _encode_content(row: Row) -> Hashable:
+    record = row.record
+    peers = frozenset(row.peers.items())
+    return canonical_json_text(record.values), peers, record.null_references, row.invalid_fields
+
+
+def _find_derived_rows(groups: Sequence[Sequence[Row]]) -> list[Row]:
+    """Return the first row of each group of identical rows that is derived from the rows of other objects.
+
+    A zone is derived if rows with different ids give it. A zone that has only one host today does not show this, so it
+    counts as derived if most rows of its entry do: with zones of 3, 1 and 1 hosts, that is 3 rows against 2.
+    """
+    derived: Counter[int] = Counter()  # By entry: the rows that are merged with rows of other ids.
+    ordinary: Counter[int] = Counter()  # By entry: the other rows. Repeats of one id count once.
+    for group in groups:
+        entry = group[0].record.entry.index
+        if _has_several_ids(group):
+            derived[entry] += len(group)
+        else:
+            ordinary[entry] += 1
+    derived_entries = {entry for entry in derived if derived[entry] > ordinary[entry]}
+    return [group[0] for group in groups if _has_several_ids(group) or group[0].record.entry.index in derived_entries]
+
+
+def _has_several_ids(group: Sequence[Row]) -> bool:
+    return len({row.record.row_id for row in group}) > 1
+
+
+def skip_duplicate_rows(context: Context, rows: Sequence[Row], problems: Problems) -> None:
+    """Skip the rows whose identity is not unique in the source or at the destination.
+
+    All rows of such a group are skipped. Picking one would silently lose the others.
+    """
+    groups: dict[ObjectRef, list[Row]] = defaultdict(list)
+    for row in rows:
+        groups[row.ref].append(row)
+    duplicates = {ref: group for ref, group in groups.items() if len(group) > 1}
+    respelled = {ref: _list_respelled_identifiers(group) for ref, group in duplicates.items()}
+    for row in rows:
+        if row.ref in duplicates:
+            _report_duplicate(row, duplicates, respelled[row.ref], problems)
+        nodes = context.destination.find(row.ref)
+        if len(nodes) > 1:
+            ids = ", ".join(node.id for node in nodes)
+            error = InvalidRowError(
+                f"{row.label} matches {len(nodes)} objects at the destination, with the ids {ids}.",
+                next_action="remove the duplicates at the destination, or choose identifiers that distinguish them",
+            )
+            problems.add_error(row.record, error, "several matches")
+
+
+def _list_respelled_identifiers(group: Sequence[Row]) -> list[str]:
+    """Return the identifiers that normalisation has changed in any of the rows that share an identity."""
+    return [name for name in group[0].ref.identity if any(name in row.record.original_values for row in group)]
+
+
+def _report_duplicate(
+    row: Row, duplicates: Mapping[ObjectRef, Sequence[Row]], respelled: Sequence[str], problems: Problems
+) -> None:
+    # Two devices of one name have interfaces of equal identities. Only the devices need correcting.
+    for name in row.ref.identity:
+        for peer in row.peers.get(name, ()):
+            if peer in duplicates:
+                parent = duplicates[peer][0]
+                reason = f"{name} refers to {parent.label}, which cannot be planned"
+                problems.skip(row.record, reason, because=parent.record)
+                return
+    group = duplicates[row.ref]
+    others = (other for other in group if other is not row)  # With wrong identifiers, there are thousands.
+    found = " and ".join(_describe_spelling(other, respelled) for other in islice(others, MAX_LISTED_ROWS))
+    unlisted = len(group) - 1 - MAX_LISTED_ROWS
+    if unlisted > 0:
+        found += f" and {unlisted} more"
+    error = DestinationIdentityCollisionError(
+        f"{row.label} has the same identity as another row.",
+        checked=f"the identity of {_describe_spelling(row, respelled)}",
+        expected="an identity that no other row has",
+        found=found,
+        next_action="add a distinguishing field to the identifiers, or filter the duplicates out",
+    )
+    problems.add_error(row.record, error, "same identity")
+
+
+def _describe_spelling(row: Row, names: Sequence[str]) -> str:
+    """Describe a row with some values as the source spells them. Rows may be equal only after normalisation."""
+    given = []
+    for name in names:
+        spelling = row.record.original_values.get(name) or describe_typed_value(row.ref.identity[name])
+        given.append(f"{name} given as {spelling}")
+    return f"{row.label} [{', '.join(given)}]" if given else row.label

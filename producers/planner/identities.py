@@ -1,0 +1,230 @@
+"""Give each source record its identity, which is its values for the identifiers of its kind.
+
+An identity contains those of the record's parents. The interface row ``{"name": "eth0", "device": {"id": 17}}`` is
+identified as "eth0 of sw1", so it must wait until the device row 17 is identified as "sw1".
+
+A record gets no identity if it lacks an identifier, if a parent cannot be found or has no identity, or if its parents
+lead back to itself. This module reports the first and the last case. ``references`` reports every bad reference,
+whether it is to a parent or not.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence, Set
+from enum import Enum, auto
+
+from ledger.core.errors import ApplyLedgerError
+from ledger.plan.errors import UnkeyedCreateRefusedError
+from ledger.plan.keys import explain_unwritable_key, get_candidate_keys, is_usable
+from ledger.plan.values import check_value
+from producers.errors import InvalidRowError
+from producers.planner.extract.mapping import KindMapping
+from producers.planner.extract.records import ObjectRef, SourceRecord, build_value_error
+from producers.planner.extract.references import Reference, RowId, UniqueId
+from producers.planner.model import Context
+from producers.planner.peers import PeerIndex
+from producers.planner.problems import Problems
+
+
+def identify_records(context: Context, records: Sequence[SourceRecord], problems: Problems) -> PeerIndex:
+    """Return an index of the records that has the identity of each one that can be identified."""
+    index = PeerIndex(context, records)
+    builder = _IdentityBuilder(context, index, problems)
+    pending = records
+    while pending:
+        pending = builder.advance(pending)
+    return index
+
+
+class _Unknown(Enum):
+    """Why an identity is not known."""
+
+    WAITING = auto()  # It may be known after a later round.
+    FAILED = auto()
+
+
+class _IdentityBuilder:
+    """Adds the identities of records to an index, in rounds."""
+
+    def __init__(self, context: Context, index: PeerIndex, problems: Problems) -> None:
+        self._context = context
+        self._index = index
+        self._problems = problems
+        self._failed: set[SourceRecord] = set()
+
+    def advance(self, pending: Sequence[SourceRecord]) -> list[SourceRecord]:
+        """Identify or fail at least one of the pending records, and return those that are still pending."""
+        # A parent named "sw1" is a row if any row has that name, and only otherwise a node. Whether one has it is
+        # open for as long as some devices are pending, so those kinds are not looked up at the destination yet.
+        waiting = self._run_round(pending, open_kinds={record.kind for record in pending})
+        if len(waiting) < len(pending):
+            return waiting
+
+        # No row can get the missing names, so nodes may supply them after all.
+        waiting = self._run_round(pending, open_kinds=set())
+        if len(waiting) < len(pending):
+            return waiting
+
+        # Some records name a parent that is nowhere. Those that wait for them fail in the next round.
+        self._failed.update(record for record in pending if self._names_unknown_parent(record))
+        waiting = [record for record in pending if record not in self._failed]
+        if len(waiting) < len(pending):
+            return waiting
+
+        # All records wait for each other.
+        for record in pending:
+            self._problems.add_error(record, _build_cycle_error(record), "circular identity")
+        return []
+
+    def _run_round(self, records: Sequence[SourceRecord], open_kinds: Set[str]) -> list[SourceRecord]:
+        """Try each record once, and return those that must wait. The nodes of ``open_kinds`` are not consulted."""
+        waiting = []
+        for record in records:
+            result = self._identify(record, open_kinds)
+            if result is _Unknown.WAITING:
+                waiting.append(record)
+            elif result is _Unknown.FAILED:
+                self._failed.add(record)
+            else:
+                self._index.add(record, result)
+        return waiting
+
+    def _identify(self, record: SourceRecord, open_kinds: Set[str]) -> ObjectRef | _Unknown:
+        mapped = self._context.mapping.kinds[record.kind]
+        parents: dict[str, list[ObjectRef]] = {}  # By field.
+        for name, reference in _iter_parent_references(mapped, record):
+            parent = self._find_parent(record, name, reference, open_kinds)
+            if isinstance(parent, _Unknown):
+                return parent
+            parents.setdefault(name, []).append(parent)
+
+        if missing := _list_missing_identifiers(mapped, record):
+            unreported = [name for name in missing if name not in record.invalid_fields]
+            if unreported:
+                error = _build_identifier_error(mapped, record, unreported)
+                self._problems.add_error(record, error, subject=", ".join(unreported))
+            return _Unknown.FAILED
+
+        ref = _build_ref(mapped, record, parents)
+        nodes = self._context.destination.find(ref)
+        return (nodes[0].ref or ref) if nodes else ref  # The node's ref is equal, and sharing it saves memory.
+
+    def _find_parent(
+        self, record: SourceRecord, name: str, reference: Reference, open_kinds: Set[str]
+    ) -> ObjectRef | _Unknown:
+        if isinstance(reference, RowId):
+            parents = self._index.find_by_row_id(record.entry.get_field(name), reference)
+            if len(parents) != 1 or parents[0] in self._failed:
+                return _Unknown.FAILED
+            return self._index.get_ref(parents[0]) or _Unknown.WAITING
+        kinds = self._context.mapping.kinds[record.kind].peer_kinds[name]
+        is_open = not open_kinds.isdisjoint(kinds)
+        candidates = self._index.find_by_unique_id(kinds, reference.text, rows_only=is_open)
+        # If several fit, any will do: ``references`` reports the ambiguity, and the row is skipped.
+        return candidates.refs[0] if candidates.refs else _Unknown.WAITING
+
+    def _names_unknown_parent(self, record: SourceRecord) -> bool:
+        mapped = self._context.mapping.kinds[record.kind]
+        for name, reference in _iter_parent_references(mapped, record):
+            if isinstance(reference, UniqueId):
+                candidates = self._index.find_by_unique_id(mapped.peer_kinds[name], reference.text)
+                if not candidates.refs:
+                    return True
+        return False
+
+
+def _iter_parent_references(mapped: KindMapping, record: SourceRecord) -> Iterator[tuple[str, Reference]]:
+    """Yield each reference in the identifiers of a record, with the name of its field."""
+    for name in sorted(mapped.identifiers):
+        for reference in record.references.get(name, ()):
+            yield name, reference
+
+
+def _build_ref(mapped: KindMapping, record: SourceRecord, parents: Mapping[str, Sequence[ObjectRef]]) -> ObjectRef:
+    identity = {}
+    for name in sorted(mapped.identifiers):
+        if name in record.values:
+            identity[name] = record.values[name]
+        elif name not in parents:  # An optional identifier that is null.
+            continue
+        elif mapped.kind.relationships[name].cardinality == "many":
+            identity[name] = [parent.to_json() for parent in sorted(set(parents[name]))]
+        else:
+            identity[name] = parents[name][0].to_json()
+    return ObjectRef.build(record.kind, identity)
+
+
+# The errors of records without an identity
+
+
+def _build_cycle_error(record: SourceRecord) -> InvalidRowError:
+    return InvalidRowError(
+        f"The identity of {record.label} depends on itself.",
+        next_action="choose identifiers that do not refer back to the object",
+    )
+
+
+def _list_missing_identifiers(mapped: KindMapping, record: SourceRecord) -> list[str]:
+    """Return the identifiers for which a record has neither a usable value nor a reference."""
+    missing = []
+    for name in mapped.identifiers:
+        is_given = is_usable(record.values[name]) if name in record.values else bool(record.references.get(name))
+        may_be_null = name in mapped.optional_identifiers and name in record.null_references
+        if not is_given and not may_be_null:
+            missing.append(name)
+    return missing
+
+
+def _build_identifier_error(mapped: KindMapping, record: SourceRecord, missing: Sequence[str]) -> ApplyLedgerError:
+    """Return the error for a record that lacks some identifiers. The advice depends on whether Infrahub needs them."""
+    parts = ", ".join(f"{name} is {_describe_missing(record, name)}" for name in missing)
+    key_texts = [", ".join(path.raw for path in key) for key in get_candidate_keys(mapped.kind)]
+    keys = " or ".join(f"({text})" for text in key_texts)
+    if not _covers_key(mapped, set(mapped.identifiers)):
+        # The create would fail even with all values present, so report the choice of identifiers.
+        return UnkeyedCreateRefusedError(
+            f"The identifiers of {record.label} do not cover any key of its kind.",
+            checked=f"the key of {record.label}",
+            expected=f"identifiers that cover {keys}" if keys else "a kind with a key or a uniqueness constraint",
+            found=f"identifiers {', '.join(mapped.identifiers)}, of which {parts}",
+            next_action="choose identifiers that cover the destination's key, or leave the kind out of the mapping",
+        )
+    if not _covers_key(mapped, set(mapped.identifiers).difference(missing)):
+        return UnkeyedCreateRefusedError(
+            f"{record.label} has an incomplete key: {parts}.",
+            checked=f"the key of {record.label}",
+            expected=f"a usable value for each part of {keys}",
+            found=parts,
+            next_action="exclude such rows with a filter, or add the missing part by a transform",
+        )
+    return InvalidRowError(
+        f"{record.label} has an incomplete identity: {parts}.",
+        next_action="exclude such rows with a filter, or add a name by a transform",
+    )
+
+
+def _covers_key(mapped: KindMapping, fields: set[str]) -> bool:
+    """Return whether some fields include every part of one of Infrahub's keys for a kind."""
+    for key in (*get_candidate_keys(mapped.kind, mapped.fields), *mapped.kind.uniqueness_constraints):
+        if all(path.field in fields and explain_unwritable_key(mapped.kind, path) is None for path in key):
+            return True
+    return False
+
+
+def _describe_missing(record: SourceRecord, name: str) -> str:
+    if name in record.values:
+        return "null" if record.values[name] is None else "blank"
+    if name in record.null_references:
+        return "null"
+    return "empty" if name in record.references else "absent"
+
+
+def check_unidentified_values(context: Context, record: SourceRecord, problems: Problems) -> None:
+    """Validate the values of a record that never becomes a draft, so that one attempt reports all its errors (G11)."""
+    mapped = context.mapping.kinds[record.kind]
+    reported = record.invalid_fields.union(_list_missing_identifiers(mapped, record))
+    for name, value in record.values.items():
+        if name in reported:
+            continue
+        for fault in check_value(mapped.kind.attributes[name], value):
+            problems.add_error(record, build_value_error(record, name, fault.expected, fault.found))

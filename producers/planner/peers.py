@@ -1,0 +1,178 @@
+"""An index of the rows and nodes that a reference in a source row can mean.
+
+An interface can refer to its device in two ways:
+
+* By ``RowId``, such as ``{"id": 17}``. This means the device row with that id.
+* By ``UniqueId``, such as ``"ams__sw1"``, which is the device's identity as one text. This means the row with that
+  identity or, if there is none, the node.
+
+A look-up returns everything that fits. The caller decides what to do if that is not exactly one object.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from functools import cache, partial
+from typing import Any, NamedTuple
+
+from ledger.plan.canonical import Identity
+from ledger.plan.describe import is_reference
+from producers.planner.extract.mapping import NAMESPACE_FIELD, CompiledMapping, FieldMapping
+from producers.planner.extract.records import Node, ObjectRef, SourceRecord
+from producers.planner.extract.references import RowId
+from producers.planner.model import Context
+
+
+class Candidates(NamedTuple):
+    """The objects that have a unique id. They are either all rows or all nodes.
+
+    Attributes:
+        refs: Their names.
+        nodes: The objects themselves, if they are nodes.
+    """
+
+    refs: Sequence[ObjectRef]
+    nodes: Sequence[Node] = ()
+
+
+class PeerIndex:
+    """Finds the source's records by row id, and rows and nodes by unique id.
+
+    All records are known by row id from the start. They are known by unique id once :meth:`add` has given them their
+    identity, because that may itself contain a peer which must be looked up here.
+    """
+
+    def __init__(self, context: Context, records: Iterable[SourceRecord]) -> None:
+        self._mapping = context.mapping
+        self._list_concrete_kinds = cache(context.schema.concrete_kinds)
+        self._index_nodes = cache(partial(_index_nodes, context))
+        self._refs: dict[SourceRecord, ObjectRef] = {}
+        self._first_records: dict[ObjectRef, SourceRecord] = {}
+        # Both indexes are by kind and text.
+        self._by_row_id: dict[tuple[str, str], list[SourceRecord]] = defaultdict(list)
+        self._by_unique_id: dict[tuple[str, str], list[ObjectRef]] = defaultdict(list)
+        self._unindexed: list[ObjectRef] = []  # The names that are not in ``_by_unique_id`` yet.
+        for record in records:
+            if record.row_id is not None:
+                self._by_row_id[record.kind, record.row_id].append(record)
+
+    # The identities of records
+
+    def add(self, record: SourceRecord, ref: ObjectRef) -> None:
+        """Record the identity of a record."""
+        self._refs[record] = ref
+        if ref not in self._first_records:
+            self._first_records[ref] = record
+            self._unindexed.append(ref)
+
+    def get_ref(self, record: SourceRecord) -> ObjectRef | None:
+        """Return the name of a record, or None if it has no identity."""
+        return self._refs.get(record)
+
+    def has_row(self, ref: ObjectRef) -> bool:
+        """Return whether any record has a name."""
+        return ref in self._first_records
+
+    def describe(self, record: SourceRecord) -> str:
+        """Return the label of a record in messages, with its identity if it has one."""
+        return record.describe(self.get_ref(record))
+
+    def describe_row(self, ref: ObjectRef) -> str:
+        """Return the label of the first record that has a name."""
+        return self._first_records[ref].describe(ref)
+
+    # Look-ups
+
+    def find_by_row_id(self, field: FieldMapping, reference: RowId) -> list[SourceRecord]:
+        """Return the records of a field's peer kind that have a row id."""
+        peer_kind = field.reference or ""
+        records: list[SourceRecord] = []
+        for kind in self._list_concrete_kinds(peer_kind) or (peer_kind,):
+            records += self._by_row_id.get((kind, reference.text), ())
+        records = [record for record in records if reference.accepts(record.url_type, record.entry.endpoint)]
+        return _drop_derived_records(records) if len(records) > 1 else records
+
+    def find_by_unique_id(self, kinds: Sequence[str], text: str, *, rows_only: bool = False) -> Candidates:
+        """Return the rows of some kinds that have a unique id, or else the nodes that have it, or else those that had.
+
+        With former ids, a source keeps working after another one has renamed a site or a tag that it links to.
+        """
+        refs = self._find_rows(kinds, text)
+        if refs or rows_only:
+            return Candidates(refs)
+        nodes = self._find_nodes(kinds, text, former=False) or self._find_nodes(kinds, text, former=True)
+        return Candidates([node.ref for node in nodes if node.ref is not None], nodes)
+
+    def is_current_id(self, kind: str, text: str) -> bool:
+        """Return whether a node of a kind has a unique id now."""
+        return text in self._index_nodes(kind, former=False)
+
+    def _find_rows(self, kinds: Sequence[str], text: str) -> list[ObjectRef]:
+        # This index is filled on demand, because many sources refer to peers only by row id.
+        for ref in self._unindexed:
+            self._by_unique_id[ref.kind, format_unique_id(self._mapping, ref.kind, ref.identity)].append(ref)
+        self._unindexed.clear()
+        return [ref for kind in kinds for ref in self._by_unique_id.get((kind, text), ())]
+
+    def _find_nodes(self, kinds: Sequence[str], text: str, *, former: bool) -> list[Node]:
+        return [node for kind in kinds for node in self._index_nodes(kind, former=former).get(text, ())]
+
+
+def _drop_derived_records(records: list[SourceRecord]) -> list[SourceRecord]:
+    """Return the main ones among records that share a row id.
+
+    Several entries can map one row. The row of a rack may also give the room that the rack is in, and a constant site.
+    All three records have the row's id, but a reference to that id means the rack.
+    """
+    not_constant = [record for record in records if not record.entry.is_constant] or records
+    is_one_row = len({record.entry.endpoint for record in not_constant}) == 1
+    if not is_one_row:
+        return not_constant
+    derived_kinds: set[str | None] = set()  # The kinds that another of these records refers to, such as the room's.
+    for record in not_constant:
+        derived_kinds.update(field.reference for field in record.entry.fields if field.reference != record.kind)
+    return [record for record in not_constant if record.kind not in derived_kinds] or not_constant
+
+
+def _index_nodes(context: Context, kind: str, *, former: bool) -> Mapping[str, Sequence[Node]]:
+    """Return the nodes of a kind by their current unique ids, or by their ``former`` ones."""
+    index: dict[str, list[Node]] = defaultdict(list)
+    for node in context.destination.get_nodes(kind):
+        for unique_id in _list_unique_ids(context, node, former=former):
+            index[unique_id].append(node)
+    return index
+
+
+def _list_unique_ids(context: Context, node: Node, *, former: bool) -> set[str]:
+    current = node.identity
+    if current is None or not context.is_in_scope(node):
+        return set()
+    if former:  # Another source may have used fewer identifiers. The current identity supplies the rest.
+        identities = [{**current, **recorded} for recorded in context.claims.list_peer_identities(node.id)]
+    else:
+        identities = [current]
+    if context.destination.is_in_default_namespace(node):  # A reference need not spell out that namespace.
+        identities += [_drop_namespace(identity) for identity in identities]
+    return {format_unique_id(context.mapping, node.kind, identity) for identity in identities}
+
+
+def _drop_namespace(identity: Identity) -> Identity:
+    return {name: part for name, part in identity.items() if name != NAMESPACE_FIELD}
+
+
+def format_unique_id(mapping: CompiledMapping, kind: str, identity: Identity) -> str:
+    """Return an identity as a reference spells it: its parts in the order of the identifiers, joined by ``__``.
+
+    ``("a__b", "c")`` and ``("a", "b__c")`` give the same text. A unique id is therefore only looked up, never split,
+    and a look-up can have several results.
+    """
+    mapped = mapping.kinds.get(kind)
+    names = mapping.get_identifiers(kind) if mapped is None else mapped.declared_identifiers
+    return "__".join(_format_part(mapping, identity[name]) for name in names if name in identity)
+
+
+def _format_part(mapping: CompiledMapping, part: Any) -> str:
+    if is_reference(part):
+        return format_unique_id(mapping, part["peer_kind"], part["identity"])
+    return str(part)

@@ -1,0 +1,118 @@
+"""Which of the recorded row ids can be trusted, and which to record (ADR 0027).
+
+The claim on a node has the id of its row, such as 17 for the device sw1, so that a rename can be followed. An id counts
+only within the system that issued it, so the claim also has its *issuer*: a hash of the source's address.
+
+A source that is rebuilt gives its ids to other rows. ``renames`` holds the renames that follow from this. If a person
+rejects them, the rows are *rebound*: matched by key, until their new ids are recorded.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
+
+from producers.planner.extract.records import ObjectRef
+from producers.planner.model import Context, Matches, Row
+
+MAX_REISSUED_IDS = 100
+"""The number of ids of a kind that are recorded again under a new address. More keep their old issuer."""
+
+
+# Ids from another address
+
+
+class IssuedIds(NamedTuple):
+    """The row ids of one kind that were recorded at one address."""
+
+    kind: str
+    issuer: str
+
+
+def find_former_addresses(context: Context, matches: Matches) -> dict[IssuedIds, int]:
+    """Return the ids that this same system has issued at other addresses, with their number.
+
+    An address alone does not tell a NetBox that has moved, or the next dated folder, from another system. The rows do:
+    in the same system, most ids still have their keys.
+    """
+    claimed: Counter[IssuedIds] = Counter()
+    unchanged: Counter[IssuedIds] = Counter()  # Those whose row still has both the id and the key.
+    for node_id, issuer in context.claims.issuers.items():
+        if issuer == context.sync.issuer or node_id in context.claims.dropped:
+            continue
+        node, row = context.destination.nodes[node_id], matches.get_row(node_id)
+        key = IssuedIds(node.kind, issuer)
+        claimed[key] += 1
+        if row is not None and row.ref == node.ref and node_id in context.get_tracked_ids(row.record):
+            unchanged[key] += 1
+    return {key: count for key, count in claimed.items() if 2 * unchanged[key] > count}
+
+
+def choose_issuers(context: Context, matches: Matches) -> dict[str, str]:
+    """Return the issuer to record with the ids of each kind.
+
+    It is the present address. A large kind keeps an earlier address of the same system, because a source in dated
+    folders would otherwise change every claim in every pass.
+    """
+    issuers = dict.fromkeys(context.mapping.kinds, context.sync.issuer)
+    for (kind, issuer), count in find_former_addresses(context, matches).items():
+        if count > MAX_REISSUED_IDS:
+            issuers[kind] = issuer
+    return issuers
+
+
+# Ids that a person has rejected
+
+
+def find_rebound_nodes(context: Context) -> set[str]:
+    """Return the nodes whose rename was rejected as a reassigned row id, and for which that id still stands.
+
+    A new id is recorded with the row's claim, which can take many passes if its write fails or waits for a merge.
+    """
+    node_ids = set()
+    for change in context.ledger.rejected:
+        if not change.is_doubted_rename:
+            continue
+        is_replaced = any(
+            change.target not in context.claims.find_by_row_id(change.operation.kind, endpoint, row_id)
+            for endpoint, row_id in change.row_ids.items()
+        )
+        if not is_replaced:
+            node_ids.add(change.target)
+    return node_ids
+
+
+def find_rebound_rows(context: Context, rows: Sequence[Row]) -> set[Row]:
+    """Return the rows whose ids no longer count, because a person has rejected a rename that followed from one.
+
+    Half of a swap cannot be matched by key, so this includes every row whose id or key leads to the same nodes. It also
+    includes their children. ``rows`` must have parents before children.
+    """
+    node_ids = find_rebound_nodes(context)
+    if not node_ids:
+        return set()
+    refs = _find_connected_rows(context, rows, node_ids)
+    for row in rows:
+        if not refs.isdisjoint(row.parents):
+            refs.add(row.ref)
+    return {row for row in rows if row.ref in refs}
+
+
+def _find_connected_rows(context: Context, rows: Sequence[Row], node_ids: Iterable[str]) -> set[ObjectRef]:
+    """Return the names of the rows whose id or key leads to one of the nodes, or to another node of such a row."""
+    nodes_by_row: dict[Row, list[str]] = {}
+    rows_by_node: dict[str, list[Row]] = defaultdict(list)
+    for row in rows:
+        by_key = [node.id for node in context.destination.find(row.ref)]
+        nodes_by_row[row] = [*context.get_tracked_ids(row.record), *by_key]
+        for node_id in nodes_by_row[row]:
+            rows_by_node[node_id].append(row)
+
+    refs = set()
+    pending = list(node_ids)
+    while pending:
+        for row in rows_by_node.pop(pending.pop(), ()):  # Each node is visited once.
+            refs.add(row.ref)
+            pending += nodes_by_row[row]
+    return refs
