@@ -31,7 +31,8 @@ def escape_text(text: str) -> str:
     """Replace control and invisible characters with Unicode escapes."""
     if text.isascii() and text.isprintable():
         return text
-    return "".join(_escape_char(char) if _is_invisible(char) else char for char in text)
+    escapes = {ord(char): _escape_char(char) for char in set(text) if _is_invisible(char)}
+    return text.translate(escapes)
 
 
 def remove_invisible(text: str) -> str:

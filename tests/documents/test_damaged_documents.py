@@ -14,7 +14,7 @@ import yaml
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from ledger.infrahub.reader import InfrahubReader, open_reader
+from ledger.infrahub.reader import InfrahubReader
 from ledger.plan import read_saved_plan
 from producers.documents.model import DocumentRefusedError
 from producers.documents.parser import OPERATION_KEYS, parse_document
@@ -86,7 +86,7 @@ async def destination(tmp_path: Path) -> AsyncIterator[InfrahubReader]:
         site, tag = lab.add("LabSite", name="ams"), lab.add("LabTag", name="red")
         lab.add("LabPort", name="e1", host=lab.add("LabHost", name="h1", place=site, tags=[tag], password="hunter2"))
         lab.add("LabHost", name="h2", place=lab.add("LabRoom", name="lab", floor=1))
-        async with open_reader(lab.settings()) as reader:
+        async with lab.open_reader() as reader:
             yield reader
 
 

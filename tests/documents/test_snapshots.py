@@ -11,7 +11,6 @@ import pytest
 
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
-from ledger.infrahub.reader import open_reader
 from producers.documents.parser import parse_document
 from producers.documents.planning import make_document_plan
 from producers.documents.reader import DocumentFile
@@ -72,7 +71,7 @@ def lab(tmp_path: Path) -> Iterator[Lab]:
 
 async def plan(pipeline: Pipeline, text: str) -> Plan:
     ledger = LedgerState(ownership=await pipeline.read_ownership())
-    async with open_reader(pipeline.settings()) as reader:
+    async with pipeline.open_reader() as reader:
         document = parse_document([DocumentFile("doc.ndjson", text.encode())], await reader.schema())
         return await make_document_plan(
             document,
@@ -89,7 +88,7 @@ async def sync(pipeline: Pipeline, text: str) -> Plan:
 
 
 async def snapshot(pipeline: Pipeline, *kinds: str) -> Snapshot:
-    async with open_reader(pipeline.settings()) as reader:
+    async with pipeline.open_reader() as reader:
         return await take_snapshot(reader, kinds)
 
 

@@ -15,7 +15,7 @@ import pytest
 from ledger.app.lookup import read_plan_origin
 from ledger.core.schema import parse_schema
 from ledger.infrahub.errors import DestinationReadError
-from ledger.infrahub.reader import InfrahubReader, open_reader
+from ledger.infrahub.reader import InfrahubReader
 from producers.planner.extract.cache import CACHE_FILE
 from producers.planner.result import Plan
 from tests.support.harness.documents import DocumentLab, destroy, upsert
@@ -134,7 +134,7 @@ async def test_kind_with_branch_agnostic_attribute_is_always_fetched(lab: Docume
 
 
 async def test_kind_with_branch_agnostic_attribute_has_no_revision(lab: DocumentLab) -> None:
-    async with open_reader(lab.pipeline.settings()) as reader:
+    async with lab.pipeline.open_reader() as reader:
         watch = await reader.start_watch()
         assert watch.revision is not None
         await reader.counts(["LabHost"])

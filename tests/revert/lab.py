@@ -9,7 +9,6 @@ from typing import Any
 from ledger.app.planning import save_revert_plan
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
-from ledger.infrahub.reader import open_reader
 from ledger.plan import read_saved_plan
 from producers.planner.request import PlanRequest
 from producers.planner.result import Plan
@@ -38,7 +37,7 @@ class RevertLab(DocumentLab):
 
     async def plan_revert(self, run: Plan | Path) -> Plan:
         run_id = run.name if isinstance(run, Path) else run.run_id
-        async with open_reader(self.pipeline.settings()) as reader, self.pipeline.open_ledger() as ledger:
+        async with self.pipeline.open_reader() as reader, self.pipeline.open_ledger() as ledger:
             return await save_revert_plan(
                 ledger, self.pipeline.binding_id, run_id, PlanRequest(reader, self.pipeline.root)
             )

@@ -8,7 +8,6 @@ from pathlib import Path
 import pytest
 
 from ledger.app.planning import save_revert_plan
-from ledger.infrahub.reader import open_reader
 from producers.planner.request import PlanRequest
 from tests.revert.lab import RevertLab
 from tests.support.harness.lab import SCHEMA, Inventory, is_settled
@@ -38,7 +37,7 @@ async def test_links_deletes_and_owners_are_restored(tmp_path: Path) -> None:
         assert await main.dump() == await branch.dump() != before
         assert is_settled(await main.plan("a", changed))
 
-        async with open_reader(main.pipeline.settings()) as reader, main.pipeline.open_ledger() as ledger:
+        async with main.pipeline.open_reader() as reader, main.pipeline.open_ledger() as ledger:
             log = await ledger.get_binding(branch.pipeline.binding)
             request = PlanRequest(reader, main.pipeline.root)
             revert = await save_revert_plan(ledger, main.pipeline.binding_id, run.run_id, request, log=log)

@@ -297,5 +297,6 @@ def cli(tmp_path: Path, cli_sandbox: RunningSandbox, cli_database: Path) -> Iter
     """Yield a command line with its own folder and its own branch, and therefore its own binding."""
     branch = f"test-{uuid.uuid4().hex[:12]}"
     cli_sandbox.store.create_branch(branch)
-    yield CommandLine(tmp_path, cli_sandbox, branch, cli_database)
+    shared_schemas = {"XDG_CACHE_HOME": str(cli_database.parent / "cache")}  # Parsing one costs more than a command.
+    yield CommandLine(tmp_path, cli_sandbox, branch, cli_database, shared_schemas)
     cli_sandbox.faults.clear()

@@ -9,7 +9,6 @@ import pytest
 
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
-from ledger.infrahub.reader import open_reader
 from producers.documents.model import DocumentRefusedError
 from producers.documents.parser import parse_document
 from producers.documents.planning import make_document_plan
@@ -84,7 +83,7 @@ class DocumentLab(Lab):
 
     async def compile(self, *operations: Operation, source: str = "git", **options: Any) -> Plan:
         file = DocumentFile("lab.ndjson", "\n".join(map(json.dumps, operations)).encode())
-        async with open_reader(self.pipeline.settings()) as reader:
+        async with self.pipeline.open_reader() as reader:
             return await make_document_plan(
                 parse_document([file], await reader.schema()),
                 build_request(

@@ -5,8 +5,9 @@ from __future__ import annotations
 import json
 import uuid
 from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -25,7 +26,7 @@ from ledger.events.commit import Delivery, PlanCommit, Policy
 from ledger.infrahub.destination import InfrahubOpener, InfrahubWriteSurface
 from ledger.infrahub.gateway import InfrahubSettings
 from ledger.infrahub.peers import InfrahubPeerResolver
-from ledger.infrahub.reader import open_reader
+from ledger.infrahub.reader import InfrahubReader, open_reader
 from ledger.ownership import Ownership
 from ledger.plan.model import PlannedOperation
 from ledger.plan.read import load_plan_artifact
@@ -40,7 +41,13 @@ from tests.support.harness.real_writer import build_writer_settings
 from tests.support.plans.committed import commit_of, in_order, save
 from tests.support.plans.planning import build_request, write_config
 from tests.support.servers.postgres import get_open_ledger, get_shared_dsns
-from tests.support.servers.sandbox import SCHEMA_CACHE, RunningSandbox, build_settings_lookup, dump_store
+from tests.support.servers.sandbox import (
+    SCHEMA_CACHE,
+    RunningSandbox,
+    SandboxTransport,
+    build_settings_lookup,
+    dump_store,
+)
 
 Rows = Mapping[str, Sequence[Mapping[str, Any]]]
 
@@ -80,8 +87,13 @@ class Pipeline:
         values = {"url": self.sandbox.url, "branch": self.branch, "token": self.sandbox.token, "retry_wait": 0}
         return InfrahubSettings(**{**values, "retry_wait_max": 0, "request_timeout": 10, **changes})
 
+    def open_reader(self, **changes: Any) -> AbstractAsyncContextManager[InfrahubReader]:
+        """Open a reader for the branch, with some changes to its settings."""
+        factory = partial(SandboxTransport, self.sandbox)
+        return open_reader(self.settings(**changes), factory=factory, schema_cache=SCHEMA_CACHE)
+
     def _wire(self) -> httpx.AsyncBaseTransport:
-        return _RecordingTransport(self.sent)
+        return SandboxTransport(self.sandbox, self.sent)
 
     # --- the destination
 
@@ -122,7 +134,7 @@ class Pipeline:
 
     async def plan_loaded(self, loaded: LoadedConfiguration, *, page_size: int = 50, **options: Any) -> Plan:
         """Plan a configuration whose rows are in place."""
-        async with open_reader(self.settings(page_size=page_size), schema_cache=SCHEMA_CACHE) as reader:
+        async with self.open_reader(page_size=page_size) as reader:
             return await make_plan(loaded, build_request(reader, self.root, **options), environ={})
 
     def saved_plans(self) -> list[Path]:
@@ -279,19 +291,6 @@ class Pipeline:
     def operation_events(self) -> list[str]:
         """Return the kinds of all operation events."""
         return [event.kind for event in self.log if event.kind.startswith("operation.")]
-
-
-class _RecordingTransport(httpx.AsyncHTTPTransport):
-    """An HTTP transport that records its requests."""
-
-    def __init__(self, sent: list[dict[str, Any]]) -> None:
-        super().__init__(verify=False, trust_env=False)  # Plain HTTP needs no certificate authorities.
-        self._sent = sent
-
-    async def handle_async_request(self, request: httpx.Request) -> httpx.Response:
-        if request.method == "POST":
-            self._sent.append(json.loads(request.content))
-        return await super().handle_async_request(request)
 
 
 def open_branch(sandbox: RunningSandbox, folder: Path) -> Pipeline:

@@ -5,12 +5,15 @@ from __future__ import annotations
 import asyncio
 import json
 import socket
+import ssl
 import threading
 from collections.abc import Callable, Mapping
 from datetime import datetime
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
+
+import httpx
 
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError
@@ -28,6 +31,7 @@ from scripts.servers.sandbox.store.store import SandboxStore, utc_now
 
 SCHEMA_CACHE = SchemaCache()
 """For the clients of all harnesses. They still ask for the hash, and so notice another schema."""
+_NO_AUTHORITIES = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 _START_SECONDS = 30.0
 _STOP_SECONDS = 10.0
 _used_urls: set[str] = set()
@@ -63,9 +67,7 @@ class RunningSandbox:
     ) -> None:
         document = load_schema_document(schema_path) if isinstance(schema_path, Path) else schema_path
         self.token = token
-        self._sandbox = create_app(
-            document, token=token, reader_token=reader_token, seed=seed, clock=clock, version=version
-        )
+        self.app = create_app(document, token=token, reader_token=reader_token, seed=seed, clock=clock, version=version)
         self._address = (host, port)
         self._url: str | None = None
         self._server: _ThreadServer | None = None
@@ -81,17 +83,17 @@ class RunningSandbox:
     @property
     def store(self) -> SandboxStore:
         """The sandbox's branches and objects."""
-        return self._sandbox.store
+        return self.app.store
 
     @property
     def faults(self) -> SandboxFaults:
         """The active fault rules."""
-        return self._sandbox.faults
+        return self.app.faults
 
     @property
     def journal(self) -> Journal:
         """The mutations that were received."""
-        return self._sandbox.journal
+        return self.app.journal
 
     def start(self) -> Self:
         """Start the server and wait until it accepts requests.
@@ -103,7 +105,7 @@ class RunningSandbox:
         listener = _open_new_listener(*self._address)
         self._url = get_listener_url(listener)
         ready = threading.Event()
-        server = self._server = _ThreadServer(self._sandbox, ready.set)
+        server = self._server = _ThreadServer(self.app, ready.set)
         self._thread = threading.Thread(
             target=lambda: server.run(sockets=[listener]), name="sandbox-infrahub", daemon=True
         )
@@ -167,6 +169,26 @@ class _ThreadServer(SandboxServer):
         for connection in list(self.server_state.connections):
             if connection.transport is not None:
                 connection.transport.abort()
+
+
+class SandboxTransport(httpx.AsyncHTTPTransport):
+    """Calls a sandbox directly, which is much cheaper than HTTP, unless a fault rule needs a real connection.
+
+    The bodies of its GraphQL requests are appended to ``sent``.
+    """
+
+    def __init__(self, sandbox: RunningSandbox, sent: list[dict[str, Any]] | None = None) -> None:
+        super().__init__(verify=_NO_AUTHORITIES, trust_env=False)
+        self._direct = httpx.ASGITransport(sandbox.app, raise_app_exceptions=False)
+        self._faults = sandbox.faults
+        self._sent = sent
+
+    async def handle_async_request(self, request: httpx.Request) -> httpx.Response:
+        if self._sent is not None and request.method == "POST":
+            self._sent.append(json.loads(request.content))
+        if self._faults.active():
+            return await super().handle_async_request(request)
+        return await self._direct.handle_async_request(request)
 
 
 def build_settings_lookup(*destinations: InfrahubSettings) -> SettingsLookup:
