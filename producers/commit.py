@@ -43,7 +43,7 @@ def build_commit(
 ) -> PlanCommit:
     """Return the commit for the plan in a run directory.
 
-    The configuration version is recomputed from the current file, never copied from the manifest.
+    The configuration or document is read again, and must still have the version that the manifest records.
 
     Args:
         run_dir: ``<root>/<sync-name>/<run_id>``.
@@ -71,22 +71,23 @@ def build_commit(
     if removed and not may_delete:
         raise DeletesNotAllowedError(manifest.run_id, len(removed))
     record = _load_run_record(run_dir, configuration)
-    config_version = _verify_config_version(record, manifest, configuration or record.find_input(run_dir))
+    if not manifest.reverts:  # A revert was planned from the ledger.
+        _require_same_input(record, manifest, configuration or record.find_input(run_dir))
     with _report_invalid_fields(manifest):
-        binding = select_binding(manifest.destination_binding) if select_binding else None
+        override = select_binding(manifest.destination_binding) if select_binding else None
         return PlanCommit(
             commit_id=commit_id(manifest.run_id, manifest.plan_checksum),
             run_id=manifest.run_id,
-            binding=binding or _get_planned_binding(manifest),
+            binding=override or _get_planned_binding(manifest),
             plan_checksum=manifest.plan_checksum,
             artifact_digest=raw.artifact_digest,
             format_version=manifest.format_version,
             operations_count=manifest.operations_count,
-            config_version=config_version,
+            config_version=manifest.config_version,
             source=manifest.source or run_dir.parent.name,
             artifact=f"{run_dir.parent.name}/{run_dir.name}",
             # A position is meaningful only within the binding that the plan was made for.
-            ledger_position=record.ledger_position if _is_planned_for(manifest, binding) else None,
+            ledger_position=record.ledger_position if _keeps_destination(manifest, override) else None,
             actor=actor,
             reason=reason,
             policy=policy,
@@ -145,9 +146,9 @@ def _report_invalid_fields(manifest: PlanManifest) -> Iterator[None]:
         ) from None  # The cause would show the values.
 
 
-def _is_planned_for(manifest: PlanManifest, binding: DestinationBinding | None) -> bool:
+def _keeps_destination(manifest: PlanManifest, override: DestinationBinding | None) -> bool:
     planned = manifest.destination_binding
-    return binding is None or (planned is not None and planned.same_as(binding))
+    return override is None or (planned is not None and planned.same_as(override))
 
 
 def _load_run_record(run_dir: Path, configuration: Path | None) -> RunRecord:
@@ -169,9 +170,7 @@ def _get_planned_binding(manifest: PlanManifest) -> DestinationBinding:
     return manifest.destination_binding
 
 
-def _verify_config_version(record: RunRecord, manifest: PlanManifest, path: Path | None) -> str:
-    if manifest.reverts:  # It was planned from the ledger.
-        return manifest.config_version
+def _require_same_input(record: RunRecord, manifest: PlanManifest, path: Path | None) -> None:
     if path is None:
         raise RefusalError(
             f"Run {manifest.run_id} does not record the path of its configuration file.",
@@ -193,7 +192,6 @@ def _verify_config_version(record: RunRecord, manifest: PlanManifest, path: Path
             next_action=f"make a new plan with the current {noun}",
             remedy=Remedy.REPLAN,
         )
-    return current
 
 
 def store_run(store: ObjectStore, root: Path, commit: PlanCommit) -> bool:

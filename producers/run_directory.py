@@ -197,17 +197,15 @@ def write_rowcounts(sync_directory: Path, snapshots: Iterable[SourceSnapshotReco
     write_json(sync_directory / ROWCOUNTS_FILE, {Path(record.path).stem: record.row_count for record in snapshots})
 
 
-def write_error_table(run_dir: Path, findings: Sequence[Finding]) -> Path | None:
-    """Write findings to ``errors.parquet`` and return its path, or None if there are no findings."""
+def write_error_table(run_dir: Path, findings: Sequence[Finding]) -> None:
+    """Write findings to ``errors.parquet``, if there are any."""
+    if not findings:
+        return
     import pyarrow as pa  # Slow to import, and most commands only read run directories.
     import pyarrow.parquet as pq
 
-    if not findings:
-        return None
     columns = {name: [getattr(finding, name) for finding in findings] for name in Finding.model_fields}
     buffer = BytesIO()
     schema = pa.schema([pa.field(name, pa.string()) for name in columns])
     pq.write_table(pa.table(columns, schema=schema), buffer)
-    path = run_dir / ERRORS_FILE
-    write_durably(path, buffer.getvalue())
-    return path
+    write_durably(run_dir / ERRORS_FILE, buffer.getvalue())

@@ -217,7 +217,7 @@ MUTANTS = (
     ),
     Mutant(
         "a pass does not undo a revert",
-        "ledger/app/schedules.py",
+        "ledger/app/sync.py",
         "return not (status.paused or status.applying)",
         "return not status.applying",
         "tests/schedules/test_passes.py::test_revert_pauses_sync",

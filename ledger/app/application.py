@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from ledger.app import audit, decisions, drift, history, planning, plans, runs, submit
+from ledger.app import audit, conflicts, decisions, drift, history, planning, plans, runs, submit
 from ledger.app.context import Context, Reporter
 from ledger.app.destinations import Target
 from ledger.app.inputs import ConfigSource, DocumentSource
-from ledger.app.planning import plan_revert
+from ledger.app.revert import plan_revert
 from ledger.app.runs import WaitOptions
 from ledger.app.settings import Settings, load_settings
 from ledger.app.sync import Prompts, run_sync
@@ -56,5 +56,5 @@ class Application(Context):
     blame = history.blame
     history = history.history
     verify = audit.verify
-    conflicts = drift.find_conflicts
+    conflicts = conflicts.find_conflicts
     drift = drift.check_drift

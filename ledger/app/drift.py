@@ -1,4 +1,14 @@
-"""Conflicts between sources, and values that were changed outside the ledger."""
+"""Finding drift: values that the ledger has written, and that the destination no longer has.
+
+For example, a run has set the ``site`` of device ``sw1`` to ``ams``, and a person has since moved it to ``fra``.
+:func:`find_drift` reports that as ``changed``, in three steps:
+
+1. Read the last write of each field from the ledger.
+2. Replay the writes of relationships, because a write to a device's ``site`` also changes the site's ``devices``.
+3. Read the objects from the destination, and compare each written field.
+
+Throughout, ``node`` is an object as the ledger knows it, and ``observed`` is the same object at the destination.
+"""
 
 from __future__ import annotations
 
@@ -7,28 +17,29 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from typing import Any, Literal
+from typing import Any, Literal, NamedTuple
 
 from pydantic import Field
 
 from ledger.app.branches import try_noticing_endings
+from ledger.app.conflicts import NodeView
 from ledger.app.context import Context
 from ledger.app.destinations import Target, read_destination, resolve_run_destination
-from ledger.app.lookup import require_kind, select_binding, select_bindings
-from ledger.app.settings import DestinationSettings, Settings
+from ledger.app.lookup import require_kind, select_binding
+from ledger.app.settings import DestinationSettings
 from ledger.core.errors import ConfigurationError, UnavailableError
-from ledger.core.models import Position, View
+from ledger.core.models import Position
 from ledger.core.schema import DestinationSchema
 from ledger.infrahub.nodes import (
     NodeLookup,
-    NodeReader,
     ObservedObject,
     get_pointers,
     is_readable,
     iter_batches,
     list_peers,
 )
-from ledger.ownership import Conflict, ObjectOwnership
+from ledger.infrahub.reader import InfrahubReader
+from ledger.ownership import ObjectOwnership
 from ledger.retries import MIN_REPEATS
 from ledger.store.history import FieldWrite, Node
 from ledger.store.ledger import Ledger
@@ -37,30 +48,6 @@ from ledger.store.log import BindingRow
 _BATCH_SIZE = 2000
 _RECENT_EVENTS = 200
 """Number of events that are searched for a run whose files declare the destination."""
-
-
-class NodeView(View):
-    """An object at a destination."""
-
-    url: str
-    branch: str
-    node_id: str
-    kind: str
-    name: str
-    identity: dict[str, Any]
-
-
-class ConflictView(NodeView):
-    """A source's value that differs from that of the field's owner."""
-
-    field: str
-    owner: str
-    owner_value: Any
-    source: str
-    value: Any
-    status: Literal["open", "overruled", "prevails"] = Field(
-        description="Unless it is `open`, precedence decides: against `source`, or for it on its next run."
-    )
 
 
 class WriteView(NodeView):
@@ -81,28 +68,21 @@ class DriftView(WriteView):
     current: Any = Field(description="The destination's value. With `not_converging`, it may equal `written` for now.")
 
 
-async def find_conflicts(
-    context: Context, *, url: str | None = None, branch: str | None = None, resolved: bool = False
-) -> list[ConflictView]:
-    """Return the open conflicts and, with ``resolved``, those that the recorded precedence decides."""
-    ledger = await context.get_existing_ledger()
-    await try_noticing_endings(context, url)
-    conflicts = []
-    for row in await select_bindings(ledger, url, branch):
-        conflicts += await list_conflicts(ledger, row, resolved=resolved)
-    return conflicts
-
-
 async def check_drift(context: Context, target: Target = Target(), *, kind: str | None = None) -> list[DriftView]:
     """Read one destination and return what differs from the values that the ledger last wrote.
 
-    Raises the same errors as :meth:`DriftChecker.check`.
+    Raises:
+        ConfigurationError: The destination is not declared, or has no token.
+        UsageError: The destination's schema has no such kind.
+        DestinationReadError: The destination cannot be read.
+        UnavailableError: A run wrote to the destination meanwhile.
     """
     ledger = await context.get_existing_ledger()
     await try_noticing_endings(context, target.url)
     row = await select_binding(ledger, target.url, target.branch)
     destination = await _find_destination(context, ledger, row, target)
-    return await DriftChecker(context.settings).check(ledger, row, kind, destination)
+    async with read_destination(context.settings, destination) as reader:
+        return await find_drift(ledger, row, reader, kind)
 
 
 async def _find_destination(context: Context, ledger: Ledger, row: BindingRow, target: Target) -> DestinationSettings:
@@ -115,171 +95,54 @@ async def _find_destination(context: Context, ledger: Ledger, row: BindingRow, t
     return context.settings.get_destination(row.binding)
 
 
-class DriftChecker:
-    """Reads destinations for drift, one at a time, so that concurrent requests do not multiply the load on them."""
+async def find_drift(ledger: Ledger, row: BindingRow, reader: InfrahubReader, kind: str | None) -> list[DriftView]:
+    """Return the changed values, deleted objects and fields that do not converge, of all kinds or of one."""
+    schema = await reader.schema()
+    require_kind(kind, schema.kinds, scope="the destination's schema")
+    start = (await ledger.get_binding(row.binding) or row).head_position
+    await _require_no_write(ledger, row, after=start - 1)  # If the last event is a write, its run is not over.
+    await ledger.wait_for_ownership(row.id)
 
-    def __init__(self, settings: Settings) -> None:
-        self._settings = settings
-        self._lock = asyncio.Lock()
+    # Read the writes of all kinds even if only one is compared, because a link can be written from either end.
+    objects = await _read_written_objects(ledger, row.id, schema)
+    lookup = NodeLookup(reader, schema)
+    await lookup.resolve(_list_peers_without_id(objects))
+    links = await asyncio.to_thread(_replay_links, objects, lookup, schema)
+    repeated = {(write.node_id, write.field) for write in await ledger.list_repeated_writes(row.id, MIN_REPEATS)}
+    comparison = _Comparison(lookup, links, repeated)
 
-    async def check(
-        self, ledger: Ledger, row: BindingRow, kind: str | None, destination: DestinationSettings | None = None
-    ) -> list[DriftView]:
-        """Return the drift of all kinds, or of one. ``destination`` defaults to the one in the settings.
+    kinds = schema.kinds if kind is None else schema.concrete_kinds(kind)
+    selected = sorted((item for item in objects if item.node.kind in kinds), key=lambda item: item.node.kind)
+    found: list[DriftView] = []
+    for batch in iter_batches(selected, _BATCH_SIZE):
+        ownership = await ledger.read_ownership(row.id, [item.node.key for item in batch])
+        found += await comparison.compare(batch, ownership.objects)
 
-        Raises:
-            ConfigurationError: The destination is not declared, or has no token.
-            UsageError: The destination's schema has no such kind.
-            DestinationReadError: The destination cannot be read.
-            UnavailableError: A run wrote to the destination meanwhile.
-        """
-        destination = destination or self._settings.get_destination(row.binding)
-        async with self._lock, read_destination(self._settings, destination) as reader:
-            schema = await reader.schema()
-            require_kind(kind, schema.kinds, scope="the destination's schema")
-            position = await _require_idle(ledger, row, since=None)
-            await ledger.wait_for_ownership(row.id)
-            found = await _find_drift(ledger, row.id, reader, schema, kind)
-            await _require_idle(ledger, row, since=position)
-        return found
-
-
-async def _require_idle(ledger: Ledger, row: BindingRow, *, since: int | None) -> int:
-    """Return the head position. Raise ``UnavailableError`` if a run is writing, or has written after ``since``."""
-    row = await ledger.get_binding(row.binding) or row
-    if since is None:  # A log that ends with a write means that its run is between two operations.
-        since = row.head_position - 1
-    run_id = row.in_flight.run_id if row.in_flight else await ledger.find_last_writing_run(row.id, since)
-    if run_id:
-        raise UnavailableError(
-            f"Cannot check for drift while run {run_id} writes to {row.binding}.",
-            next_action=f"try again when it has ended (`apply-ledger runs show {run_id}`)",
-        )
-    return row.head_position
-
-
-async def list_conflicts(ledger: Ledger, row: BindingRow, *, resolved: bool = False) -> list[ConflictView]:
-    """Return the open conflicts by kind, name and field. ``resolved`` adds those that precedence decides."""
-    ownership = await ledger.read_conflicts(row.id)
-    node_ids = set(ownership.objects)
-    for owned in ownership.objects.values():
-        for claim in owned.claims.values():
-            node_ids.update(claim.links.values())
-    nodes = await _read_nodes(ledger, row.id, node_ids)
-
-    views = []
-    for node_id, owned in ownership.objects.items():
-        for conflict in owned.iter_conflicts():
-            status = conflict.get_status(owned.kind, ownership.precedence)
-            if status == "open" or resolved:
-                view = ConflictView(
-                    **_describe_node(nodes[node_id]),
-                    **_describe_values(conflict, owned, nodes),
-                    field=conflict.field,
-                    owner=conflict.owner,
-                    source=conflict.source,
-                    status=status,
-                )
-                views.append(view)
-    return sorted(views, key=_by_name)
-
-
-def _describe_values(conflict: Conflict, owned: ObjectOwnership, nodes: Mapping[str, Node]) -> dict[str, Any]:
-    """Return both values of a conflict. A claim has a peer's node id, for which a reader needs a name."""
-    values = {"owner_value": conflict.owner_value, "value": conflict.value}
-    if conflict.field in owned.claims[conflict.owner].links:
-        for side, peer_id in values.items():
-            if peer := nodes.get(str(peer_id)):
-                values[side] = _to_reference(peer)
-    return values
-
-
-async def _read_nodes(ledger: Ledger, binding_id: int, node_ids: set[str]) -> dict[str, Node]:
-    return {node.key: node for node in await ledger.list_nodes([binding_id], node_ids)}
-
-
-def _to_reference(node: Node) -> dict[str, Any]:
-    return {"identity": node.identity, "peer_kind": node.kind}
-
-
-def _by_name(view: NodeView) -> tuple[str, str, str]:
-    return view.kind, view.name, view.node_id
+    await _require_no_write(ledger, row, after=start)
+    return sorted(found, key=NodeView.get_sort_key)
 
 
 async def list_not_converging(ledger: Ledger, row: BindingRow) -> list[WriteView]:
     """Return the fields to which the last :data:`MIN_REPEATS` or more runs of a source wrote the same value."""
     await ledger.catch_up(row.id)
     writes = await ledger.list_repeated_writes(row.id, MIN_REPEATS)
-    nodes = await _read_nodes(ledger, row.id, {write.node_id for write in writes if write.node_id})
-    return sorted((_describe_write(nodes[str(write.node_id)], write) for write in writes), key=_by_name)
+    node_ids = {write.node_id for write in writes if write.node_id}
+    nodes = {node.node_id: node for node in await ledger.list_nodes([row.id], node_ids)}
+    return sorted((_describe_write(nodes[write.node_id], write) for write in writes), key=NodeView.get_sort_key)
 
 
-def _describe_write(node: Node, write: FieldWrite) -> WriteView:
-    return WriteView(
-        **_describe_node(node),
-        field=write.field,
-        written=write.new,
-        source=write.source,
-        run_id=write.run_id,
-        position=write.position,
-        repeats=write.repeats,
-    )
+async def _require_no_write(ledger: Ledger, row: BindingRow, *, after: int) -> None:
+    """Raise ``UnavailableError`` if a write is in flight or follows a position, because it would look like drift."""
+    in_flight = (await ledger.get_binding(row.binding) or row).in_flight
+    run_id = in_flight.run_id if in_flight else await ledger.find_last_writing_run(row.id, after)
+    if run_id:
+        raise UnavailableError(
+            f"Cannot check for drift while run {run_id} writes to {row.binding}.",
+            next_action=f"try again when it has ended (`apply-ledger runs show {run_id}`)",
+        )
 
 
-def _describe_node(node: Node) -> dict[str, Any]:
-    """Return the fields of a :class:`NodeView`."""
-    return {name: getattr(node, name) for name in NodeView.model_fields} | {"node_id": node.key}
-
-
-# Drift. The last write of each field is compared with the destination.
-
-_End = tuple[str, str]
-"""A node id and one of its relationships."""
-
-
-class _Links:
-    """The links that should exist. A write to one end of a relationship also changes the other end.
-
-    Attributes:
-        peers: The reference to each expected peer, by node id.
-        unidentified: The written peers whose node id neither the ledger nor the destination knows.
-    """
-
-    def __init__(self, schema: DestinationSchema) -> None:
-        self._schema = schema
-        self._reverse: dict[tuple[_End, str], str] = {}  # The name of the peer's end, by own end and peer id.
-        self.peers: dict[_End, dict[str, Any]] = defaultdict(dict)
-        self.unidentified: dict[_End, list[Any]] = defaultdict(list)
-
-    def write(self, end: _End, own: Mapping[str, Any], peers: list[tuple[str | None, Any]]) -> None:
-        """Replace the peers of one end, given as ``(node id, reference)``. ``own`` refers to the written node."""
-        node_id, name = end
-        relationship = self._schema.kinds[own["peer_kind"]].relationships[name]
-        self._clear(end)
-        for peer_id, reference in peers:
-            if peer_id is None:
-                self.unidentified[end].append(reference)
-                continue
-            if reverse := self._schema.find_reverse(relationship, reference["peer_kind"]):
-                other = peer_id, reverse.name
-                if reverse.cardinality == "one":
-                    self._clear(other)
-                self.peers[other][node_id] = own
-                self._reverse[end, peer_id] = reverse.name
-                self._reverse[other, node_id] = name
-            self.peers[end][peer_id] = reference
-
-    def matches(self, end: _End, current: set[str]) -> bool:
-        """Return whether an end has the expected peers. An unidentified one may have been renamed, so any will do."""
-        expected = self.peers[end].keys()
-        return expected <= current and len(current - expected) == len(self.unidentified[end])
-
-    def _clear(self, end: _End) -> None:
-        node_id, _ = end
-        self.unidentified.pop(end, None)
-        for peer_id in self.peers.pop(end, {}):
-            if reverse := self._reverse.pop((end, peer_id), None):
-                self.peers[peer_id, reverse].pop(node_id, None)
+# Step 1: the last writes
 
 
 @dataclass(frozen=True, slots=True)
@@ -290,32 +153,12 @@ class _WrittenObject:
     fields: dict[str, FieldWrite]
 
 
-async def _find_drift(
-    ledger: Ledger, binding_id: int, reader: NodeReader, schema: DestinationSchema, kind: str | None
-) -> list[DriftView]:
-    """Return the changed values, deleted objects and fields that do not converge, by kind and name."""
-    # Read the writes of all kinds even if only one is compared, because a link can be written from either end.
-    objects = await _read_written_objects(ledger, binding_id, schema)
-    lookup = NodeLookup(reader, schema)
-    links = await _replay_links(objects, lookup, schema)
-    repeated = {(write.node_id, write.field) for write in await ledger.list_repeated_writes(binding_id, MIN_REPEATS)}
-    comparison = _Comparison(lookup, links, repeated)
-
-    kinds = schema.kinds if kind is None else schema.concrete_kinds(kind)
-    selected = sorted((item for item in objects if item.node.kind in kinds), key=lambda item: item.node.kind)
-    found: list[DriftView] = []
-    for batch in iter_batches(selected, _BATCH_SIZE):
-        ownership = await ledger.read_ownership(binding_id, [item.node.key for item in batch])
-        found += await comparison.compare(batch, ownership.objects)
-    return sorted(found, key=_by_name)
-
-
 async def _read_written_objects(ledger: Ledger, binding_id: int, schema: DestinationSchema) -> list[_WrittenObject]:
     objects = []
     for node_ids in iter_batches(sorted(await ledger.list_written_node_ids(binding_id)), _BATCH_SIZE):
         last_writes = _select_last_writes(await ledger.list_latest_writes(binding_id, node_ids))
         for node in await ledger.list_nodes([binding_id], node_ids):
-            writes = last_writes.get(node.node_id, {})
+            writes = last_writes.get(node.key, {})
             fields = {name: write for name, write in writes.items() if _is_comparable(schema, node, write)}
             if fields and not node.is_deleted:
                 objects.append(_WrittenObject(node, fields))
@@ -347,38 +190,109 @@ def _is_comparable(schema: DestinationSchema, node: Node, write: FieldWrite) -> 
     return is_relationship == was_relationship
 
 
+# Step 2: the expected links
+
+
+class _End(NamedTuple):
+    """One relationship of one object, such as the ``site`` of ``sw1``."""
+
+    node_id: str
+    field: str
+
+
+class _Peer(NamedTuple):
+    """An object that an end links to.
+
+    Attributes:
+        reference: Its kind and identity, as a plan names it.
+        reverse: The name of its relationship that links back, if it has one.
+    """
+
+    reference: Mapping[str, Any]
+    reverse: str | None
+
+
+class _Links:
+    """The peers that each end should have. Every link is kept at both of its ends."""
+
+    def __init__(self, schema: DestinationSchema) -> None:
+        self._schema = schema
+        self._peers: dict[_End, dict[str, _Peer]] = defaultdict(dict)  # By the peer's node id.
+        self._peers_without_id: dict[_End, list[Mapping[str, Any]]] = defaultdict(list)
+
+    def clear(self, end: _End) -> None:
+        """Remove all links of an end."""
+        self._peers_without_id.pop(end, None)
+        for peer_id, peer in self._peers.pop(end, {}).items():
+            if peer.reverse is not None:
+                self._peers[_End(peer_id, peer.reverse)].pop(end.node_id, None)
+
+    def add(self, node: Node, field: str, peer_id: str | None, reference: Mapping[str, Any]) -> None:
+        """Link a node to a peer. ``peer_id`` is None if neither the ledger nor the destination knows the peer."""
+        end = _End(node.key, field)
+        if peer_id is None:
+            self._peers_without_id[end].append(reference)
+            return
+        relationship = self._schema.kinds[node.kind].relationships[field]
+        reverse = self._schema.find_reverse(relationship, reference["peer_kind"])
+        if reverse is not None:
+            other_end = _End(peer_id, reverse.name)
+            if reverse.cardinality == "one":  # Adding a device to a site takes it from its former site.
+                self.clear(other_end)
+            self._peers[other_end][node.key] = _Peer({"identity": node.identity, "peer_kind": node.kind}, field)
+        self._peers[end][peer_id] = _Peer(reference, None if reverse is None else reverse.name)
+
+    def list_references(self, end: _End) -> list[Mapping[str, Any]]:
+        """Return the expected peers of an end, for display."""
+        return [peer.reference for peer in self._peers[end].values()] + self._peers_without_id[end]
+
+    def matches(self, end: _End, peer_ids: set[str]) -> bool:
+        """Return whether these are the expected peers. One without an id may have been renamed, so any will do."""
+        expected = self._peers[end].keys()
+        return expected <= peer_ids and len(peer_ids - expected) == len(self._peers_without_id[end])
+
+
 def _list_written_peers(write: FieldWrite) -> list[tuple[str | None, Any]]:
-    """Return the node id, if the ledger knows it, and the reference of each peer that a write has set."""
-    return list(zip(write.peer_ids or (), list_peers(write.new), strict=True))
+    """Return the node id, if the ledger knows it, and the reference of each peer. An attribute has no peers."""
+    if write.peer_ids is None:
+        return []
+    return list(zip(write.peer_ids, list_peers(write.new), strict=True))
 
 
-async def _replay_links(objects: Sequence[_WrittenObject], lookup: NodeLookup, schema: DestinationSchema) -> _Links:
-    """Apply the last write of each relationship, in the order of the log."""
-    written: list[tuple[Node, FieldWrite]] = []
-    unknown_peers = []
+def _list_peers_without_id(objects: Sequence[_WrittenObject]) -> list[Any]:
+    """Return the references of the written peers that have to be searched for at the destination."""
+    references = []
     for item in objects:
         for write in item.fields.values():
-            if write.peer_ids is not None:
-                written.append((item.node, write))
-                unknown_peers += [peer for peer_id, peer in _list_written_peers(write) if peer_id is None]
-    await lookup.resolve(unknown_peers)
+            references += [reference for peer_id, reference in _list_written_peers(write) if peer_id is None]
+    return references
 
-    def replay() -> _Links:
-        links = _Links(schema)
-        for node, write in sorted(written, key=lambda pair: pair[1].order):
-            peers = []
-            for recorded_id, peer in _list_written_peers(write):
-                [peer_id] = {recorded_id} if recorded_id else lookup.get_peer_ids(peer)
-                peers.append((peer_id, peer))
-            links.write((node.key, write.field), _to_reference(node), peers)
-        return links
 
-    return await asyncio.to_thread(replay)
+def _replay_links(objects: Sequence[_WrittenObject], lookup: NodeLookup, schema: DestinationSchema) -> _Links:
+    """Apply the last write of each relationship, in the order of the log. ``lookup`` has resolved the peers."""
+    writes: list[tuple[Node, FieldWrite]] = []
+    for item in objects:
+        writes += [(item.node, write) for write in item.fields.values() if write.peer_ids is not None]
+
+    links = _Links(schema)
+    for node, write in sorted(writes, key=lambda pair: pair[1].order):
+        links.clear(_End(node.key, write.field))
+        for recorded_id, reference in _list_written_peers(write):
+            peer_id = recorded_id or lookup.get_peer_ids(reference).pop()  # One reference gives one id, or None.
+            links.add(node, write.field, peer_id, reference)
+    return links
+
+
+# Step 3: the comparison
 
 
 @dataclass(frozen=True, slots=True)
 class _Comparison:
-    """Compares batches of written objects with the destination. ``repeated`` has the fields that do not converge."""
+    """Compares batches of written objects with the destination.
+
+    Attributes:
+        repeated: The node id and name of each field that does not converge. It is reported whatever its value.
+    """
 
     lookup: NodeLookup
     links: _Links
@@ -387,60 +301,77 @@ class _Comparison:
     async def compare(
         self, objects: Sequence[_WrittenObject], ownership: Mapping[str, ObjectOwnership]
     ) -> list[DriftView]:
-        observed = await self.lookup.read((item.node.kind, item.node.key, item.fields) for item in objects)
+        observed_by_id = await self.lookup.read((item.node.kind, item.node.key, item.fields) for item in objects)
         found = []
-        drifted: list[tuple[Node, FieldWrite]] = []
+        drifted: list[tuple[Node, ObservedObject, FieldWrite]] = []
         for item in objects:
-            current, owned = observed.get(item.node.key), ownership.get(item.node.key)
-            if current is not None:
-                drifted += [
-                    (item.node, write) for write in item.fields.values() if self._differs(current, write, owned)
-                ]
-            elif owned and owned.claimants:
+            observed, owned = observed_by_id.get(item.node.key), ownership.get(item.node.key)
+            if observed is None:
                 # Once no source maps an object, deleting it is what its recorded delete asks for.
-                found.append(_describe_deletion(item))
-        values = await self.lookup.describe([(observed[node.key], write.field) for node, write in drifted])
-        for (node, write), value in zip(drifted, values, strict=True):
-            found.append(self._describe_change(node, write, observed[node.key], value))
+                if owned is not None and owned.claimants:
+                    found.append(_describe_deletion(item))
+                continue
+            for write in item.fields.values():
+                if self._has_drifted(observed, write, owned):
+                    drifted.append((item.node, observed, write))
+
+        # Naming the current peers takes requests, so the values of the whole batch are described at once.
+        values = await self.lookup.describe([(observed, write.field) for _, observed, write in drifted])
+        for (node, observed, write), value in zip(drifted, values, strict=True):
+            found.append(self._describe_change(node, observed, write, value))
         return found
 
-    def _describe_change(self, node: Node, write: FieldWrite, current: ObservedObject, value: Any) -> DriftView:
-        end = node.key, write.field
-        entry = dict(_describe_write(node, write))
-        if write.field not in current.attributes:  # The expected peers include those written from the other end.
-            peers = [*self.links.peers[end].values(), *self.links.unidentified[end]]
-            entry["written"] = peers if write.field in current.many else next(iter(peers), None)
-        return DriftView(**entry, status="not_converging" if end in self.repeated else "changed", current=value)
-
-    def _differs(self, node: ObservedObject, write: FieldWrite, owned: ObjectOwnership | None) -> bool:
-        if (node.id, write.field) in self.repeated:
+    def _has_drifted(self, observed: ObservedObject, write: FieldWrite, owned: ObjectOwnership | None) -> bool:
+        if (observed.id, write.field) in self.repeated:
             return True
-        if self._has_value(node, write):
+        if self._has_written_value(observed, write):
             return False
-        return owned is None or not self._is_adopted(node, write, owned)
+        # If the sources have followed a manual edit, no run will ever write it, and it is not drift.
+        return owned is None or not self._has_claimed_value(observed, write, owned)
 
-    def _has_value(self, node: ObservedObject, write: FieldWrite) -> bool:
-        if write.field in node.attributes:
-            return self.lookup.matches(node, write.field, write.new)
-        return self.links.matches((node.id, write.field), {peer.id for peer in get_pointers(node, write.field)})
+    def _has_written_value(self, observed: ObservedObject, write: FieldWrite) -> bool:
+        if write.field in observed.attributes:
+            return self.lookup.matches(observed, write.field, write.new)
+        peer_ids = {peer.id for peer in get_pointers(observed, write.field)}
+        return self.links.matches(_End(observed.id, write.field), peer_ids)
 
-    def _is_adopted(self, node: ObservedObject, write: FieldWrite, owned: ObjectOwnership) -> bool:
-        """Return whether the sources have followed a manual edit, so that no run will ever write it."""
-        name = write.field
-        if name in node.many:
-            claimed = {peer for claim in owned.claims.values() for peer in claim.peers.get(name, ())}
-            return bool(claimed) and claimed == {peer.id for peer in node.many[name]}
-        if name not in owned.owners:
+    def _has_claimed_value(self, observed: ObservedObject, write: FieldWrite, owned: ObjectOwnership) -> bool:
+        field = write.field
+        if field in observed.many:  # A list of peers has no owner. Every source adds its own.
+            claimed_ids = {peer for claim in owned.claims.values() for peer in claim.peers.get(field, ())}
+            return bool(claimed_ids) and claimed_ids == {peer.id for peer in observed.many[field]}
+        if field not in owned.owners:
             return False
-        value = owned.get_owned_value(name).value
-        if name in node.attributes:
-            return self.lookup.matches(node, name, value)
-        # A claim that only repeats the write proves nothing: a later write to the other end may have replaced the link.
-        repeats_write = [value] == write.peer_ids
-        return not repeats_write and self.lookup.matches(node, name, {"destination_id": value})
+        claimed = owned.get_owned_value(field).value
+        if field in observed.attributes:
+            return self.lookup.matches(observed, field, claimed)
+        # The claim of a single link is the peer's node id. One that only repeats the write proves nothing, because a
+        # later write to the other end may have replaced the link.
+        repeats_write = [claimed] == write.peer_ids
+        return not repeats_write and self.lookup.matches(observed, field, {"destination_id": claimed})
+
+    def _describe_change(self, node: Node, observed: ObservedObject, write: FieldWrite, current: Any) -> DriftView:
+        entry = dict(_describe_write(node, write))
+        if write.field not in observed.attributes:  # The expected peers include those written from the other end.
+            peers = self.links.list_references(_End(observed.id, write.field))
+            entry["written"] = peers if write.field in observed.many else next(iter(peers), None)
+        is_repeated = (observed.id, write.field) in self.repeated
+        return DriftView(**entry, status="not_converging" if is_repeated else "changed", current=current)
 
 
 def _describe_deletion(item: _WrittenObject) -> DriftView:
     last_write = max(item.fields.values(), key=lambda write: write.order)
     entry = dict(_describe_write(item.node, last_write), field=None, written=None)
     return DriftView(**entry, status="deleted", current=None)
+
+
+def _describe_write(node: Node, write: FieldWrite) -> WriteView:
+    return WriteView(
+        **NodeView.describe(node),
+        field=write.field,
+        written=write.new,
+        source=write.source,
+        run_id=write.run_id,
+        position=write.position,
+        repeats=write.repeats,
+    )

@@ -12,7 +12,8 @@ from consumers.writer.delivery import check_delivery
 from consumers.writer.history import read_history
 from ledger.app.branches import notice_endings
 from ledger.app.context import Context
-from ledger.app.destinations import Target, build_infrahub_settings, get_schema_cache, predict_policy
+from ledger.app.destinations import Target, build_infrahub_settings, get_schema_cache
+from ledger.app.policy import predict_policy
 from ledger.app.submit import prepare_commit
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ErrorGroup, Finding, RefusalError

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from pydantic import TypeAdapter, ValidationError
@@ -21,21 +21,10 @@ from ledger.core.binding import DestinationBinding, normalise_url
 from ledger.core.errors import ConfigurationError, UsageError
 from ledger.events.commit import SourceName
 from ledger.infrahub.gateway import InfrahubSettings
+from ledger.store.syncs import SyncTarget
 from producers.config.loader import LoadedConfiguration, load_configuration
 from producers.config.settings import resolve_file_token
 from producers.planner.request import PlanOptions
-
-_DOCUMENT_OPTIONS = (
-    "continue_on_error",
-    "prune",
-    "on_conflict",
-    "force_conflicts",
-    "concurrent_load",
-    "full_extract",
-    "use_cache",
-    "only",
-)
-"""The options that apply to a document. The others are about rows and mappings."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,6 +70,12 @@ class ResolvedSource:
     name: str
     destination: DestinationSettings
     content: LoadedConfiguration | Path
+
+    @property
+    def sync_target(self) -> SyncTarget:
+        """The key under which the ledger keeps the status of this source."""
+        binding = self.destination.binding
+        return SyncTarget(self.name, binding.url, binding.branch)
 
     def build_infrahub_settings(self, settings: Settings) -> InfrahubSettings:
         """Return the settings for reading the destination. The token in the sync's file serves if there is no other."""
@@ -155,9 +150,10 @@ def _warn_about_overridden_url(context: Context, loaded: LoadedConfiguration, bi
 
 
 def _check_document_options(options: PlanOptions) -> None:
-    for option in fields(options):
-        if getattr(options, option.name) and option.name not in _DOCUMENT_OPTIONS:
-            flag = f"--{option.name.replace('_', '-')}"
+    """Refuse the options that are about rows and mappings."""
+    given = {"--allow-rowcount-drop": options.allow_rowcount_drop, "--prune-adopted": options.prune_adopted}
+    for flag, is_given in given.items():
+        if is_given:
             raise UsageError(f"{flag} does not apply to a document.", next_action=f"omit {flag}")
 
 

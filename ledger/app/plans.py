@@ -103,13 +103,15 @@ async def _load_review_context(context: Context, plan: SavedPlan) -> ReviewConte
         folder = get_embedded_server(settings).status().folder
         if is_occupied(folder):
             context.reporter.warning(f"{folder} contains no ledger that this user can read. Staleness was not checked.")
-    elif binding is not None:
-        try:
-            ledger = await context.get_ledger()
-            return await _compare_with_ledger(ledger, settings.resolve_alias(binding), plan, context.reporter)
-        except LedgerUnavailableError as error:
-            context.reporter.warning(f"{error.message} The plan was not checked for staleness.")
-    return ReviewContext()
+        return ReviewContext()
+    if binding is None:  # An older plan does not record its destination.
+        return ReviewContext()
+    try:
+        ledger = await context.get_ledger()
+        return await _compare_with_ledger(ledger, settings.resolve_alias(binding), plan, context.reporter)
+    except LedgerUnavailableError as error:
+        context.reporter.warning(f"{error.message} The plan was not checked for staleness.")
+        return ReviewContext()
 
 
 async def _compare_with_ledger(

@@ -22,11 +22,12 @@ from ledger.core.exit_codes import ExitCode
 from ledger.plan.canonical import object_key, same_bytes
 from ledger.plan.describe import SecretFields, format_object, format_values
 from ledger.plan.errors import StalePlanError
+from ledger.plan.manifest import PlanManifest
 from ledger.plan.model import PlannedOperation, collect_removed, group_steps, merge_steps
 from ledger.plan.read import PlanArtifact, load_plan_artifact
 from producers.config.loader import load_configuration
 from producers.planner.request import PlanOptions, PlanRequest
-from producers.run_directory import read_run_record
+from producers.run_directory import RunRecord, read_run_record
 
 _NO_CHANGE = "no change"
 
@@ -52,17 +53,18 @@ async def require_equivalent_plan(context: Context, run: str, target: Target = T
             f"Run {run_dir.name} is a revert, which has no source to plan again.",
             next_action="apply it without --replan",
         )
-    source = _resolve_source(context, run_dir, reviewed, target)
+    record = read_run_record(run_dir)
+    source = _resolve_source(context, run_dir, record, reviewed.manifest, target)
     async with read_destination(context.settings, source.destination) as reader:
         state = await read_ledger_state(context, source, await reader.read_branch())
         if reviewed.claims is None:  # It was made without ownership, so the fresh plan must be too.
             state = replace(state, ownership=None)
         with TemporaryDirectory(prefix="apply-ledger-replan-") as root:
-            request = PlanRequest(reader, Path(root), _get_options(run_dir, reviewed), state)
-            planned = await run_planner(context, source, request)
-            if reviewed.manifest.holds and planned.held is not None:
-                planned = planned.held
-            fresh = load_plan_artifact(planned.run_dir)
+            request = PlanRequest(reader, Path(root), _get_options(record, reviewed), state)
+            plan = await run_planner(context, source, request)
+            is_held = bool(reviewed.manifest.holds)  # A held plan is compared with the held part of the fresh one.
+            counterpart = plan.held if is_held and plan.held is not None else plan
+            fresh = load_plan_artifact(counterpart.run_dir)
         secrets = SecretFields(await reader.schema())
 
     findings = list(compare_plans(reviewed.operations, fresh.operations, secrets))
@@ -74,8 +76,9 @@ async def require_equivalent_plan(context: Context, run: str, target: Target = T
         )
 
 
-def _resolve_source(context: Context, run_dir: Path, reviewed: PlanArtifact, target: Target) -> ResolvedSource:
-    record, manifest = read_run_record(run_dir), reviewed.manifest
+def _resolve_source(
+    context: Context, run_dir: Path, record: RunRecord, manifest: PlanManifest, target: Target
+) -> ResolvedSource:
     path, overrides = target.config_file, {}
     # A sync's file can send any environment variable to any address, so another user's run must not choose it.
     is_own_run = run_dir.stat().st_uid == os.getuid()
@@ -92,14 +95,13 @@ def _resolve_source(context: Context, run_dir: Path, reviewed: PlanArtifact, tar
     return ResolvedSource(manifest.source, destination, content)
 
 
-def _get_options(run_dir: Path, reviewed: PlanArtifact) -> PlanOptions:
-    """Return the options with which the reviewed plan was made."""
-    record = read_run_record(run_dir)
+def _get_options(record: RunRecord, reviewed: PlanArtifact) -> PlanOptions:
+    """Return the options that lead to the reviewed plan if nothing has changed."""
     statuses: set[str] = set()
     for line in reviewed.coverage or ():
         statuses.update(conflict.status for conflict in line.conflicts)
     return PlanOptions(
-        continue_on_error=True,
+        continue_on_error=True,  # A row that has become invalid then shows as a difference.
         allow_rowcount_drop=record.allow_rowcount_drop,
         use_cache=False,
         prune=record.prune is not None,

@@ -15,7 +15,7 @@ import hashlib
 import json
 import os
 from contextlib import suppress
-from dataclasses import asdict, dataclass, field, replace
+from dataclasses import asdict, dataclass, replace
 from importlib.metadata import version
 from pathlib import Path
 from typing import Any, Self
@@ -25,9 +25,10 @@ from pydantic import AwareDatetime, BaseModel, SecretStr, TypeAdapter
 from consumers.writer.branches import has_unrecorded_endings
 from ledger.app.branches import explaining_unknown_branch
 from ledger.app.context import Context
-from ledger.app.destinations import get_schema_cache, has_unrecorded_policy, open_infrahub_connector
+from ledger.app.destinations import get_schema_cache, open_infrahub_connector
 from ledger.app.inputs import ResolvedSource
-from ledger.app.passes import get_sync_target
+from ledger.app.policy import has_unrecorded_policy
+from ledger.app.runs import get_run
 from ledger.core.errors import ApplyLedgerError
 from ledger.events.commit import Policy
 from ledger.infrahub.branches import Branch
@@ -92,13 +93,43 @@ class _SavedPass(BaseModel):
         write_durably(path, self.model_dump_json().encode())
 
 
-@dataclass
+@dataclass(frozen=True, slots=True)
+class PendingShortcut:
+    """The revisions that a pass has read before it plans. It saves them if it has nothing to commit.
+
+    Attributes:
+        watch: Give this to the planner's reader, which adds the revision of every kind that it reads.
+    """
+
+    path: Path
+    revisions: _Revisions
+    postponed: list[int]
+    watch: Watch
+
+    def save(self, plan: Plan) -> None:
+        """Let later passes repeat a plan that had nothing to commit."""
+        if self.watch.revision is None:  # A change of the destination could go unnoticed.
+            return
+        if plan.claims_count is None or plan.full_read_due_at is None:  # It was made without ownership, or the cache.
+            return
+        if plan.backlog.approved_run and plan.backlog.proposal is None:  # The next pass has to propose that run.
+            return
+        saved = _SavedPass(
+            revisions=self.revisions,
+            destination=self.watch.revision,
+            postponed=self.postponed,
+            full_read_due_at=plan.full_read_due_at,
+            plan=plan,
+        )
+        saved.write(self.path)
+
+
+@dataclass(frozen=True, slots=True)
 class Shortcut:
-    """The shortcut of one pass. Call :meth:`check`. If the pass then plans and commits nothing, call :meth:`save`.
+    """Decides whether one pass has to plan.
 
     Attributes:
         may_release: Whether a person can release held changes. They must then be shown a new plan of them.
-        watch: Give this to the planner's reader, so that the destination's revision covers every kind that it reads.
     """
 
     context: Context
@@ -107,12 +138,12 @@ class Shortcut:
     policy: Policy
     retry_policy: RetryPolicy
     may_release: bool
-    watch: Watch | None = field(default=None, init=False)
-    _revisions: _Revisions | None = field(default=None, init=False)
-    _postponed: list[int] = field(default_factory=list, init=False)
 
-    async def check(self) -> Plan | None:
-        """Return the last plan if a new one would be the same. Otherwise report why not, and return None.
+    async def check(self) -> Plan | PendingShortcut | None:
+        """Return the last plan if a new one would be the same.
+
+        Otherwise report why not, and return what the pass may save after planning. That is None if its inputs have no
+        revisions.
 
         Raises:
             ApplyLedgerError: The destination cannot be read.
@@ -131,41 +162,19 @@ class Shortcut:
                 return await self._compare(reader, source_revision)
         return None
 
-    def save(self, plan: Plan) -> None:
-        """Let later passes repeat a plan that was made after :meth:`check`, and had nothing to commit."""
-        if self._revisions is None or self.watch is None or self.watch.revision is None:
-            return
-        if plan.claims_count is None or plan.full_read_due_at is None:  # It was made without ownership, or the cache.
-            return
-        if plan.backlog.approved_run and plan.backlog.proposal is None:  # The next pass has to propose that run.
-            return
-        saved = _SavedPass(
-            revisions=self._revisions,
-            destination=self.watch.revision,
-            postponed=self._postponed,
-            full_read_due_at=plan.full_read_due_at,
-            plan=plan,
-        )
-        saved.write(self._path)
-
-    @property
-    def _path(self) -> Path:
-        return self.context.settings.cache_dir / self.source.name / SHORTCUT_FILE
-
-    async def _compare(self, reader: InfrahubReader, source_revision: str) -> Plan | None:
+    async def _compare(self, reader: InfrahubReader, source_revision: str) -> Plan | PendingShortcut:
+        path = self.context.settings.cache_dir / self.source.name / SHORTCUT_FILE
         watch = await reader.start_watch()
         revisions = await self._read_revisions(source_revision, watch.branch)
-        saved = _SavedPass.load(self._path)
+        saved = _SavedPass.load(path)
         if saved is not None:
             reason = await self._find_change(saved, revisions, reader, watch)
             if reason is None:
                 if revisions.heads != saved.revisions.heads:  # The next pass need not look at the same events again.
-                    saved.model_copy(update={"revisions": revisions}).write(self._path)
+                    saved.model_copy(update={"revisions": revisions}).write(path)
                 return saved.plan
             self.context.reporter.info(f"Planning, because {reason}.")
-        self._postponed = await self._list_postponed()
-        self.watch, self._revisions = watch, revisions
-        return None
+        return PendingShortcut(path, revisions, await self._list_postponed(), watch)
 
     async def _read_revisions(self, source_revision: str, branch: Branch) -> _Revisions:
         ledger = await self.context.get_ledger()
@@ -204,7 +213,7 @@ class Shortcut:
             return "the configuration or the options have changed"
         if revisions.source != saved.revisions.source:
             return "the source has changed"
-        if await self._has_ledger_changed(saved, revisions):
+        if await self._has_ledger_changed(saved, revisions) or await self._has_request_ended(saved.plan):
             return "the ledger has changed"
         ledger = await self.context.get_ledger()
         if await has_unrecorded_endings(ledger, reader.branches):  # Planning records them.
@@ -212,11 +221,11 @@ class Shortcut:
         # A write that is left out is always a problem, so a plan without problems saves these queries.
         if saved.plan.findings and saved.postponed != await self._list_postponed():
             return "a retry is due"
-        if self.may_release and any(part.holds for part in saved.plan.parts):
+        if self.may_release and saved.plan.held_part is not None:
             return "changes are held"
         if not any(part.run_dir.is_dir() for part in saved.plan.parts):
             return "the last plan has been removed"
-        await reader.watch_kinds(saved.destination.kinds)
+        await reader.watch_kinds(saved.destination.kinds)  # This adds them to ``watch.revision``.
         if watch.revision != saved.destination:
             return "the destination has changed"
         return None
@@ -235,6 +244,13 @@ class Shortcut:
                 return True
         return await has_unrecorded_policy(self.context, self.source.destination)
 
+    async def _has_request_ended(self, plan: Plan) -> bool:
+        """Return whether the run that has a plan's held changes no longer waits for a decision."""
+        if plan.held_part is None or plan.held_part.duplicate_of is None:
+            return False
+        run = await get_run(self.context, plan.held_part.duplicate_of)
+        return run.state != "waiting" or run.is_pending
+
     async def _list_postponed(self) -> list[int]:
         ledger = await self.context.get_ledger()
         row = await ledger.get_binding(self.source.destination.binding)
@@ -242,7 +258,7 @@ class Shortcut:
             return []
         await ledger.wait_for_ownership(row.id)  # Then the tables have every run that the planner will see.
         failed = await ledger.list_failed_writes(row.id, self.source.name)
-        unstable = await ledger.list_unstable_writes(row.id, get_sync_target(self.source))
+        unstable = await ledger.list_unstable_writes(row.id, self.source.sync_target)
         attempts = [write.attempts for write in failed] + [write.attempts for write in unstable]
         now = self.context.clock()
         return sorted(item.position for item in attempts if self.retry_policy.leaves_out(item, now))

@@ -94,6 +94,7 @@ async def commit_plan(
         )
         span.set_attribute("apply_ledger.run_id", commit.run_id)
         commit = commit.model_copy(update={"traceparent": span.traceparent or context.traceparent})
+        await _upload(context, commit)
         return await _send_commit(context, commit, destination)
 
 
@@ -290,6 +291,15 @@ def _check_branch_variable(context: Context, planned: DestinationBinding, policy
     context.reporter.warning(f"{conflict} The plan's branch takes precedence.")
 
 
+async def _upload(context: Context, commit: PlanCommit) -> None:
+    """Copy the plan to the artifact store, if one is configured."""
+    store = context.settings.artifact_root
+    if isinstance(store, Path):
+        return
+    if await asyncio.to_thread(store_run, store, context.settings.cache_dir, commit):
+        context.reporter.info(f"Run {commit.run_id} is stored at {store}/{commit.artifact}")
+
+
 async def _send_commit(context: Context, commit: PlanCommit, destination: DestinationSettings) -> Receipt:
     """Publish a new commit if Kafka is configured. Submit any other directly to the inbox."""
     # Kafka cannot vouch for an actor, so an authenticated commit bypasses it.
@@ -303,25 +313,16 @@ async def _send_commit(context: Context, commit: PlanCommit, destination: Destin
     if row is not None:
         earlier = await ledger.get_run_commit(row.id, commit.run_id)
         if earlier is not None:  # Only the inbox can say at once what a repeat does.
-            await _upload(context, commit)
-            stored = await _repeat_commit(context, row, commit, earlier)
+            stored = await _repeat_or_resume(context, row, commit, earlier)
             return await build_receipt(ledger, row, commit.run_id, stored)
     if use_kafka:
         return await _publish(context, commit, row)
-    return await _submit(context, commit, row)
-
-
-async def _submit(context: Context, commit: PlanCommit, row: BindingRow | None) -> Receipt:
-    """Add a new commit to the inbox. ``row`` is None if the ledger does not know its binding yet."""
-    await _upload(context, commit)
-    ledger = await context.get_ledger()
-    if row is None:
-        row = await _register_binding(ledger, commit.binding)
+    row = row or await _register_binding(ledger, commit.binding)
     stored = await ledger.submit_commit(row.id, commit)
     return await build_receipt(ledger, row, commit.run_id, stored)
 
 
-async def _repeat_commit(
+async def _repeat_or_resume(
     context: Context, row: BindingRow, commit: PlanCommit, earlier: PlanCommit
 ) -> inbox.StoredCommand:
     """Submit a commit again. This has no effect, unless it now allows the deletes for which the run was refused."""
@@ -345,7 +346,6 @@ async def _repeat_commit(
 async def _publish(context: Context, commit: PlanCommit, row: BindingRow | None) -> Receipt:
     from producers.publish import publish_commit  # The Kafka client is slow to import.
 
-    await _upload(context, commit)
     location = await publish_commit(context.settings.kafka, commit)
     return Receipt(
         run_id=commit.run_id,
@@ -360,15 +360,6 @@ async def _publish(context: Context, commit: PlanCommit, row: BindingRow | None)
         message_body=commit.canonical_bytes(),
         served=None,
     )
-
-
-async def _upload(context: Context, commit: PlanCommit) -> None:
-    """Copy the plan to the artifact store, if one is configured."""
-    store = context.settings.artifact_root
-    if isinstance(store, Path):
-        return
-    if await asyncio.to_thread(store_run, store, context.settings.cache_dir, commit):
-        context.reporter.info(f"Run {commit.run_id} is stored at {store}/{commit.artifact}")
 
 
 async def _register_binding(ledger: Ledger, binding: DestinationBinding) -> BindingRow:

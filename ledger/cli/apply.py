@@ -330,10 +330,11 @@ def _print_rejection(approval: Approval) -> None:
     changes = format_count(len(targets), "change") if targets else "all changes"
     stderr.print(f"Rejected {changes} of run {approval.run_id}.")
     causes = {hold.cause for hold in approval.request.holds}
-    # Rejecting such renames is not a refusal of a change: it says that the rows are not the same objects.
-    if "reassigned_ids" in causes:
+    has_doubted_renames = "reassigned_ids" in causes
+    has_other_changes = causes != {"reassigned_ids"}
+    if has_doubted_renames:  # Rejecting them refuses no change: it says that the rows are not the same objects.
         stderr.print(f"The next pass of {approval.request.source} matches the rows of rejected renames by key.")
-    if causes != {"reassigned_ids"}:
+    if has_other_changes:
         stderr.print(f"Later passes of {approval.request.source} skip what is rejected, until `approve` lifts that.")
     if approval.remainder:
         stderr.print(f"The changes that do not depend on it are waiting as run {approval.remainder}.")

@@ -8,8 +8,9 @@ from typing import Annotated
 
 import typer
 
+from ledger.app.conflicts import ConflictView, find_conflicts
 from ledger.app.destinations import Target
-from ledger.app.drift import ConflictView, DriftView, check_drift, find_conflicts
+from ledger.app.drift import DriftView, check_drift
 from ledger.app.ownership import Transfer, transfer_ownership
 from ledger.cli.invocation import call_app
 from ledger.cli.options import (

@@ -202,8 +202,7 @@ def plan(
 
     source = selection.to_source()
     saved = _save_plan(context, lambda app: create_plan(app, source, flags.to_options()), output, detail=detail)
-    has_changes = any(part.has_changes for part in saved.parts)
-    return ExitCode.CHANGES_PRESENT if detailed_exitcode and has_changes else ExitCode.DONE
+    return _get_detailed_exit_code(saved) if detailed_exitcode else ExitCode.DONE
 
 
 @with_option_groups
@@ -215,10 +214,14 @@ def revert(
     output: OutputOption = OutputFormat.TABLE,
 ) -> int:
     """Save the plan that undoes a run, except for what has changed since. The destination is only read."""
-    from ledger.app.planning import plan_revert
+    from ledger.app.revert import plan_revert
 
     saved = _save_plan(context, lambda app: plan_revert(app, run, target), output)
-    return ExitCode.CHANGES_PRESENT if detailed_exitcode and saved.has_changes else ExitCode.DONE
+    return _get_detailed_exit_code(saved) if detailed_exitcode else ExitCode.DONE
+
+
+def _get_detailed_exit_code(saved: Plan) -> ExitCode:
+    return ExitCode.CHANGES_PRESENT if any(part.has_changes for part in saved.parts) else ExitCode.DONE
 
 
 def _save_plan(

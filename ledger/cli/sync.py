@@ -119,11 +119,14 @@ class _Dialogue:
             listed = counts["create"] + counts["update"] <= MAX_LISTED
             print_summary(review, get_stdout_console() if is_table else stderr, detail=self._detail, listed=listed)
         if not self._previewed:
-            stderr.print(f"Using {describe_ledger(self._settings)}", style="dim")
-            # From here on, signals act as they do for `apply`.
-            asyncio.get_running_loop().add_signal_handler(signal.SIGINT, self.stop.set)
-            asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, self.detach.set)
+            self._prepare_first_commit()
         self._previewed.add(review.run)
+
+    def _prepare_first_commit(self) -> None:
+        """Name the ledger, and let signals act as they do for `apply`. Until now, they have simply ended planning."""
+        stderr.print(f"Using {describe_ledger(self._settings)}", style="dim")
+        asyncio.get_running_loop().add_signal_handler(signal.SIGINT, self.stop.set)
+        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, self.detach.set)
 
     def confirm(self, review: Review) -> bool:
         """Ask whether to apply the safe changes."""
@@ -132,7 +135,10 @@ class _Dialogue:
 
     def release(self, review: Review) -> bool:
         """Ask whether to apply the held changes."""
-        return ask(f"Apply these held changes to {review.plan.manifest.destination_binding}?")
+        manifest = review.plan.manifest
+        bypasses_proposal = any(hold.cause == "branch_agnostic" for hold in manifest.holds or ())
+        verb = "Propose" if self._propose and not bypasses_proposal else "Apply"
+        return ask(f"{verb} these held changes to {manifest.destination_binding}?")
 
     def print_result(self, result: SyncResult) -> None:
         """Print the runs of a pass, its problems and what to do next."""

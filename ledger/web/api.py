@@ -16,8 +16,9 @@ from pydantic import BaseModel, Field
 
 from ledger.app import bindings, decisions, schedules, submit
 from ledger.app.bindings import BindingView
+from ledger.app.conflicts import ConflictView, list_conflicts
 from ledger.app.destinations import Target
-from ledger.app.drift import ConflictView, DriftView, WriteView, list_conflicts, list_not_converging
+from ledger.app.drift import DriftView, WriteView, list_not_converging
 from ledger.app.reviews import PlanReview, ReviewFilter
 from ledger.app.submit import Receipt
 from ledger.app.tokens import Permission
@@ -325,7 +326,7 @@ async def get_not_converging(
 async def get_drift(service: Service, binding_id: BindingId, query: Annotated[DriftQuery, Query()]) -> list[DriftView]:
     """Compare every written object with the destination, which the server's settings must declare."""
     row = await service.get_binding_row(binding_id)
-    return await service.drift.check(service.ledger, row, query.kind)
+    return await service.check_drift(row, query.kind)
 
 
 def _parse_identity(text: str) -> dict[str, Any]:

@@ -20,7 +20,6 @@ from starlette.responses import Response
 from starlette.staticfiles import StaticFiles
 
 from ledger.app.context import Context
-from ledger.app.drift import DriftChecker
 from ledger.app.reviews import Reviews
 from ledger.app.settings import ApiSettings, Settings
 from ledger.app.tokens import TokenVerifier, redact_tokens
@@ -85,7 +84,6 @@ async def open_app(
             ledger=ledger,
             projector=writer,
             reviews=Reviews(ledger, settings),
-            drift=DriftChecker(settings),
             commands=commands,
         )
         yield app

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Annotated
 
 import structlog
 from fastapi import Depends, Request
 
 from ledger.app.context import Context
-from ledger.app.drift import DriftChecker
+from ledger.app.destinations import read_destination
+from ledger.app.drift import DriftView, find_drift
 from ledger.app.reviews import Reviews
 from ledger.app.schedules import list_syncs
 from ledger.app.settings import Settings
@@ -41,8 +43,8 @@ class WebService:
     ledger: Ledger
     projector: Ledger
     reviews: Reviews
-    drift: DriftChecker
     commands: Context | None
+    _drift_lock: asyncio.Lock = field(default_factory=asyncio.Lock, init=False)
 
     async def get_binding_row(self, binding_id: int) -> BindingRow:
         """Return a binding, or raise ``NotFoundError``."""
@@ -52,6 +54,12 @@ class WebService:
                 f"Binding {binding_id} does not exist.", next_action="list the bindings with GET /api/v1/bindings"
             )
         return row
+
+    async def check_drift(self, row: BindingRow, kind: str | None) -> list[DriftView]:
+        """Return the drift of a binding. Checks take turns, so that requests do not multiply the load on Infrahub."""
+        destination = self.settings.get_destination(row.binding)
+        async with self._drift_lock, read_destination(self.settings, destination) as reader:
+            return await find_drift(self.ledger, row, reader, kind)
 
     async def get_run(
         self, binding_id: int, run_id: str, *, messages: bool = False, with_operation_ids: bool = False

@@ -82,6 +82,11 @@ class Plan(BaseModel):
         return [self] if self.held is None else [self, self.held]
 
     @property
+    def held_part(self) -> Plan | None:
+        """The plan with the changes that wait for a person: this one, ``held``, or None if nothing is held."""
+        return self if self.holds else self.held
+
+    @property
     def has_changes(self) -> bool:
         """Whether the plan creates, updates or deletes anything."""
         return bool(self.counts.get("create") or self.counts.get("update") or self.deletes_count)

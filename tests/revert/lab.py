@@ -6,7 +6,7 @@ import json
 from pathlib import Path
 from typing import Any
 
-from ledger.app.planning import save_revert_plan
+from ledger.app.revert import RevertedRun, save_revert_plan
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.plan import read_saved_plan
@@ -38,8 +38,10 @@ class RevertLab(DocumentLab):
     async def plan_revert(self, run: Plan | Path) -> Plan:
         run_id = run.name if isinstance(run, Path) else run.run_id
         async with self.pipeline.open_reader() as reader, self.pipeline.open_ledger() as ledger:
+            row = await ledger.get_binding_by_id(self.pipeline.binding_id)
+            assert row is not None
             return await save_revert_plan(
-                ledger, self.pipeline.binding_id, run_id, PlanRequest(reader, self.pipeline.root)
+                ledger, RevertedRun(run_id, row, row), PlanRequest(reader, self.pipeline.root)
             )
 
     async def revert(self, run: Plan | Path) -> Plan:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from ledger.app.planning import save_revert_plan
+from ledger.app.revert import RevertedRun, save_revert_plan
 from producers.planner.request import PlanRequest
 from tests.revert.lab import RevertLab
 from tests.support.harness.lab import SCHEMA, Inventory, is_settled
@@ -38,8 +38,9 @@ async def test_links_deletes_and_owners_are_restored(tmp_path: Path) -> None:
         assert is_settled(await main.plan("a", changed))
 
         async with main.pipeline.open_reader() as reader, main.pipeline.open_ledger() as ledger:
-            log = await ledger.get_binding(branch.pipeline.binding)
+            rows = {row.binding: row for row in await ledger.list_bindings()}
+            reverted = RevertedRun(run.run_id, rows[branch.pipeline.binding], rows[main.pipeline.binding])
             request = PlanRequest(reader, main.pipeline.root)
-            revert = await save_revert_plan(ledger, main.pipeline.binding_id, run.run_id, request, log=log)
+            revert = await save_revert_plan(ledger, reverted, request)
         await main.execute(revert)
         assert await main.dump() == before

@@ -7,7 +7,8 @@ from pathlib import Path
 from typing import Any
 
 from ledger.app import Application
-from ledger.app.schedules import declare_sync, list_syncs, run_pass
+from ledger.app.scheduler import run_pass
+from ledger.app.schedules import declare_sync, list_syncs
 from ledger.store.syncs import SyncStatus
 from tests.support.harness.cli import CommandLine
 

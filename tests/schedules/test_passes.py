@@ -12,16 +12,17 @@ from typing import Any
 import pytest
 from pydantic import SecretStr
 
-from ledger.app import Application, ApplyLedgerError, Policy, WaitOptions
+from ledger.app import Application, ApplyLedgerError, PlanOptions, Policy, WaitOptions
+from ledger.app.retention import remove_expired_runs
 from ledger.app.reviews import Reviews
+from ledger.app.scheduler import Scheduler, run_pass
 from ledger.app.schedules import (
-    Scheduler,
     declare_sync,
     forget_sync,
+    get_sync,
     list_syncs,
     pause_sync,
     record_sync_error,
-    run_pass,
     trigger_sync,
     unpause_sync,
 )
@@ -111,6 +112,17 @@ async def test_changed_source_holds_only_deletes_and_no_command_gets_around_the_
     assert "as an approver" in site.cli.expect(7, *SYNC, "--prune", "--allow-rowcount-drop")
     site.cli.expect(3, "approve", str(status.waiting_run), "--reason", "mine")
     assert len(site.read()) == 3
+
+
+@pytest.mark.slow
+async def test_interrupted_pass_requests_no_decision(site: Installation) -> None:
+    await site.app.sync("config.yml")
+    site.write("a")  # The deletes are held as a mass delete.
+    wait = WaitOptions(stop=asyncio.Event())
+    assert wait.stop is not None
+    wait.stop.set()
+    result = await site.app.sync("config.yml", PlanOptions(prune=True), wait=wait)
+    assert (result.outcome, result.plan.deletes_count, len(await site.app.list_runs())) == ("declined", 2, 1)
 
 
 async def test_child_process_never_becomes_the_writer(site: Installation) -> None:
@@ -236,8 +248,8 @@ async def test_pass_that_commits_after_revert_is_stale(site: Installation, monke
 async def test_renamed_sync_stays_paused(site: Installation) -> None:
     await site.sync()
     await pause_sync(site.app, NAME, reason="bad data")
-    renamed = await declare_sync(site.app, site.app.settings.sync[0].model_copy(update={"name": "renamed"}))
-    assert renamed.pause_reason == "bad data"
+    await declare_sync(site.app, site.app.settings.sync[0].model_copy(update={"name": "renamed"}))
+    assert (await get_sync(site.app, "renamed")).pause_reason == "bad data"
     await forget_sync(site.app, "renamed")
     assert [status.last_check is not None for status in await list_syncs(site.app)] == [True]
 
@@ -340,6 +352,17 @@ async def test_retention_keeps_what_can_be_applied(site: Installation) -> None:
     await site.sync()
     assert {path.name for path in old if path.exists()} == {failed.run_id, waiting.last_run, saved.run_id}
     assert (await site.app.revert(str(applied.last_run))).deletes_count == 3
+
+
+async def test_retention_goes_on_after_a_folder_that_it_cannot_read(site: Installation) -> None:
+    root = site.app.settings.cache_dir
+    broken, abandoned = (root / source / "20200101T0000-00000000" for source in ("broken", "tags"))
+    broken.parent.mkdir(parents=True)
+    broken.symlink_to(broken)
+    abandoned.mkdir(parents=True)
+    os.utime(abandoned, (0, 0))
+    await remove_expired_runs(site.app)
+    assert not abandoned.exists()
 
 
 def test_syncs_command_lists_and_controls_a_schedule(site: Installation) -> None:

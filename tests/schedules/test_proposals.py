@@ -6,23 +6,21 @@ import asyncio
 import json
 from collections.abc import Iterator
 from pathlib import Path
-from unittest.mock import AsyncMock
 
 import pytest
 
 from ledger.app import PlanOptions, Policy
-from ledger.app.inputs import resolve_source
 from ledger.app.notifications import Notifier
 from ledger.app.runs import WaitOptions
 from ledger.app.schedules import list_syncs
 from ledger.app.settings import NotificationSettings
-from ledger.app.sync import Pass, SyncResult
+from ledger.app.sync import SyncResult
 from ledger.core.errors import ConfigurationError
 from ledger.core.exit_codes import ExitCode
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from scripts.servers.sandbox.store.proposed_changes import ProposedChange
 from tests.schedules.installation import Installation
-from tests.support.harness.cli import CONFIGURATION, SYNC, TOKEN, CommandLine, make_tags, reviewed
+from tests.support.harness.cli import CONFIGURATION, SYNC, TOKEN, CommandLine, make_tags, reviewed, run_main
 from tests.support.plans.sandbox_schema import attribute, kind, relationship
 from tests.support.servers.sandbox import RunningSandbox
 from tests.support.servers.webhook import Webhook
@@ -295,17 +293,23 @@ async def test_approved_run_replaces_an_outdated_proposal_although_other_changes
 async def test_shortcut_does_not_hide_an_approved_run_that_is_due(site: Installation) -> None:
     approved = await defer_deletes(site)
     merge(site)
-    app, source = site.app, resolve_source(site.app.settings, "config.yml")
-    options, policy = PlanOptions(prune=True), Policy(deliver="proposed_change")
-    is_active = AsyncMock(return_value=False)  # As for a schedule that is paused during its pass.
+    app, options, policy = site.app, PlanOptions(prune=True), Policy(deliver="proposed_change")
+    stop = asyncio.Event()
+    stop.set()  # These passes may not commit, like those of a schedule that is paused meanwhile.
     for _ in range(2):  # The first pass records the merge, which alone keeps the next from the shortcut.
-        await Pass(
-            app, source, options, committer=app, reason="", policy=policy, wait=WaitOptions(), may_commit=is_active
-        ).run()
+        await app.sync("config.yml", options, policy=policy, wait=WaitOptions(stop=stop))
 
     result = await app.sync("config.yml", options, policy=policy)
     assert result.run is not None
     assert (result.run.run_id, result.run.state) == (approved, "proposed")
+
+
+async def test_second_question_says_that_held_changes_will_be_proposed(site: Installation) -> None:
+    await sync(site, "abc")
+    write(site, "a")
+    arguments = (*SYNC[:-1], "--prune", "--propose")
+    result = run_main(arguments, cwd=site.cli.folder, env=site.cli.environment, stdin="n", terminal=True)
+    assert "Propose these held changes" in result.stderr
 
 
 async def test_pass_plans_again_if_the_approved_run_cannot_be_proposed(site: Installation) -> None:

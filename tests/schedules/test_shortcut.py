@@ -166,14 +166,14 @@ async def test_change_of_either_side_is_applied(site: Installation) -> None:
 @pytest.mark.slow
 async def test_change_during_planning_is_found_by_the_next_pass(site: Installation) -> None:
     await site.sync()
-    original = shortcut.Shortcut.save
+    original = shortcut.PendingShortcut.save
 
-    def edit_and_save(self: shortcut.Shortcut, plan: Any) -> None:
+    def edit_and_save(self: shortcut.PendingShortcut, plan: Any) -> None:
         site.edit("a", "by hand")
         original(self, plan)
 
     with pytest.MonkeyPatch.context() as patched:
-        patched.setattr(shortcut.Shortcut, "save", edit_and_save)
+        patched.setattr(shortcut.PendingShortcut, "save", edit_and_save)
         await site.sync()
     await site.sync()
     assert site.read()["a"] == "old"

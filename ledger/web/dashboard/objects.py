@@ -8,7 +8,8 @@ from fastapi import APIRouter, Query, Request
 from pydantic import Field
 from starlette.responses import Response
 
-from ledger.app.drift import list_conflicts, list_not_converging
+from ledger.app.conflicts import list_conflicts
+from ledger.app.drift import list_not_converging
 from ledger.audit.history import get_blame, get_history
 from ledger.audit.lookup import get_node, search_nodes
 from ledger.audit.state import parse_bound, resolve_upper_bound

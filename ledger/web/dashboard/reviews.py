@@ -9,7 +9,7 @@ from fastapi import APIRouter, Form, Query, Request
 from pydantic import BaseModel, SecretStr
 from starlette.responses import RedirectResponse, Response
 
-from ledger.app import planning as revert
+from ledger.app import revert
 from ledger.app.decisions import approve_plan, reject_plan
 from ledger.app.destinations import Target
 from ledger.app.reviews import ReviewFilter

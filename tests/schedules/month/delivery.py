@@ -15,7 +15,8 @@ from consumers.writer.writer import BindingWriter
 from ledger.app import Application, apply, planning
 from ledger.app.inputs import ResolvedSource
 from ledger.app.planning import plan_source
-from ledger.app.schedules import get_sync, run_pass
+from ledger.app.scheduler import PassEnd, run_pass
+from ledger.app.schedules import get_sync
 from ledger.approvals import HeldChange
 from ledger.plan.coverage import CoverageLine
 from ledger.store.syncs import SyncStatus
@@ -106,7 +107,7 @@ class ScheduledDelivery:
         is_complete = False
         while not is_complete:
             async with self._restarting_after_crash():
-                assert await run_pass(self._app, entry), "The pass found its source busy."
+                assert await run_pass(self._app, entry) is PassEnd.FINISHED, "The pass found its source busy."
                 is_complete = True
         status = await get_sync(self._app, source)
         return PassReport(status, self._coverage.get(source, []), await self._list_proposed(status))

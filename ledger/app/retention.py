@@ -1,11 +1,13 @@
-"""The status of a sync's last pass, and the removal of run directories and branches that are no longer needed.
+"""Removing the run directories and proposal branches that are no longer needed.
 
-The status is kept outside the log, so that an idle pass appends no event.
+A schedule can make a plan every minute, so the directories of plans that were never committed go at once. Those of
+finished runs, and the branches of finished proposals, stay for ``retention_days``.
 """
 
 from __future__ import annotations
 
 import asyncio
+import os
 import shutil
 import time
 from collections.abc import Mapping
@@ -17,12 +19,9 @@ from consumers.writer.proposals import list_expired_proposals, remove_expired_br
 from consumers.writer.settings import WriterHooks
 from ledger.app.apply import create_writer
 from ledger.app.context import Context
-from ledger.app.inputs import ResolvedSource
 from ledger.app.settings import DestinationSettings
-from ledger.core.errors import ApplyLedgerError, format_sentence
 from ledger.plan.files import MANIFEST_FILE
 from ledger.store.errors import StoreError
-from ledger.store.syncs import OpenProblem, SyncTarget
 from producers.errors import RunDirectoryError
 from producers.planner.result import Plan
 from producers.run_directory import RUN_FILE, read_run_record, write_run_record
@@ -32,50 +31,8 @@ _RUN_PATTERN = f"{'[0-9]' * 8}T{'[0-9]' * 4}-*"
 """The glob pattern of a run id, such as ``20260101T1200-1a2b3c4d``."""
 
 
-def get_sync_target(source: ResolvedSource) -> SyncTarget:
-    """Return the key under which the ledger keeps a source's status."""
-    binding = source.destination.binding
-    return SyncTarget(source.name, binding.url, binding.branch)
-
-
-async def record_commit(context: Context, target: SyncTarget, plan: Plan) -> None:
-    """Record that a pass has committed a plan, whose run now determines the state of the sync."""
-    with suppress(StoreError):  # The pass does not depend on its status, and the login may be read-only.
-        ledger = await context.get_ledger()
-        await ledger.record_pass(target, warnings=plan.warnings)
-
-
-async def record_pass(
-    context: Context, target: SyncTarget, plan: Plan, *, succeeded: bool, has_planned: bool = True
-) -> None:
-    """Record a complete pass by its last plan. Unless it ``succeeded``, the source's last run determines its state."""
-    with suppress(StoreError):
-        ledger = await context.get_ledger()
-        since = {problem.key: problem.since for problem in await ledger.list_open_problems(target)}
-        now = context.clock()
-        problems = [OpenProblem(**dict(problem), since=since.get(problem.key, now)) for problem in plan.findings]
-        await ledger.record_pass(target, succeeded=succeeded, problems=problems, warnings=plan.warnings)
-        if has_planned:  # Otherwise there is no new run directory, and there can be many old ones.
-            await remove_old_runs(context, target.source)
-
-
-async def record_failure(context: Context, target: SyncTarget, message: str) -> None:
-    """Record that a pass failed."""
-    with suppress(StoreError):
-        ledger = await context.get_ledger()
-        await ledger.record_pass(target, error=message)
-        await remove_old_runs(context, target.source)
-
-
-def describe_error(error: ApplyLedgerError) -> str:
-    """Return an error with its first finding and the next step, on one line."""
-    first = error.findings[0]
-    sentences = dict.fromkeys([error.message, first.message, format_sentence(first.next_action)])
-    return " ".join(sentences)
-
-
 def mark_disposable(plan: Plan) -> None:
-    """Let a later pass remove a plan's directory, unless the plan has been committed."""
+    """Let a later pass remove a plan's directory, unless somebody commits the plan first."""
     write_run_record(plan.run_dir, read_run_record(plan.run_dir).model_copy(update={"disposable": True}))
 
 
@@ -85,12 +42,28 @@ async def remove_old_runs(context: Context, source: str) -> None:
     A saved plan that nobody has committed is kept, and so is a run that is waiting, queued or resumable.
     """
     try:
-        ages = await asyncio.to_thread(list_run_ages, context.settings.cache_dir / source)
+        ages = await asyncio.to_thread(_list_run_ages, context.settings.cache_dir / source)
         ledger = await context.get_ledger()
         is_final = await ledger.find_final_runs([path.name for path in ages])
         await asyncio.to_thread(_remove_runs, ages, is_final, context.settings.retention_days)
+    except StoreError:
+        return  # Only the ledger knows which runs are still needed. The next pass tries again.
     except OSError as exc:
         context.reporter.warning(f"Old runs of {source} could not be removed: {exc}")
+
+
+async def remove_expired_runs(context: Context) -> None:
+    """Remove the expired runs of all sources, including those that only use ``plan`` and ``apply``."""
+    settings = context.settings
+    try:
+        sources = await asyncio.to_thread(os.listdir, settings.cache_dir)
+    except OSError:  # A worker that reads plans from a bucket may have no such folder.
+        return
+    for source in sorted(sources):
+        with suppress(OSError):  # The folder may be another user's.
+            ages = await asyncio.to_thread(_list_run_ages, settings.cache_dir / source)
+            if any(age > settings.retention_days for age in ages.values()):
+                await remove_old_runs(context, source)
 
 
 async def remove_old_branches(context: Context, destination: DestinationSettings) -> None:
@@ -110,7 +83,7 @@ async def remove_old_branches(context: Context, destination: DestinationSettings
             await session.update_projections()
 
 
-def list_run_ages(sync_directory: Path) -> dict[Path, float]:
+def _list_run_ages(sync_directory: Path) -> dict[Path, float]:
     """Return the days since each run directory of a source was last changed."""
     ages, now = {}, time.time()
     for path in sync_directory.glob(_RUN_PATTERN):
