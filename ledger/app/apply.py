@@ -1,4 +1,7 @@
-"""Waiting for a committed run: as its writer if the destination has none, otherwise by following the ledger."""
+"""Applying a committed run: creating this process's writer, waiting for the run, and noting its result in ``run.json``.
+
+The process writes the run itself if the destination has no other writer. Otherwise it follows the run in the ledger.
+"""
 
 from __future__ import annotations
 
@@ -15,6 +18,7 @@ from ledger.app.context import Context, ProgressCallback, Reporter
 from ledger.app.destinations import build_infrahub_settings, get_schema_cache
 from ledger.app.lookup import read_manifest
 from ledger.app.settings import DestinationSettings
+from ledger.core.binding import DestinationBinding
 from ledger.core.text import shorten_text
 from ledger.infrahub.destination import InfrahubOpener
 from ledger.projections.run import Run, RunSummary
@@ -40,7 +44,7 @@ class RunWaiter:
     _finished_operations: set[str] = field(default_factory=set)
 
     async def is_pending(self) -> bool:
-        """Return whether a commit or resume command for the run is open."""
+        """Return whether a command that would start or continue the run is open."""
         commands = await self.ledger.list_open_commands(self.binding_id)
         return any(command.run_id == self.run_id and command.kind != "stop" for command in commands)
 
@@ -109,24 +113,38 @@ class RunWaiter:
             self.report_progress("following", len(self._finished_operations), None)
 
 
+@dataclass
+class _PauseAnnouncer:
+    """Tells the user why a writer pauses: once for each merge, and once for each settle period."""
+
+    reporter: Reporter
+    binding: DestinationBinding
+    _is_merging: bool = False
+    _settled_at: float = 0.0
+
+    def observe(self, progress: WriterProgress) -> None:
+        if progress.phase == "settling":
+            self._announce_settling(progress.seconds)
+            return
+        if progress.phase == "merging" and not self._is_merging:
+            self.reporter.info("Infrahub is merging a branch and blocks writes. The run continues afterwards.")
+        self._is_merging = progress.phase == "merging"
+
+    def _announce_settling(self, seconds: float) -> None:
+        settled_at = time.monotonic() + seconds
+        if settled_at > self._settled_at + 1:  # Reports of one period give slightly different ends.
+            self._settled_at = settled_at
+            self.reporter.info(f"Waiting {seconds:.0f} s for an earlier request to {self.binding} to settle.")
+
+
 def create_writer(context: Context, dsn: str, destination: DestinationSettings, hooks: WriterHooks) -> BindingWriter:
-    """Return a writer for a declared destination. It announces each settle period once, through the reporter."""
+    """Return a writer for a declared destination. It announces its pauses through the reporter."""
     settings, binding = context.settings, destination.binding
-    announced_until = 0.0
-    is_merge_announced = False
+    announcer = _PauseAnnouncer(context.reporter, binding)
 
     def report(progress: WriterProgress) -> None:
-        nonlocal announced_until, is_merge_announced
         hooks.on_progress(progress)
-        if progress.phase == "merging" and not is_merge_announced:
-            context.reporter.info("Infrahub is merging a branch and blocks writes. The run continues afterwards.")
-        if progress.phase != "settling":
-            is_merge_announced = progress.phase == "merging"
-        settled_at = time.monotonic() + progress.seconds
-        is_new_period = settled_at > announced_until + 1  # Reports of one period give slightly different ends.
-        if progress.phase == "settling" and is_new_period:
-            announced_until = settled_at
-            context.reporter.info(f"Waiting {progress.seconds:.0f} s for an earlier request to {binding} to settle.")
+        announcer.observe(progress)
 
     opener = InfrahubOpener(
         lambda opened: build_infrahub_settings(settings, destination.for_branch(opened.branch)),

@@ -68,16 +68,17 @@ async def notice_endings(
         ApplyLedgerError: Infrahub could not be asked.
     """
     ledger = await context.get_ledger()
-    lives = await ledger.list_open_lives(destination.binding.url)
-    if not lives:
+    open_branches = await ledger.list_open_lives(destination.binding.url)
+    if not open_branches:
         return
-    base = await ledger.get_binding(lives[0].base_binding)
+    default_binding = open_branches[0].base_binding  # All branches of a server have the same base.
+    base = await ledger.get_binding(default_binding)
     is_served = base is not None and await ledger.is_served(base)
     claim = None
     if (await ledger.read_login()).is_writer:
         claim = create_writer(context, (await context.get_dsns()).writer, destination, WriterHooks()).claim_branch
 
-    def announce_wait(name: str) -> None:
+    def announce_wait_or_fail(name: str) -> None:
         if claim is None and not is_served:
             raise UnavailableError(
                 f"Branch '{name}' or its proposal has ended, and this login cannot record that.",
@@ -87,16 +88,16 @@ async def notice_endings(
 
     infrahub = infrahub or build_infrahub_settings(context.settings, destination)
     # The destination's own branch may be the one that is gone.
-    async with open_gateway(infrahub.model_copy(update={"branch": lives[0].base})) as gateway:
-        await record_endings(ledger, BranchClient(gateway), claim, on_wait=announce_wait)
+    async with open_gateway(infrahub.model_copy(update={"branch": default_binding.branch})) as gateway:
+        await record_endings(ledger, BranchClient(gateway), claim, on_wait=announce_wait_or_fail)
 
 
 async def try_noticing_endings(context: Context, url: str | None = None) -> None:
     """Notice the endings on one server or all, or warn. This is for queries, which must also work without Infrahub."""
     ledger = await context.get_ledger()
-    lives = await ledger.list_open_lives(None if url is None else parse_url_option(url))
+    open_branches = await ledger.list_open_lives(None if url is None else parse_url_option(url))
     destinations = {destination.binding.url: destination for destination in context.settings.destination}
-    for base in {life.base_binding for life in lives}:
+    for base in {branch.base_binding for branch in open_branches}:
         try:
             destination = destinations.get(base.url) or context.settings.get_destination(base)
             async with asyncio.timeout(_QUERY_TIMEOUT_SECONDS):

@@ -13,7 +13,7 @@ from ledger.app.destinations import read_destination
 from ledger.app.settings import DestinationSettings
 from ledger.core.binding import DEFAULT_BRANCH, DestinationBinding
 from ledger.events.catalog import PolicyChanged, Precedence
-from ledger.ownership import resolve_precedence
+from ledger.precedence import resolve_precedence
 from ledger.store.errors import LedgerUnavailableError
 from ledger.store.log import UNREGISTERED_ID, BindingRow
 
