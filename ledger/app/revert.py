@@ -9,11 +9,7 @@ from pathlib import Path
 from consumers.writer.history import RunHistory, read_history
 from ledger.app.branches import notice_endings
 from ledger.app.context import Context
-from ledger.app.destinations import (
-    Target,
-    read_destination,
-    resolve_run_destination,
-)
+from ledger.app.destinations import Target, read_destination, resolve_run_destination
 from ledger.app.lookup import find_plan_origin, parse_run_id
 from ledger.app.planning import warn_about_max_deletes
 from ledger.app.policy import predict_policy

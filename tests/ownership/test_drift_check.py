@@ -1,0 +1,28 @@
+"""The comparison of the ledger's last writes with the destination."""
+
+from __future__ import annotations
+
+from ledger.app.drift import find_drift
+from tests.support.harness.lab import Inventory, Lab
+
+
+async def list_drift(lab: Lab) -> list[tuple[str, str | None]]:
+    async with lab.pipeline.open_reader() as reader, lab.pipeline.open_ledger() as ledger:
+        [row] = await ledger.list_bindings()
+        return [(item.name, item.field) for item in await find_drift(ledger, row, reader, None)]
+
+
+def build_inventory(note: str, place: str, tag: str) -> Inventory:
+    host = {"note": note, "place": place, "tags": [tag]}
+    return {"Campus": {"ams": {}, "fra": {}}, "Tag": {"red": {}, "blue": {}}, "Host": {"sw1": host}}
+
+
+async def test_manual_edit_is_drift_until_the_source_follows_it(lab: Lab) -> None:
+    await lab.sync("netbox", build_inventory("old", "ams", "red"))
+    assert await list_drift(lab) == []
+
+    lab.edit("sw1", note="new", place=lab.find("fra").id, tags=[lab.find("blue").id])
+    assert sorted(await list_drift(lab)) == [("sw1", "note"), ("sw1", "place"), ("sw1", "tags")]
+
+    await lab.sync("netbox", build_inventory("new", "fra", "blue"))
+    assert await list_drift(lab) == []
