@@ -17,9 +17,10 @@ from aiokafka.errors import NoOffsetForPartitionError, OffsetOutOfRangeError
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, RefusalError, UnavailableError
 from ledger.core.telemetry import span
-from ledger.kafka.client import call_brokers, fetch_topic_id, open_consumer
+from ledger.kafka.client import call_brokers, open_consumer
 from ledger.kafka.messages import Message, decode_commit, encode_key
 from ledger.kafka.settings import KafkaSettings
+from ledger.kafka.topics import fetch_topic_id
 from ledger.store.errors import LedgerPermissionError, LedgerSetupError, LedgerUnavailableError
 from ledger.store.inbox import MessageLocation
 from ledger.store.ledger import Ledger
@@ -177,7 +178,7 @@ class _TopicReader:
 
     async def _check_topic_id(self) -> None:
         topic = self._settings.commits_topic
-        topic_id = await fetch_topic_id(self._consumer._client, topic)
+        topic_id = await fetch_topic_id(self._consumer._client, topic)  # Only a producer's client is public.
         if self._topic_id not in (None, topic_id):
             raise UnavailableError(
                 f"Kafka topic '{topic}' was deleted and created again.",

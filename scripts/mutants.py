@@ -36,14 +36,14 @@ MUTANTS = (
     Mutant(
         "the destination does not enforce delivery",
         "consumers/writer/admission.py",
-        "in (required, self.commit.policy.deliver,",
+        "in (self.destination_policy.deliver, self.commit.policy.deliver,",
         "in (self.commit.policy.deliver,",
         "tests/writer/test_delivery.py::test_destination_enforces_delivery_except_for_claims",
     ),
     Mutant(
         "a committer releases ordinary writes along with branch-agnostic ones",
         "consumers/writer/approval.py",
-        "reasons += _list_bypass_reasons(artifact, planned, agnostic)",
+        "reasons += _list_bypass_reasons(admission, artifact)",
         "pass",
         "tests/schedules/test_proposals.py::test_plan_that_mixes_in_agnostic_writes_needs_an_approver",
     ),
@@ -92,8 +92,8 @@ MUTANTS = (
     Mutant(
         "a delivery that has ended still covers its branch",
         "consumers/writer/run.py",
-        "origin is not None and origin.is_running:",
-        "origin is not None:",
+        "delivery is not None and delivery.is_running else",
+        "delivery is not None else",
         "tests/writer/test_delivery.py::test_delivery_covers_only_its_own_plan_and_only_while_it_lasts",
     ),
     Mutant(
@@ -162,8 +162,8 @@ MUTANTS = (
     Mutant(
         "the shortcut ignores a closed proposal",
         "consumers/writer/branches.py",
-        "bool(await _find_proposal_endings(ledger, branches) or ",
-        "bool(",
+        "return await _find_next_ending(ledger, branches, own_branch_id=None)",
+        "return await _find_branch_ending(ledger, branches, own_branch_id=None)",
         "tests/schedules/test_shortcut_proposals.py::test_open_proposal_is_repeated_until_it_ends",
     ),
     Mutant(
@@ -638,8 +638,8 @@ MUTANTS = (
     Mutant(
         "G1 a forced field has the reviewed owner",
         "consumers/writer/ownership.py",
-        "state.get_owned_value(name) == change.contested.get(name)",
-        "name in contested",
+        "if state.get_owned_value(name) != reviewed:",
+        "if False:",
         "tests/writer/test_ownership.py::test_conflict_must_be_the_reviewed_one",
     ),
     Mutant(
@@ -687,21 +687,21 @@ MUTANTS = (
     Mutant(
         "a plan with holds waits",
         "consumers/writer/approval.py",
-        "_combine_holds(planned, reasons)",
-        "_combine_holds((), reasons)",
+        "_combine_holds(plan_holds, approver_reasons)",
+        "_combine_holds((), approver_reasons)",
         "tests/writer/test_holds.py::test_held_plan_waits_until_its_own_committer_releases_it",
     ),
     Mutant(
         "a release does not count against a newer rule",
         "consumers/writer/approval.py",
-        "if decided is not None and decided.needs_approver:",
-        "if decided is not None:",
+        "if decision is not None and decision.needs_approver:",
+        "if decision is not None:",
         "tests/writer/test_holds.py::test_release_does_not_count_against_a_newer_rule",
     ),
     Mutant(
         "a plan that needs approval waits",
         "consumers/writer/run.py",
-        "if gate.request is not None:",
+        "if isinstance(decision, ApprovalRequested):",
         "if False:",
         "tests/writer/test_approvals.py::test_waiting_plan_claims_nothing_and_blocks_nobody",
     ),

@@ -7,37 +7,32 @@ affect the run (G1). All failures are reported together (G11). Admission writes 
 from __future__ import annotations
 
 import asyncio
-import errno
-import json
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from datetime import datetime
 from pathlib import Path
 
-from consumers.freshness import FreshnessMonitor, lacks_observed_values
+from consumers.freshness.monitor import FreshnessMonitor
+from consumers.freshness.observations import lacks_observed_values
 from consumers.writer.history import RunHistory
 from consumers.writer.ownership import OwnershipResult, check_ownership
+from consumers.writer.staleness import check_staleness
 from ledger.approvals import HeldChange, fingerprint_operation, iter_changes, list_enforced_rejections
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ErrorGroup, Finding, RefusalError, Remedy
 from ledger.core.schema import DestinationSchema
-from ledger.core.text import format_count
-from ledger.events.catalog import ApprovalRequested
-from ledger.events.commit import Delivery, PlanCommit, Policy
+from ledger.events.catalog import ApprovalRequested, PolicyChanged
+from ledger.events.commit import PlanCommit, Policy
 from ledger.infrahub.branches import BranchClient
 from ledger.infrahub.destination import OpenDestination, PlannedWriteDestination
 from ledger.plan.describe import SecretFields, format_object
-from ledger.plan.errors import DeletesNotAllowedError, PlanArtifactError, StalePlanError
+from ledger.plan.errors import DeletesNotAllowedError, PlanArtifactError
 from ledger.plan.files import require_inside, resolve_inside
-from ledger.plan.manifest import PlanManifest, SourceRevision
 from ledger.plan.model import collect_removed
 from ledger.plan.read import ObservedValues, PlanArtifact, RawPlanArtifact, read_raw_artifact, require_applicable
 from ledger.plan.validate import validate_operations
 from ledger.plan.verify import check_plan
 from ledger.store.ledger import Ledger
-
-_EXHAUSTION_ERRNOS = frozenset({errno.ENOMEM, errno.EMFILE, errno.ENFILE, errno.ENOSPC, errno.EDQUOT})
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,16 +85,6 @@ def _build_location_error(found: str) -> RefusalError:
     )
 
 
-def find_exhausted_resource(exception: BaseException) -> str | None:
-    """Return the system's message if an error or its cause is a lack of memory, disk space or file descriptors."""
-    for error in (exception, exception.__cause__):
-        if isinstance(error, MemoryError):
-            return "Out of memory"
-        if isinstance(error, OSError) and error.errno in _EXHAUSTION_ERRNOS:
-            return error.strerror
-    return None
-
-
 @dataclass(frozen=True, slots=True)
 class Admission:
     """The admission of one run.
@@ -108,7 +93,7 @@ class Admission:
         bindings: The destination's name, followed by its aliases.
         policy: The policy of the commit, or of the resume command.
         history: What the run has already done.
-        max_deletes: The number of objects that one plan may delete, cascades included.
+        destination_policy: The limits and rules that the ledger has recorded for the destination.
         approved: The run's request, if it has been approved. ``policy`` then cannot relax the checks that it had.
         is_delivered: Whether the default branch's writer has admitted the plan, and has sent it to this branch. It has
             then judged the plan's destination and age.
@@ -122,13 +107,14 @@ class Admission:
     policy: Policy
     history: RunHistory
     freshness: FreshnessMonitor
-    max_deletes: int
+    destination_policy: PolicyChanged
     approved: ApprovalRequested | None = None
     is_delivered: bool = False
 
-    def asks_for_proposal(self, required: Delivery) -> bool:
-        """Return whether the commit, the command or the destination's setting ``required`` asks for a proposal."""
-        return "proposed_change" in (required, self.commit.policy.deliver, self.policy.deliver)
+    @property
+    def asks_for_proposal(self) -> bool:
+        """Whether the destination, the commit or the command asks for a Proposed Change."""
+        return "proposed_change" in (self.destination_policy.deliver, self.commit.policy.deliver, self.policy.deliver)
 
     async def admit(self, raw: RawPlanArtifact) -> AdmittedPlan:
         """Run all checks and return the parsed plan.
@@ -156,9 +142,15 @@ class Admission:
             raise self._build_refusal(findings)
         if artifact.manifest.lineage and self.destination.with_lineage:
             writes = self.destination.with_lineage(artifact.manifest.lineage)
-        observed = artifact.read_observed()
-        schema, branches = self.destination.schema, self.destination.branches
-        return AdmittedPlan(artifact, writes, schema, observed, ownership.notes, self.freshness, branches)
+        return AdmittedPlan(
+            artifact=artifact,
+            destination=writes,
+            schema=self.destination.schema,
+            observed=artifact.read_observed(),
+            notes=ownership.notes,
+            freshness=self.freshness,
+            branches=self.destination.branches,
+        )
 
     def _check_files(self, raw: RawPlanArtifact) -> tuple[PlanArtifact | None, list[Finding]]:
         """Run the checks that need only the plan's bytes, its commit and the schema."""
@@ -231,15 +223,16 @@ class Admission:
     def _check_deletes(self, artifact: PlanArtifact) -> Sequence[Finding]:
         """Check the deletes of the whole plan, so that resuming a run cannot get around the limit."""
         count = len(collect_removed(artifact.operations))
+        limit = self.destination_policy.max_deletes
         findings: list[Finding] = []
         # A held plan waits, and its approval is the consent to its deletes.
         if count and not (self.policy.allow_deletes or artifact.manifest.holds):
             findings += DeletesNotAllowedError(self.commit.run_id, count).findings
-        if count > self.max_deletes:
+        if count > limit:
             findings += RefusalError(
-                f"The plan deletes more objects ({count:,}) than max_deletes allows ({self.max_deletes:,}).",
+                f"The plan deletes more objects ({count:,}) than max_deletes allows ({limit:,}).",
                 checked="the number of objects to delete, cascades included",
-                expected=f"at most {self.max_deletes:,} (max_deletes)",
+                expected=f"at most {limit:,} (max_deletes)",
                 found=f"{count:,}",
                 next_action="delete fewer objects at a time, or raise max_deletes under [[destination]] in the "
                 "writer's apply-ledger.toml and resume the run",
@@ -321,98 +314,3 @@ def _find_rejected_changes(
             remedy=Remedy.REPLAN,
         ).findings
     return findings
-
-
-# Staleness, which a review checks too
-#
-# A plan is stale if another run of the same source had an effect, or its claims were transferred, after it was created.
-# The evidence is the source's revision in the manifest, which the plan's checksum covers (G1). For a plan without one,
-# creation times decide.
-#
-# A held plan waits while its source goes on applying its other changes, so these do not make it stale. Passes withdraw
-# what the source no longer asks for, and freshness is checked after the approval.
-
-
-async def check_staleness(
-    ledger: Ledger,
-    binding_id: int,
-    manifest: PlanManifest,
-    *,
-    source: str,
-    bindings: Sequence[DestinationBinding],
-    is_approved: bool = False,
-) -> StalePlanError | None:
-    """Return an error if the plan is stale, otherwise None. The writes of its own run do not make it stale.
-
-    Args:
-        ledger: The ledger to query.
-        binding_id: The destination.
-        manifest: The plan's manifest.
-        source: The source that created the plan.
-        bindings: The names of the destination. A revision says nothing about any other.
-        is_approved: Whether the plan has waited and was approved.
-    """
-    planned, planned_binding = manifest.source_revision, manifest.destination_binding
-    is_same_destination = planned_binding is not None and any(planned_binding.same_as(name) for name in bindings)
-    if planned is not None and is_same_destination:
-        current = await ledger.get_source_revision(binding_id, source, without_run=manifest.run_id)
-        expected, found = _describe_revision(planned), _describe_revision(current)
-        if current.transfers != planned.transfers:
-            message = f"Claims of source '{source}' were released or transferred after this plan was created."
-            return _stale_error(message, source, expected=expected, found=found)
-        if current == planned:
-            return None
-        # The revision of a plan that waits is expected to move on, so one of the checks below decides instead.
-        waits_for_decision = manifest.holds or is_approved
-        if not waits_for_decision:
-            verb = "applied" if current.merges == planned.merges else "merged"
-            message = f"Another plan of source '{source}' was {verb} after this one was created."
-            return _stale_error(message, source, expected=expected, found=found)
-    if is_approved:
-        return await _check_since_start(ledger, binding_id, manifest.run_id, source)
-    return await _check_by_time(ledger, binding_id, manifest, source)
-
-
-async def _check_since_start(ledger: Ledger, binding_id: int, run_id: str, source: str) -> StalePlanError | None:
-    """Check an approved plan. Once its run has started, passes no longer withdraw its changes."""
-    later_run = await ledger.find_later_run(binding_id, source, run_id)
-    if later_run is None:
-        return None
-    message = f"Another plan of source '{source}' was applied after this one had started."
-    return _stale_error(message, source, expected="no later run of this source", found=f"run {later_run}")
-
-
-def _describe_revision(revision: SourceRevision) -> str:
-    applied = "no applied plan"
-    if revision.last_plan is not None:
-        applied = f"plan {revision.last_plan} applied last (progress {revision.progress:,})"
-    if revision.merges:
-        applied += f", {format_count(revision.merges, 'merge')}"
-    return f"{applied} and {format_count(revision.transfers, 'transfer')} of claims"
-
-
-async def _check_by_time(ledger: Ledger, binding_id: int, manifest: PlanManifest, source: str) -> StalePlanError | None:
-    """Compare creation times, for a held plan or one that was made without this destination's ledger."""
-    stored = await ledger.get_last_applied_manifest(binding_id, source)
-    if stored is None:
-        return None
-    last = json.loads(stored)
-    is_newer = datetime.fromisoformat(last["created_at"]) > datetime.fromisoformat(manifest.created_at)
-    if last["run_id"] == manifest.run_id or not is_newer:
-        return None
-    return _stale_error(
-        f"Another plan of source '{source}' was applied after this one was created.",
-        source,
-        expected="no later plan of this source applied (created_at decides)",
-        found=f"run {last['run_id']} from {last['created_at']}; this plan is from {manifest.created_at}",
-    )
-
-
-def _stale_error(message: str, source: str, *, expected: str, found: str) -> StalePlanError:
-    return StalePlanError(
-        message,
-        checked=f"whether the plan of source {source} is still the newest",
-        expected=expected,
-        found=found,
-        next_action="create a new plan, or resume with --allow-stale to apply this one anyway",
-    )

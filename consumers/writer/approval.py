@@ -1,7 +1,11 @@
-"""The approval gate, which a plan reaches once it has passed admission.
+"""The approval gate: whether a plan that has passed admission starts now, or waits for a person.
 
-A plan waits for one of two decisions. If an approval rule applies, it needs an *approver*. If only the planner has held
-it, any committer may *release* it. Either decision makes its request an approved one.
+A plan waits for its *holds*. One that the planner has put on it, as on a mass delete, any committer may *release*. One
+with the cause ``approval_rule``, as for "it deletes 9 objects", needs an *approver*. The writer applies those rules
+itself, because a plan is not trusted to list them.
+
+After either decision, the run comes back with its request as ``Admission.approved``. It passes the gate again, because
+the destination's policy may have changed while it waited.
 """
 
 from __future__ import annotations
@@ -9,9 +13,9 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Sequence
-from dataclasses import dataclass
 
-from consumers.freshness import ObjectCheck, lacks_observed_values
+from consumers.freshness.names import find_misnamed
+from consumers.freshness.observations import lacks_observed_values
 from consumers.writer.admission import Admission
 from ledger.approvals import (
     AGNOSTIC_HOLD,
@@ -23,7 +27,7 @@ from ledger.approvals import (
     list_approval_reasons,
 )
 from ledger.core.text import format_count, shorten_text
-from ledger.events.catalog import ApprovalRequested, PlanSuperseded, PolicyChanged
+from ledger.events.catalog import ApprovalRequested, PlanSuperseded
 from ledger.plan.manifest import Hold
 from ledger.plan.read import PlanArtifact
 from ledger.plan.split import PlanContent
@@ -32,73 +36,84 @@ _MAX_HOLDS_PER_CAUSE = 5
 _MAX_REASON_LENGTH = 500
 
 
-@dataclass(frozen=True, slots=True)
-class GateResult:
-    """What must happen before a run starts. It starts at once if both attributes are None.
+async def check_approval(admission: Admission, artifact: PlanArtifact) -> ApprovalRequested | PlanSuperseded | None:
+    """Return None if the run may start, and otherwise the event that ends its command.
 
-    Attributes:
-        request: The request for a decision that the run must wait for.
-        duplicate: Names the pending request that already has the same changes.
+    That is a request for a decision, or ``PlanSuperseded`` if another request already waits with the same changes.
     """
-
-    request: ApprovalRequested | None = None
-    duplicate: PlanSuperseded | None = None
-
-
-async def check_approval(admission: Admission, artifact: PlanArtifact, policy: PolicyChanged) -> GateResult:
-    """Decide whether a run may start under the destination's recorded ``policy``.
-
-    Two lists decide. ``planned`` has the holds that any committer may release, unless one predicts an approval rule.
-    ``reasons`` has the writer's own reasons to ask for an approver. A run that comes back with a decision passes the
-    gate again, because the policy may have changed while it waited.
-    """
-    commit, schema = admission.commit, admission.destination.schema
-    planned = list(artifact.manifest.holds or ())
-    agnostic = set()  # The targets of the changes that cannot go through the proposal that was asked for.
-    if admission.asks_for_proposal(policy.deliver):
-        agnostic = find_agnostic_targets(artifact.operations, artifact.coverage or (), schema)
-    if agnostic and AGNOSTIC_HOLD not in planned:
-        planned.append(AGNOSTIC_HOLD)
-
-    decided = admission.approved
-    if agnostic and decided is not None and AGNOSTIC_HOLD not in decided.holds:
-        decided = None  # That person expected a proposal, and has not agreed to a direct write.
-    if decided is not None and decided.needs_approver:
-        return GateResult()  # An approver has agreed, which satisfies every rule.
-
-    required = policy.get_approval_policy(commit.source)
-    reasons = await asyncio.to_thread(list_approval_reasons, artifact, schema, required)
-    if policy.deliver == "proposed_change":
-        reasons += _list_bypass_reasons(artifact, planned, agnostic)
-    if decided is not None and not reasons:
-        return GateResult()  # A committer has released it, and no rule applies.
-
-    is_new = admission.approved is None and not admission.history.started
-    if is_new and not reasons:
-        waiting = await admission.ledger.list_waiting_changes(admission.binding_id, commit.source)
-        reasons = await asyncio.to_thread(_list_inherited_reasons, artifact, waiting)
-
-    holds = _combine_holds(planned, reasons)
+    holds = await _list_open_holds(admission, artifact)
     if not holds:
-        return GateResult()
+        return None
     request = await _build_request(admission, artifact, holds)
-    duplicate = await _find_duplicate(admission, artifact, request) if is_new else None
-    return GateResult(duplicate=duplicate) if duplicate else GateResult(request=request)
+    duplicate = await _find_duplicate(admission, artifact, request) if _is_new(admission) else None
+    return duplicate or request
 
 
-def _list_bypass_reasons(artifact: PlanArtifact, holds: Sequence[Hold], agnostic: set[str]) -> list[str]:
-    """Return a reason if a plan that is held as branch-agnostic would take other writes past the proposal."""
-    if not any(hold.cause == "branch_agnostic" for hold in holds):
+def _is_new(admission: Admission) -> bool:
+    """Return whether the run has neither waited nor started before."""
+    return admission.approved is None and not admission.history.started
+
+
+async def _list_open_holds(admission: Admission, artifact: PlanArtifact) -> list[Hold]:
+    """Return why the run must wait, or nothing if it has no holds or a decision has settled them."""
+    # A branch-agnostic write, such as that of a number pool, reaches the default branch without a merge.
+    bypasses_proposal = admission.asks_for_proposal and bool(_find_agnostic_targets(admission, artifact))
+    decision = _get_valid_decision(admission, bypasses_proposal=bypasses_proposal)
+    if decision is not None and decision.needs_approver:
+        return []  # An approver has agreed, which satisfies every rule.
+
+    plan_holds = list(artifact.manifest.holds or ())
+    if bypasses_proposal and AGNOSTIC_HOLD not in plan_holds:
+        plan_holds.append(AGNOSTIC_HOLD)
+    approver_reasons = await _list_approver_reasons(admission, artifact, plan_holds)
+    if decision is not None and not approver_reasons:
+        return []  # A committer has released it, and no rule applies.
+    return _combine_holds(plan_holds, approver_reasons)
+
+
+def _find_agnostic_targets(admission: Admission, artifact: PlanArtifact) -> set[str]:
+    return find_agnostic_targets(artifact.operations, artifact.coverage or (), admission.destination.schema)
+
+
+def _get_valid_decision(admission: Admission, *, bypasses_proposal: bool) -> ApprovalRequested | None:
+    """Return the run's approved request, unless the person who approved it expected a proposal and would get none."""
+    request = admission.approved
+    if request is not None and bypasses_proposal and AGNOSTIC_HOLD not in request.holds:
+        return None
+    return request
+
+
+# Why a plan needs an approver
+
+
+async def _list_approver_reasons(admission: Admission, artifact: PlanArtifact, plan_holds: Sequence[Hold]) -> list[str]:
+    """Return why a release is not enough, as clauses such as "it deletes 9 objects"."""
+    source, policy = admission.commit.source, admission.destination_policy
+    rules = policy.get_approval_policy(source)
+    reasons = await asyncio.to_thread(list_approval_reasons, artifact, admission.destination.schema, rules)
+
+    is_held_as_agnostic = any(hold.cause == "branch_agnostic" for hold in plan_holds)
+    if policy.deliver == "proposed_change" and is_held_as_agnostic:
+        reasons += _list_bypass_reasons(admission, artifact)
+
+    if reasons or not _is_new(admission):
+        return reasons
+    waiting = await admission.ledger.list_waiting_changes(admission.binding_id, source)
+    return await asyncio.to_thread(_list_inherited_reasons, artifact, waiting)
+
+
+def _list_bypass_reasons(admission: Admission, artifact: PlanArtifact) -> list[str]:
+    """Return a reason if a plan has ordinary writes. Held as branch-agnostic, it takes them past the proposal too."""
+    ordinary = PlanContent(artifact.operations).written_targets - _find_agnostic_targets(admission, artifact)
+    if not ordinary:
         return []
-    others = PlanContent(artifact.operations).written_targets - agnostic
-    return [f"it changes {format_count(len(others), 'ordinary object')} without a Proposed Change"] if others else []
+    return [f"it changes {format_count(len(ordinary), 'ordinary object')} without a Proposed Change"]
 
 
 def _list_inherited_reasons(artifact: PlanArtifact, waiting: Sequence[HeldChange]) -> list[str]:
-    """Return a reason if the plan repeats or replaces a change that waits for an approver.
+    """Return a reason if the plan takes over a change that waits for an approver in another run.
 
-    Otherwise a smaller plan could take a change past a rule about size. A held plan needs an approver if it has the
-    same action on the object. A plan without holds needs one only if it repeats exactly what a rule has held.
+    Otherwise a rule such as ``more_than = 50`` could be evaded by planning the waiting changes again, a few at a time.
     """
     needing_approver = {change.target: change for change in waiting if change.approval.request.needs_approver}
     if not needing_approver:
@@ -107,18 +122,23 @@ def _list_inherited_reasons(artifact: PlanArtifact, waiting: Sequence[HeldChange
         earlier = needing_approver.get(operation.target)
         if earlier is None or earlier.operation.action != operation.action:
             continue
-        is_held_by_rule = earlier.hold is not None and earlier.hold.cause == "approval_rule"
-        is_repeated = is_held_by_rule and earlier.fingerprint == fingerprint_operation(operation, observed)
+        # A held plan takes over any change with the same action. Any other plan only one that it repeats exactly.
+        was_held_by_rule = earlier.hold is not None and earlier.hold.cause == "approval_rule"
+        is_repeated = was_held_by_rule and earlier.fingerprint == fingerprint_operation(operation, observed)
         if artifact.manifest.holds or is_repeated:
             return [f"it has changes that were waiting for an approver in run {earlier.approval.run_id}"]
     return []
 
 
-def _combine_holds(planned: Sequence[Hold], rule_reasons: Sequence[str]) -> list[Hold]:
-    """Return the plan's holds and those of the rules, shortened so that they fit into an event."""
-    holds = [Hold(cause="approval_rule", reason=reason) for reason in rule_reasons]
-    # The writer's own reasons replace the planner's prediction of them.
-    holds += [hold for hold in planned if hold.cause != "approval_rule" or not rule_reasons]
+# The request
+
+
+def _combine_holds(plan_holds: Sequence[Hold], approver_reasons: Sequence[str]) -> list[Hold]:
+    """Return the holds of a request, shortened so that they fit into an event."""
+    holds = list(plan_holds)
+    if approver_reasons:  # They replace the planner's prediction of the rules.
+        rule_holds = [Hold(cause="approval_rule", reason=reason) for reason in approver_reasons]
+        holds = rule_holds + [hold for hold in plan_holds if hold.cause != "approval_rule"]
     counts: Counter[str] = Counter()
     kept = []
     for hold in holds:
@@ -134,9 +154,7 @@ async def _build_request(admission: Admission, artifact: PlanArtifact, holds: li
     if lacks_observed_values(artifact):
         warnings.append("it has no observed values, so its freshness cannot be checked")
     if reader is not None:
-        # Writes address nodes by id, so a hand-made plan could mislead its approver.
-        check = await asyncio.to_thread(ObjectCheck, artifact, schema, reader, admission.history)
-        misnamed = await check.find_misnamed()
+        misnamed = await find_misnamed(artifact, schema, reader, admission.history)
         if misnamed:
             example = shorten_text(misnamed[0], 300)
             warnings.append(f"Infrahub has another name for {len(misnamed):,} of its objects: check {example}")

@@ -55,6 +55,18 @@ def is_executed(command: RunCommand, history: RunHistory) -> bool:
     return command.kind == "commit" and has_ended and not history.interrupted_by_crash
 
 
+def has_started_run(command: RunCommand, history: RunHistory) -> bool:
+    """Return whether an open command has already started its run: the run is in progress, or a crash has ended it."""
+    return history.run.running or history.has_ended_since(command.position)
+
+
+def get_requester(command: RunCommand) -> tuple[str, str] | tuple[None, None]:
+    """Return the actor and reason of a resume command. A commit has its own event for them."""
+    if command.kind == "resume":
+        return command.body["actor"], command.body["reason"]
+    return None, None
+
+
 async def load_commit(ledger: Ledger, binding_id: int, command: RunCommand) -> PlanCommit:
     """Return the commit of the run that a command starts or resumes.
 

@@ -63,14 +63,11 @@ class Signals:
 
 
 class RunControl:
-    """Watches for requests to end one run.
+    """Watches for requests to end one run."""
 
-    Attributes:
-        base_id: For a delivered run, the default branch's binding. A stop command there counts too.
-    """
-
-    def __init__(self, ledger: Ledger, keeper: LeaseKeeper, run_id: str, signals: Signals) -> None:
-        self.base_id: int | None = None
+    def __init__(self, ledger: Ledger, keeper: LeaseKeeper, run_id: str, signals: Signals, base_id: int | None) -> None:
+        """Set up the watch. For a delivered run, a stop command on the default branch ``base_id`` counts too."""
+        self._base_id = base_id
         self._ledger = ledger
         self._keeper = keeper
         self._run_id = run_id
@@ -86,9 +83,9 @@ class RunControl:
         self._next_poll_at = read_clock() + self._keeper.settings.stop_poll_interval
         if command := await self._poll_stop_command(self._keeper.lease.binding_id):
             raise StopRequested(command.body["actor"], command.body["reason"], command.inbox_id)
-        if self.base_id is None:
+        if self._base_id is None:
             return
-        if command := await self._poll_stop_command(self.base_id):
+        if command := await self._poll_stop_command(self._base_id):
             raise StopRequested(command.body["actor"], command.body["reason"])  # That branch's writer closes it.
 
     async def raise_if_requested(self) -> None:

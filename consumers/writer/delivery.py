@@ -21,7 +21,7 @@ from consumers.writer.session import WriterSession
 from consumers.writer.settings import Failpoint
 from ledger.core.errors import ApplyLedgerError, ErrorGroup, RefusalError, Remedy
 from ledger.events.catalog import WRITER_ACTOR, DeliveryFailed, RunProposed
-from ledger.events.commit import NAMESPACE, Delivery, PlanCommit
+from ledger.events.commit import NAMESPACE, PlanCommit
 from ledger.infrahub.branches import Branch, BranchClient, ProposedChange
 from ledger.infrahub.errors import DestinationUnavailableError
 from ledger.plan.errors import ProposalOpenError
@@ -39,15 +39,15 @@ _MAX_SENDS = 3
 CommandExecutor = Callable[[WriterSession, RunCommand, Signals], Awaitable[object]]
 
 
-async def check_delivery(admission: Admission, artifact: PlanArtifact, required: Delivery) -> bool:
-    """Return whether a run that may start must be delivered. ``required`` is the destination's setting.
+async def check_delivery(admission: Admission, artifact: PlanArtifact) -> bool:
+    """Return whether a run that may start must be delivered.
 
     Raises:
         RefusalError: It must, but cannot be.
     """
     commit, run = admission.commit, admission.history.run
-    is_requested = admission.asks_for_proposal(required)
-    if run.proposal is None and not (is_requested and must_be_proposed(artifact.operations, admission.approved)):
+    needs_proposal = admission.asks_for_proposal and must_be_proposed(artifact.operations, admission.approved)
+    if run.proposal is None and not needs_proposal:
         return False
 
     branches = admission.destination.branches
@@ -115,9 +115,9 @@ class BranchDelivery:
         self._signals = signals
         self._ledger = session.ledger
         self._settings = session.keeper.settings
-        self._reach = session.keeper.hooks.on_failpoint
+        self._on_failpoint = session.keeper.hooks.on_failpoint
         self._branch = get_branch_name(commit.run_id)
-        self._settled_at = 0.0
+        self._settled_at = 0.0  # Until this time, Infrahub may still create what a search does not find.
 
     async def run(self, execute: CommandExecutor, *, is_takeover: bool) -> None:
         """Deliver the plan, and queue the run's ending in the log. ``execute`` runs a command of the new branch.
@@ -153,10 +153,10 @@ class BranchDelivery:
             return
         await self._control.raise_if_requested()
         async with self._session.open_branches() as branches:
-            self._reach(Failpoint.BEFORE_BRANCH_CREATED)
+            self._on_failpoint(Failpoint.BEFORE_BRANCH_CREATED)
             create = partial(branches.create, self._branch, describe_branch(self._commit.run_id))
             self._require_own(await self._create_once(partial(branches.find, self._branch), create))
-            self._reach(Failpoint.AFTER_BRANCH_CREATED)
+            self._on_failpoint(Failpoint.AFTER_BRANCH_CREATED)
 
     async def _apply_on_branch(self, execute: CommandExecutor) -> Run:
         """Have the plan applied on the branch, and return the run there."""
@@ -164,16 +164,16 @@ class BranchDelivery:
             try:
                 async with self._session.claim_branch(self._branch) as branch:
                     await self._queue(branch)
-                    self._reach(Failpoint.AFTER_BRANCH_COMMIT)
+                    self._on_failpoint(Failpoint.AFTER_BRANCH_COMMIT)
                     return await self._execute_queued(branch, execute)
             except LeaseHeldError:  # By a dead writer, or by a worker that has found the command.
                 await self._wait()
 
     async def _open_proposal(self) -> ProposedChange:
         async with self._session.open_branches() as branches:
-            self._reach(Failpoint.BEFORE_PROPOSAL_OPENED)
+            self._on_failpoint(Failpoint.BEFORE_PROPOSAL_OPENED)
             change = await self._create_once(partial(self._find_proposal, branches), partial(self._propose, branches))
-            self._reach(Failpoint.AFTER_PROPOSAL_OPENED)
+            self._on_failpoint(Failpoint.AFTER_PROPOSAL_OPENED)
         return change
 
     async def _queue(self, branch: WriterSession) -> None:

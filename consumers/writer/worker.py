@@ -18,7 +18,8 @@ import structlog
 from consumers.writer.commands import prepare_queue
 from consumers.writer.control import Signals, wait_for_any
 from consumers.writer.lease import LeaseExpiringError, LeaseLostError, read_clock
-from consumers.writer.run import POSTPONING_ERRORS, RunOutcome, execute_command
+from consumers.writer.refusals import POSTPONING_ERRORS
+from consumers.writer.run import RunOutcome, execute_command
 from consumers.writer.session import WriterSession
 from consumers.writer.settings import WriterProgress
 from consumers.writer.writer import BindingWriter, publish_policy

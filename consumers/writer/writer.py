@@ -181,7 +181,7 @@ async def _read_outcome(session: WriterSession, run_id: str) -> RunOutcome:
 
 
 async def _require_files(session: WriterSession, command: RunCommand) -> None:
-    """Raise if another user's run has no files here. Executing it on this host would wrongly refuse it."""
+    """Raise if an earlier run in the queue has no files here. Executing it on this host would wrongly refuse it."""
     if command.kind == "narrow" or await session.ledger.is_remainder(session.binding_id, command.run_id):
         return
     try:

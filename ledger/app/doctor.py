@@ -280,7 +280,7 @@ async def _is_writer(context: Context) -> bool:
 
 
 async def _check_kafka(context: Context) -> Results:
-    from ledger.kafka.client import check_topics
+    from ledger.kafka.topics import check_topics
 
     await check_topics(context.settings.kafka)
     yield _ok("The brokers are reachable, and the topics exist.")

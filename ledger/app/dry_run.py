@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pydantic import BaseModel
 
-from consumers.freshness import FreshnessMonitor
+from consumers.freshness.monitor import FreshnessMonitor
 from consumers.writer.admission import Admission, read_committed_plan
 from consumers.writer.approval import check_approval
 from consumers.writer.branches import require_writable
@@ -18,6 +18,7 @@ from ledger.app.submit import prepare_commit
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ErrorGroup, Finding, RefusalError
 from ledger.core.exit_codes import ExitCode
+from ledger.events.catalog import ApprovalRequested, PlanSuperseded
 from ledger.events.commit import Policy
 from ledger.infrahub.destination import InfrahubOpener
 from ledger.plan.errors import get_refusal_exit_code
@@ -83,19 +84,19 @@ async def dry_run(
             policy=policy,
             history=history,
             freshness=FreshnessMonitor(history),
-            max_deletes=enforced.max_deletes,
+            destination_policy=enforced,
         )
         try:
             if opened.branches is not None:
                 require_writable(await opened.branches.read_own())
             admitted = await admission.admit(read_committed_plan(settings.cache_dir, commit))
-            gate = await check_approval(admission, admitted.artifact, enforced)
-            if gate.request is not None:
-                reasons = [hold.reason for hold in gate.request.holds]
-            elif gate.duplicate is not None:
-                reasons = [f"run {gate.duplicate.superseded_by} already waits with the same changes"]
+            wait = await check_approval(admission, admitted.artifact)
+            if isinstance(wait, ApprovalRequested):
+                reasons = [hold.reason for hold in wait.holds]
+            elif isinstance(wait, PlanSuperseded):
+                reasons = [f"run {wait.superseded_by} already waits with the same changes"]
             elif not admitted.artifact.manifest.withdraws:  # Otherwise the writer may close the open proposal first.
-                await check_delivery(admission, admitted.artifact, enforced.deliver)
+                await check_delivery(admission, admitted.artifact)
         except (ErrorGroup, RefusalError) as refusal:
             findings = list(refusal.findings)
     return DryRunResult(

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from pathlib import Path
 
-from consumers.writer.admission import check_staleness
+from consumers.writer.staleness import check_staleness
 from ledger.app.context import Context, Reporter, get_embedded_server, is_occupied, ledger_exists
 from ledger.app.lookup import (
     find_run_binding,

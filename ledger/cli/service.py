@@ -174,7 +174,7 @@ def _print_embedded_status(app: Context) -> None:
 
 def init_kafka(context: typer.Context) -> None:
     """Create the missing topics. It is safe to run this again."""
-    from ledger.kafka.client import create_topics
+    from ledger.kafka.topics import create_topics
 
     created = call_app(context, lambda app: create_topics(app.settings.kafka))
     for topic in created:

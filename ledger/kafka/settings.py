@@ -7,7 +7,8 @@ from typing import Literal, Self
 
 from pydantic import BaseModel, ConfigDict, Field, SecretStr, model_validator
 
-_ADDRESSES = r"^[^\s,:]+:\d+(\s*,\s*[^\s,:]+:\d+)*$"
+_ADDRESS = r"([^\s,:\[\]]+|\[[0-9A-Fa-f:.]+\]):\d+"
+_ADDRESSES = rf"^{_ADDRESS}(\s*,\s*{_ADDRESS})*$"
 _TOPIC_NAME = r"^[A-Za-z0-9._-]{1,249}$"
 
 
@@ -15,7 +16,7 @@ class KafkaSettings(BaseModel):
     """How to reach Kafka. It is used only if ``brokers`` is set.
 
     Attributes:
-        brokers: Comma-separated ``host:port`` pairs.
+        brokers: Comma-separated ``host:port`` pairs. An IPv6 address has brackets, as in ``[::1]:9092``.
         username: The SASL account.
         password_file: A file that contains the SASL password, as an alternative to ``password``.
         ca_file: The authorities that sign the brokers' certificates. Defaults to the system's.

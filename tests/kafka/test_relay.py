@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
+from contextlib import nullcontext
+from unittest.mock import AsyncMock
+
 import pytest
 from aiokafka import AIOKafkaProducer
 from aiokafka.errors import KafkaTimeoutError
@@ -9,8 +13,10 @@ from aiokafka.errors import KafkaTimeoutError
 from consumers.relay import Relay
 from ledger.core.errors import UnavailableError
 from ledger.kafka.messages import encode_key
+from ledger.kafka.settings import KafkaSettings
 from ledger.store.errors import FencedError, LeaseHeldError
 from ledger.store.ledger import Ledger
+from ledger.store.workers import RelayClaim
 from tests.kafka.topics import Topic, keep_running, make_commits
 from tests.support.ledgers.store import BINDING
 from tests.support.waiting import until_true
@@ -104,3 +110,27 @@ async def test_relay_that_lost_its_claim_cannot_move_the_cursor(ledger: Ledger) 
 
     with pytest.raises(FencedError):
         await ledger.advance_relay(frozen, position=1, hash_=event.hash, ttl=600)
+
+
+async def test_relay_that_is_cancelled_while_releasing_still_frees_its_claim(
+    ledger: Ledger, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    release = Ledger.release_relay
+
+    async def cancel_and_release(self: Ledger, claim: RelayClaim) -> None:
+        relaying.cancel()
+        await asyncio.sleep(0)  # Without a shield, the cancellation arrives here.
+        await release(self, claim)
+
+    monkeypatch.setattr("consumers.relay.open_producer", lambda _: nullcontext())
+    monkeypatch.setattr(Relay, "_fetch_topic_id", AsyncMock(return_value=""))
+    monkeypatch.setattr(Relay, "_send", AsyncMock())
+    monkeypatch.setattr(Ledger, "release_relay", cancel_and_release)
+    binding_id = await append_events(ledger, 1)
+    settings = KafkaSettings()
+    relaying = asyncio.create_task(Relay(settings, ledger).run(on_ready=lambda: None))
+    with pytest.raises(asyncio.CancelledError):
+        await relaying
+
+    claim = await ledger.claim_relay(binding_id, settings.events_topic, owner="next", ttl=600)
+    assert claim.position == 1

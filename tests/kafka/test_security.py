@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import asyncio
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
+from aiokafka.admin import AIOKafkaAdminClient
 from pydantic import SecretStr, ValidationError
 
 from ledger.core.errors import ConfigurationError, UnavailableError
-from ledger.kafka.client import check_topics, create_topics
+from ledger.kafka.client import open_admin
 from ledger.kafka.settings import KafkaSettings
+from ledger.kafka.topics import check_topics, create_topics
 from producers.publish import publish_commit
 from scripts.servers.kafka_broker import KafkaCluster, broker_jars
 from tests.support.ledgers.store import make_commit
@@ -101,3 +105,22 @@ def test_settings_that_the_protocol_would_ignore_are_rejected(values: dict[str, 
 async def test_incomplete_settings_are_reported_before_connecting(values: dict[str, Any], problem: str) -> None:
     with pytest.raises(ConfigurationError, match=problem):
         await check_topics(KafkaSettings.model_validate({"brokers": "127.0.0.1:9"} | values))
+
+
+def test_ipv6_broker_is_accepted_in_brackets() -> None:
+    assert KafkaSettings(brokers="[2001:db8::1]:9092, kafka:9092").is_configured
+    with pytest.raises(ValidationError, match="brokers"):
+        KafkaSettings(brokers="2001:db8::1:9092")
+
+
+async def test_admin_client_that_hangs_while_closing_is_abandoned(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def hang(_admin: AIOKafkaAdminClient) -> None:
+        for _ in range(100):  # A deadline that has passed strikes in the next turn of the event loop.
+            await asyncio.sleep(0)
+        pytest.fail("Closing has no deadline.")
+
+    monkeypatch.setattr("ledger.kafka.client._CLOSE_TIMEOUT", 0)
+    monkeypatch.setattr(AIOKafkaAdminClient, "start", AsyncMock())
+    monkeypatch.setattr(AIOKafkaAdminClient, "close", hang)
+    async with open_admin(KafkaSettings(brokers="kafka:9092")):
+        pass

@@ -28,7 +28,7 @@ NODES = [
     kind("UpdateWindow", [NAME], hfid=BY_NAME),
     kind(
         "Host",
-        [NAME, attribute("note"), attribute("secret", "Password")],
+        [NAME, attribute("note"), attribute("community"), attribute("secret", "Password")],
         [
             relationship("ports", "LabPort", "host", cardinality="many", kind="Component", on_delete="cascade"),
             relationship("tags", "LabTag", "tags", cardinality="many"),
@@ -138,6 +138,14 @@ async def test_change_since_review_is_refused_before_first_write(lab: Pipeline, 
     outcome = await lab.apply(run, policy=Policy(allow_deletes=True, freshness="none"))
     assert (outcome.exit_code, lab.mutations()) == (ExitCode.STALE, [])
     assert [message in str(finding) for finding in outcome.findings] == [True], outcome.findings
+
+
+async def test_schema_decides_what_is_masked_in_the_name_of_a_deleted_object(lab: Pipeline) -> None:
+    (host,) = remove(lab, "spare").cascade or []
+    run = lab.hand_made(executed_delete(host.model_copy(update={"identity": {"community": "65000:1"}})))
+    edit(lab, "spare", note="in use")
+    (finding,) = (await lab.apply(run, policy=ALLOW)).findings
+    assert finding.checked == "note of LabHost '65000:1'"
 
 
 async def test_change_during_run_stops_before_delete(lab: Pipeline) -> None:

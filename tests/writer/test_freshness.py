@@ -10,7 +10,8 @@ from typing import Any
 
 import pytest
 
-from consumers.freshness import MAX_AGE
+from consumers.freshness.monitor import MAX_AGE, FreshnessMonitor
+from consumers.writer.history import RunHistory
 from consumers.writer.run import RunOutcome
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
@@ -169,7 +170,7 @@ async def test_stop_ends_run_whose_read_hangs(lab: Pipeline) -> None:
 
 @pytest.mark.slow
 async def test_reads_are_batched_and_narrow(lab: Pipeline, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("consumers.freshness.MAX_AGE", 1e9)
+    monkeypatch.setattr("consumers.freshness.monitor.MAX_AGE", 1e9)
     lab.freshness_batch_size = 10
     names = [f"h{number}" for number in range(20)]
     await sync(lab, hosts(**dict.fromkeys(names, "old")))
@@ -186,7 +187,7 @@ async def test_slow_run_checks_only_what_it_will_send_soon(lab: Pipeline, monkey
     lab.sent.clear()
 
     clock = SimpleNamespace(monotonic=lambda: 0.0)
-    monkeypatch.setattr("consumers.freshness.time", clock)
+    monkeypatch.setattr("consumers.freshness.monitor.time", clock)
 
     def delay() -> None:
         clock.monotonic = lambda: MAX_AGE + 1
@@ -194,6 +195,20 @@ async def test_slow_run_checks_only_what_it_will_send_soon(lab: Pipeline, monkey
     during_next_write(lab, delay)
     await sync(lab, hosts(a="new", b="new", c="new"))
     assert [len(body["variables"]["v0"]) for body in lab.sent if body["query"].startswith("query Find")] == [3, 1, 1]
+
+
+async def test_age_of_a_batch_includes_the_time_of_its_read(monkeypatch: pytest.MonkeyPatch) -> None:
+    clock = SimpleNamespace(monotonic=lambda: 0.0)
+
+    async def read_slowly(_count: int) -> list[Any]:
+        clock.monotonic = lambda: MAX_AGE + 1
+        return []
+
+    monkeypatch.setattr("consumers.freshness.monitor.time", clock)
+    monitor = FreshnessMonitor(RunHistory("run"), batch_size=10)
+    monkeypatch.setattr(monitor, "_writes", SimpleNamespace(check_next=read_slowly))
+    await monitor.check_batch(0)
+    assert monitor.is_due(1)
 
 
 async def test_plan_that_sends_unchanged_fields_has_them_checked(lab: Pipeline) -> None:

@@ -1,0 +1,18 @@
+"""The findings of a stale plan."""
+
+from __future__ import annotations
+
+from ledger.core.errors import Finding
+from ledger.plan.errors import StalePlanError
+
+
+def report_stale(message: str, *, checked: str, expected: str, found: str) -> Finding:
+    """Return the finding for something that has changed since planning."""
+    error = StalePlanError(message, checked=checked, expected=expected, found=found, next_action="create a new plan")
+    return error.findings[0]
+
+
+def report_missing(label: str, node_id: str | None) -> Finding:
+    """Return the finding for an object that the plan updates or deletes, and that is gone."""
+    message = f"{label} has been deleted since planning."
+    return report_stale(message, checked=label, expected=f"node {node_id}", found="no such node")

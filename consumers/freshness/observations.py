@@ -1,0 +1,60 @@
+"""What the planner saw at the destination, as the plan's coverage report records it.
+
+If a plan changes the MTU of an interface from 1500 to 9000, it has observed ``{"mtu": 1500}`` on that node.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from consumers.writer.history import RunHistory
+from ledger.core.schema import DestinationSchema
+from ledger.infrahub.nodes import NodeLookup, NodeReader
+from ledger.plan.canonical import Identity, canonical_operation_id
+from ledger.plan.model import collect_removed
+from ledger.plan.read import PlanArtifact
+
+
+def lacks_observed_values(artifact: PlanArtifact) -> bool:
+    """Return whether a plan updates objects without saying which values it replaces, as other tools' plans do."""
+    if artifact.manifest.coverage is not None:
+        return False
+    return any(operation.action == "update" and operation.destination_id for operation in artifact.operations)
+
+
+class Observations:
+    """The existing nodes that a plan changes.
+
+    Attributes:
+        values: The values that the plan replaces, by node id and field. Peers are given by their names.
+        peer_ids: The node ids of those peers, by node id and field, if the plan has them. ``removed`` ones are omitted.
+        removed: The objects that the plan deletes, by node id.
+    """
+
+    def __init__(self, artifact: PlanArtifact) -> None:
+        self.values: dict[str, dict[str, Any]] = {}
+        self.peer_ids: dict[tuple[str, str], list[str]] = {}
+        self.removed = collect_removed(artifact.operations)
+        self._nodes_by_update: dict[str | None, str] = {}  # By operation id.
+        for line in artifact.coverage or ():
+            node_id = line.destination_id
+            if line.action != "update" or node_id is None:
+                continue
+            self._nodes_by_update[line.operation_id] = node_id
+            values = self.values.setdefault(node_id, {})
+            values.update({name: difference.observed for name, difference in line.differences.items()})
+            for name, peers in line.peer_ids.items():
+                self.peer_ids[node_id, name] = [peer for peer in peers if peer not in self.removed]
+
+    def get_values(self, node_id: str | None) -> dict[str, Any]:
+        """Return the values that the plan replaces on a node. A new object has no id, and no such values."""
+        return {} if node_id is None else self.values.get(node_id, {})
+
+    def create_lookup(self, reader: NodeReader, schema: DestinationSchema, history: RunHistory) -> NodeLookup:
+        """Return a lookup that finds objects by the names that they have once the plan is applied."""
+
+        def get_known_id(kind: str, identity: Identity) -> str | None:
+            updated = self._nodes_by_update.get(canonical_operation_id("update", kind, identity))
+            return updated or history.node_ids.get(canonical_operation_id("create", kind, identity))
+
+        return NodeLookup(reader, schema, get_known_id, changing=self.values, removed=self.removed)

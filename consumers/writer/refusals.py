@@ -1,0 +1,115 @@
+"""The refusal of a run: which errors are the plan's fault, and the ``plan.refused`` event that explains them (G11)."""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import Sequence
+
+from consumers.writer.commands import get_requester, has_started_run
+from consumers.writer.control import StopRequested
+from consumers.writer.lease import LeaseExpiringError, LeaseLostError
+from consumers.writer.log import RunLog
+from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding, RefusalError, UnavailableError
+from ledger.events.catalog import MAX_BODY_BYTES, MAX_DETAIL_BYTES, Freshness, PlanRefused, Truncation
+from ledger.plan.canonical import canonical_json_bytes
+from ledger.plan.errors import StoppedBeforeStartError
+from ledger.store.errors import StoreError
+from ledger.store.inbox import RunCommand
+from ledger.store.ledger import Ledger
+
+POSTPONING_ERRORS = (ConfigurationError, UnavailableError)
+"""Problems of the writer or its surroundings, not of the plan. The command stays open and is tried again."""
+
+_EXHAUSTION_ERRNOS = frozenset({errno.ENOMEM, errno.EMFILE, errno.ENFILE, errno.ENOSPC, errno.EDQUOT})
+
+
+def raise_if_postponed(run_id: str, exception: Exception) -> None:
+    """Raise if an exception is no reason to refuse the plan, because a later attempt may not meet it."""
+    if isinstance(exception, (StoreError, LeaseLostError, LeaseExpiringError, *POSTPONING_ERRORS)):
+        raise exception
+    exhausted = _find_exhausted_resource(exception)
+    if exhausted is not None:
+        raise UnavailableError(
+            f"Run {run_id} cannot be checked now: {exhausted}.",
+            next_action="free that resource or raise its limit; the run stays queued",
+        ) from exception
+
+
+def _find_exhausted_resource(exception: BaseException) -> str | None:
+    """Return the system's message if an error or its cause is a lack of memory, disk space or file descriptors."""
+    for error in (exception, exception.__cause__):
+        if isinstance(error, MemoryError):
+            return "Out of memory"
+        if isinstance(error, OSError) and error.errno in _EXHAUSTION_ERRNOS:
+            return error.strerror
+    return None
+
+
+def describe_exception(run_id: str, exception: Exception) -> Sequence[Finding]:
+    """Return the findings of the refusal that an exception causes."""
+    if isinstance(exception, ApplyLedgerError):
+        return [_complete_finding(finding) for finding in exception.findings]
+    if isinstance(exception, StopRequested):
+        return _describe_stop(run_id, exception)
+    return _describe_internal_error(exception)
+
+
+def _complete_finding(finding: Finding) -> Finding:
+    """Give all four parts of a refusal (G11) to a general error, such as a rejected token."""
+    if finding.checked:
+        return finding
+    parts = {"checked": "the plan and its destination", "expected": "both to be readable", "found": finding.code}
+    return finding.model_copy(update=parts)
+
+
+def _describe_stop(run_id: str, stop: StopRequested) -> Sequence[Finding]:
+    return StoppedBeforeStartError(
+        f"Run {run_id} was stopped by {stop.actor} before it started.",
+        checked=f"run {run_id}, while connecting to its destination",
+        expected="no stop request",
+        found=f"stopped by {stop.actor}: {stop.reason}",
+        next_action="use `apply-ledger resume` to start it again",
+    ).findings
+
+
+def _describe_internal_error(exception: Exception) -> Sequence[Finding]:
+    """Describe an internal error without its text, which may contain secrets (G12)."""
+    return RefusalError(
+        "An internal error occurred while the plan was being checked.",
+        checked="the plan, before the first write",
+        expected="a completed check",
+        found=f"internal error: {type(exception).__name__}",
+        next_action="report the traceback in the log, then resume the run with a fixed version",
+    ).findings
+
+
+async def record_refusal(
+    ledger: Ledger, log: RunLog, command: RunCommand, findings: Sequence[Finding], freshness: Freshness | None = None
+) -> None:
+    """Append ``plan.refused``, and close the command in the same transaction."""
+    # If this command has already started the run, that event names its actor and reason.
+    actor, reason = (None, None) if has_started_run(command, log.history) else get_requester(command)
+    kept, truncation = await _truncate_findings(ledger, findings)
+    body = PlanRefused(findings=kept, truncation=truncation, actor=actor, reason=reason, freshness=freshness)
+    log.add_event("plan.refused", body)
+    await log.finish([command.inbox_id], "refused")
+
+
+async def _truncate_findings(ledger: Ledger, findings: Sequence[Finding]) -> tuple[list[Finding], Truncation | None]:
+    """Return the findings that fit into an event. If some do not, store the full list and refer to it (G11)."""
+    encoded = [canonical_json_bytes(finding.model_dump(mode="json")) for finding in findings]
+    kept = _count_fitting(encoded, MAX_BODY_BYTES // 2)  # The other half is for the event's other fields.
+    if kept == len(findings):
+        return list(findings), None
+    stored = encoded[: _count_fitting(encoded, MAX_DETAIL_BYTES - 1)]
+    digest = await ledger.store_detail(b"[" + b",".join(stored) + b"]")
+    return list(findings[:kept]), Truncation(total=len(findings), sha256=digest)
+
+
+def _count_fitting(encoded: Sequence[bytes], limit: int) -> int:
+    size = 0
+    for count, item in enumerate(encoded):
+        size += len(item) + 1  # One separator each.
+        if size > limit:
+            return count
+    return len(encoded)
