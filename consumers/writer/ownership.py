@@ -32,7 +32,7 @@ from consumers.writer.violations import (
 from ledger.core.errors import Finding
 from ledger.core.schema import DestinationSchema
 from ledger.infrahub.destination import OpenDestination
-from ledger.infrahub.nodes import NodeKey
+from ledger.infrahub.nodes import NodeKey, PeerPointer
 from ledger.ownership import ObjectOwnership, Ownership
 from ledger.plan.canonical import same_bytes
 from ledger.plan.claims import Claim, ClaimChange

@@ -22,7 +22,7 @@ from diffsync.enum import DiffSyncFlags
 from ledger.core.errors import Finding
 from ledger.core.schema import DestinationSchema, Kind
 from ledger.infrahub.cascades import DeleteGraph
-from ledger.infrahub.nodes import PeerPointer
+from ledger.infrahub.nodes import NodeKey, PeerPointer
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.claims import ClaimChange
 from ledger.plan.coverage import CoverageLine, FieldConflict, Providers, UnchangedLine
@@ -44,6 +44,9 @@ ObjectId = str
 ReadCascades = Callable[[Sequence[PeerPointer]], DeleteGraph]
 """Reads what deleting some nodes would affect."""
 
+FindNewerNodes = Callable[[Sequence[NodeKey]], list[list[str]]]
+"""Returns for each key the ids of the default branch's nodes that have it, and are newer than the planned branch."""
+
 End = tuple[ObjectId, str]
 """An object and one of its fields, usually one end of a link."""
 
@@ -62,6 +65,7 @@ class SyncContext:
         incomplete_read: Why rows may be missing although the source was read without an error.
         excluded_rows: The rows that filters have excluded.
         default_only: The nodes of any source that the default branch has and the destination, another branch, lacks.
+        find_newer_nodes: Set if the destination is not the default branch.
         read_cascades: Needed to plan deletes. Documents and reverts plan theirs outside the pipeline.
     """
 
@@ -74,6 +78,7 @@ class SyncContext:
     incomplete_read: str | None = None
     excluded_rows: ExcludedRows = field(default_factory=dict)
     default_only: frozenset[str] = frozenset()
+    find_newer_nodes: FindNewerNodes | None = None
     read_cascades: ReadCascades | None = None
 
 

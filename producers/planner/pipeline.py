@@ -22,6 +22,7 @@ from producers.planner.ownership import Resolution, resolve_ownership
 from producers.planner.problems import Problems
 from producers.planner.references import resolve_references
 from producers.planner.skipped import drop_unreachable_peers
+from producers.planner.taken_keys import block_rows_with_taken_keys
 from producers.planner.templates import check_templated_creates, check_unlisted_copies
 
 
@@ -97,4 +98,5 @@ def _match(context: Context, extracted: Sequence[SourceRecord] | Declaration, pr
     skip_duplicate_rows(context, source.rows, problems)
     matches = match_rows(context, source, problems)
     block_default_only_rows(context, matches, problems)
+    block_rows_with_taken_keys(context, matches, problems)
     return matches

@@ -38,6 +38,7 @@ from producers.planner.request import LedgerState, PlanRequest
 from producers.planner.result import Plan
 from producers.planner.run import Run, open_run
 from producers.planner.selection import Selection
+from producers.planner.taken_keys import bind_search
 from producers.sources import Source, close_source, get_location, open_configured_source
 from producers.sources.cache import CachingSource
 from producers.sources.context import InfrahubConnector, SourceContext
@@ -166,6 +167,7 @@ async def _build_context(
         incomplete_read=extracted.incomplete_read,
         excluded_rows=extracted.excluded,
         default_only=await _find_default_only_nodes(context, run.request.default_reader),
+        find_newer_nodes=bind_search(run.request.reader, run.request.default_reader),
         read_cascades=_bind_cascade_reader(run, mapping.schema),
     )
     return replace(context, is_sync=True, sync=sync)

@@ -113,6 +113,18 @@ def test_row_whose_object_another_source_created_after_the_fork_is_a_problem(
     assert read_tags(store, "early") == {"b": "old"}
 
 
+def test_row_whose_key_was_taken_by_hand_after_the_fork_is_a_problem(cli: CommandLine, store: SandboxStore) -> None:
+    deleted_on_branch = store.create("BuiltinTag", {"name": "b"})
+    store.create_branch("early")
+    store.delete(deleted_on_branch, branch="early")
+    store.create("BuiltinTag", {"name": "a"})
+
+    sync(cli, "early", make_tags("ab"))
+
+    assert "rebase the branch" in cli.expect(0, *PLAN, "--branch", "early").lower()
+    assert read_tags(store, "early") == {"b": "old"}
+
+
 def test_blame_on_a_branch_shows_what_it_inherits(cli: CommandLine, store: SandboxStore) -> None:
     first = sync(cli, "main", make_tags("a"))
     store.create_branch("work")
