@@ -330,8 +330,8 @@ MUTANTS = (
     Mutant(
         "an unconfirmed delete keeps its claims",
         "ledger/projections/progress.py",
-        "if is_applied:",
-        "if True:",
+        "is_removed=before.is_removed or is_applied",
+        "is_removed=True",
         "tests/projections/test_ownership.py::test_delete_drops_claims_once_confirmed_even_on_links_that_lost",
     ),
     Mutant(
@@ -414,7 +414,7 @@ MUTANTS = (
     Mutant(
         "a claim waits for its operation",
         "ledger/projections/progress.py",
-        "if target in self._pending_fields and target not in self._last_success:",
+        "if progress.is_pending and not progress.is_written:",
         "if False:",
         "tests/projections/test_ownership.py::test_claim_waits_for_its_operation",
     ),

@@ -10,26 +10,30 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
+import structlog
+
 from ledger.app.branches import try_noticing_endings
 from ledger.app.context import Context, describe_ledger
 from ledger.app.lookup import select_binding, select_bindings
+from ledger.app.settings import Settings
 from ledger.audit.checkpoint import (
-    KeyFolder,
-    PublicKey,
     PublishedCheckpoint,
+    find_claimed_signers,
     find_signers,
-    load_public_key,
     parse_checkpoint_event,
     publish_checkpoint,
     read_checkpoint,
 )
-from ledger.audit.export import ExportManifest, export_binding, verify_export
+from ledger.audit.export import ExportManifest, export_binding, read_export_checkpoint, verify_export
+from ledger.audit.keys import KeyFolder, PublicKey, load_public_key
 from ledger.audit.verify import VerifyReport, verify_binding
 from ledger.core.errors import ConfigurationError, NotFoundError, TamperingError
 from ledger.events.catalog import Checkpoint
 from ledger.store.database import Timeouts
 from ledger.store.ledger import Ledger
 from ledger.store.log import BindingRow
+
+_log = structlog.get_logger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,12 +110,36 @@ async def verify(
     return Verification(describe_ledger(context.settings), relevant or reports)
 
 
+async def verify_on_server(settings: Settings, ledger: Ledger, row: BindingRow) -> VerifyReport:
+    """Verify one binding as :func:`verify` does, with the installation's keys if this process may read them."""
+    _require_genuine_bindings([row], checkpoints=[])
+    try:
+        keys = KeyFolder(settings.checkpoint_keys).list_keys()
+    except ConfigurationError as error:  # The folder has the private keys too, so a server may be kept out of it.
+        _log.warning("signatures not checked", error=str(error))
+        keys = []
+    return await verify_binding(ledger, row.binding, keys=keys)
+
+
 async def verify_exported(
     context: Context, folder: Path, *, checkpoints: Sequence[Path] = (), keys: Sequence[str] = ()
 ) -> Verification:
-    """Verify an export without the database. See :func:`verify` for the arguments."""
+    """Verify an export without the database. See :func:`verify` for the arguments.
+
+    If ``keys`` are given, one of them must have signed the export's checkpoint. Otherwise the export may come from
+    another installation, and a signer that this one does not know is only a warning.
+    """
     trusted_keys = _load_trusted_keys(context, keys)
     trusted_checkpoints = [_load_trusted_checkpoint(path, trusted_keys) for path in checkpoints]
+    included = read_export_checkpoint(folder)
+    if included is not None:
+        if keys or find_claimed_signers(included, trusted_keys):
+            trusted_checkpoints.append(included)
+        else:
+            context.reporter.warning(
+                "The export's checkpoint was not checked, because none of this machine's keys signed it. "
+                "Pass the signer's public key with --key."
+            )
     with context.reporter.progress("events") as show:
         report = await verify_export(
             folder, checkpoints=trusted_checkpoints, keys=trusted_keys, progress=partial(show, "verifying")
@@ -143,15 +171,21 @@ async def publish_checkpoints(
 
     Raises:
         ConfigurationError: There is no usable signing key.
-        TamperingError: A log does not extend an earlier checkpoint.
+        TamperingError: A log does not extend an earlier checkpoint. The others have been signed nevertheless.
     """
     keys = KeyFolder(context.settings.checkpoint_keys)
     ledger = await context.get_existing_ledger()
-    return [
-        await publish_checkpoint(ledger, row, keys, folder or context.settings.checkpoint_dir)
-        for row in await select_bindings(ledger, url, branch)
-        if row.head_position > 0
-    ]
+    published, errors = [], []
+    for row in await select_bindings(ledger, url, branch):
+        if row.head_position == 0:
+            continue
+        try:
+            published.append(await publish_checkpoint(ledger, row, keys, folder or context.settings.checkpoint_dir))
+        except TamperingError as error:
+            errors.append(error)
+    if errors:
+        raise errors[0]
+    return published
 
 
 async def list_checkpoints(
@@ -174,8 +208,8 @@ async def rebuild_projections(context: Context) -> list[RebuiltBinding]:
     # One statement deletes all rows of a binding, which can take longer than the usual limit.
     async with await Ledger.open(dsns.writer, timeouts=Timeouts(statement=3600)) as ledger:
         for row in await ledger.list_bindings():
-            events, rows, changed_tables = await ledger.rebuild(row.id)
-            results.append(RebuiltBinding(str(row.binding), events, rows, not changed_tables, changed_tables))
+            position, rows, changed_tables = await ledger.rebuild(row.id)
+            results.append(RebuiltBinding(str(row.binding), position, rows, not changed_tables, changed_tables))
     return results
 
 

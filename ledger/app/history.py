@@ -12,20 +12,12 @@ from typing import Any, NamedTuple
 from ledger.app.branches import try_noticing_endings
 from ledger.app.context import Context
 from ledger.app.lookup import find_run_binding, parse_run_id, select_binding, select_bindings, select_bindings_in_use
+from ledger.audit.bounds import Bound, resolve_lower_bound, resolve_upper_bound
 from ledger.audit.history import Blame, History, get_blame, get_history
 from ledger.audit.lookup import Identity, Selector, find_nodes, parse_selector, require_known_kind
-from ledger.audit.state import (
-    Bound,
-    ObjectState,
-    StateChange,
-    get_state,
-    list_state_changes,
-    list_states,
-    resolve_lower_bound,
-    resolve_upper_bound,
-)
+from ledger.audit.state import ObjectState, StateChange, get_state, list_state_changes, list_states
 from ledger.events.catalog import StoredEvent
-from ledger.store.history import Node
+from ledger.store.history import Node, Order
 from ledger.store.ledger import Ledger
 from ledger.store.log import BindingRow
 
@@ -142,8 +134,8 @@ async def replay(
         if lower >= upper:
             continue
         if where.selector:
-            ranges = await _list_outcome_ranges(ledger, [node for node in nodes if node.binding_id == row.id])
-            ranges = [item for item in ranges if lower < item.position <= upper]
+            own_nodes = [node for node in nodes if node.binding_id == row.id]
+            ranges = await _list_outcome_ranges(ledger, own_nodes, lower, upper)
         else:
             ranges = await _list_ranges(ledger, row, lower, upper)
         other_ids = {other.id for other in rows} - {row.id}  # These logs are replayed in their own turn.
@@ -225,9 +217,8 @@ async def _resolve_projected_position(ledger: Ledger, row: BindingRow, bound: Bo
 
 
 class _Range(NamedTuple):
-    """Some events of one log, and the ``position`` by which they had all taken effect on the replayed binding."""
+    """The events of one log after one position and up to another."""
 
-    position: int
     binding_id: int
     after: int
     until: int
@@ -239,20 +230,19 @@ async def _list_ranges(ledger: Ledger, row: BindingRow, after: int, until: int) 
     for merge in await ledger.list_merges(row.id):
         if after < merge.position <= until:
             before_merge = merge.position - 1
-            ranges.append(_Range(before_merge, row.id, after, before_merge))
-            ranges.append(
-                _Range(merge.position, merge.branch_binding_id, merge.opened_position - 1, merge.head_position)
-            )
+            ranges.append(_Range(row.id, after, before_merge))
+            ranges.append(_Range(merge.branch_binding_id, merge.opened_position - 1, merge.head_position))
             after = before_merge
-    return [*ranges, _Range(until, row.id, after, until)]
+    return [*ranges, _Range(row.id, after, until)]
 
 
-async def _list_outcome_ranges(ledger: Ledger, nodes: Sequence[Node]) -> list[_Range]:
+async def _list_outcome_ranges(ledger: Ledger, nodes: Sequence[Node], after: int, until: int) -> list[_Range]:
     """Return a range of one event for each attempt to write the nodes, in the log in which it was recorded."""
-    ranges = set()
+    ranges: dict[Order, _Range] = {}
     for node in nodes:
         for entry in (await get_history(ledger, node)).entries:
-            binding_id = entry.merge.branch_binding_id if entry.merge else node.binding_id
-            outcome = entry.branch_position or entry.position
-            ranges.add(_Range(entry.position, binding_id, outcome - 1, outcome))
-    return sorted(ranges)
+            if after < entry.position <= until:
+                binding_id = entry.merge.branch_binding_id if entry.merge else node.binding_id
+                position = entry.branch_position if entry.merge else entry.position
+                ranges[Order(entry.position, entry.branch_position)] = _Range(binding_id, position - 1, position)
+    return [ranges[order] for order in sorted(ranges)]

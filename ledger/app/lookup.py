@@ -113,22 +113,27 @@ def find_plan_origin(root: Path, run: str) -> PlanOrigin:
 
 def format_plan_command(origin: PlanOrigin, binding: DestinationBinding | None) -> str:
     """Return the shell command that plans the same origin for the same destination, with secret settings masked."""
-    scope = [f"--only={escape_text(term)}" for term in origin.only]
+    arguments = ["apply-ledger", *_list_plan_arguments(origin, binding)]
+    return shlex.join(escape_text(argument) for argument in arguments)
+
+
+def _list_plan_arguments(origin: PlanOrigin, binding: DestinationBinding | None) -> list[str]:
+    scope = [f"--only={term}" for term in origin.only]
     if binding is not None and binding.branch != DEFAULT_BRANCH:
-        scope += ["--branch", escape_text(binding.branch)]
+        scope += ["--branch", binding.branch]
     if origin.document:
-        arguments = ["apply-ledger", "plan", "--document", origin.document, "--name", origin.source]
+        arguments = ["plan", "--document", origin.document, "--name", origin.source]
         if binding is not None:  # Unlike a configuration, a document does not name its server.
             arguments += ["--url", binding.url]
-        return escape_text(shlex.join([*arguments, *scope]))
+        return [*arguments, *scope]
     if origin.reverts:
-        return shlex.join(["apply-ledger", "revert", escape_text(origin.reverts)])
-    arguments = ["apply-ledger", "plan", "--config-file", escape_text(origin.configuration or "FILE")]
+        return ["revert", origin.reverts]
+    arguments = ["plan", "--config-file", origin.configuration or "FILE"]
     for name, value in origin.mask_overrides().items():
         arguments += ["--source-setting", f"{name}={value}"]
     if origin.prune:
         arguments.append("--prune-adopted" if origin.prune == "adopted" else "--prune")
-    return shlex.join([*arguments, *scope])
+    return [*arguments, *scope]
 
 
 def get_replan_command(root: Path, run: str) -> str:
@@ -196,7 +201,8 @@ async def select_bindings_in_use(ledger: Ledger, url: str | None, branch: str | 
     rows = await select_bindings(ledger, url, branch)
     closed = await ledger.list_closed_binding_ids()
     in_use = [row for row in rows if row.head_position and row.id not in closed]
-    return [row for row in in_use if not row.branch.startswith(BRANCH_PREFIX)] or rows
+    without_proposals = [row for row in in_use if not row.branch.startswith(BRANCH_PREFIX)]
+    return without_proposals or rows
 
 
 async def select_binding(ledger: Ledger, url: str | None, branch: str | None) -> BindingRow:

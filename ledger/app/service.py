@@ -17,7 +17,8 @@ from ledger.app.context import Context
 from ledger.app.monitoring import Component, Monitor, Task, run_components
 from ledger.app.notifications import Notifier
 from ledger.app.scheduler import Scheduler
-from ledger.audit.checkpoint import CheckpointScheduler, KeyFolder
+from ledger.audit.checkpoint import CheckpointScheduler
+from ledger.audit.keys import KeyFolder
 from ledger.core.errors import ConfigurationError, UnavailableError
 from ledger.core.http_server import get_listener_url, open_listener, serve_until
 from ledger.store.ledger import Ledger

@@ -8,26 +8,20 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-import os
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Self
 
 import structlog
-from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
-from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey, Ed25519PublicKey
-from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, load_pem_private_key
 from pydantic import ValidationError
 
+from ledger.audit.keys import KeyFolder, PublicKey
 from ledger.core.cancellation import wait_unless_stopped
 from ledger.core.errors import (
     ApplyLedgerError,
-    ConfigurationError,
     ConflictError,
-    NotFoundError,
     TamperingError,
     UsageError,
 )
@@ -38,158 +32,6 @@ from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.files import translate_write_errors, write_durably
 from ledger.store.ledger import Ledger
 from ledger.store.log import BindingRow
-
-# Keys
-#
-# In the key folder, NAME.key is a private key (PKCS 8 PEM, mode 0600) and NAME.pub its public key. Every private
-# key signs each checkpoint. To rotate keys, create a new one, give it to the auditors, then retire the old one.
-
-_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
-_PUBLIC_KEY = re.compile(rf"({_NAME.pattern}):([0-9a-f]{{64}})")
-_LIST_KEYS = "list the keys with `apply-ledger checkpoint key list`"
-
-
-@dataclass(frozen=True, slots=True)
-class PublicKey:
-    """A named public key. Its text form is ``NAME:HEX``."""
-
-    name: str
-    data: bytes
-
-    def __str__(self) -> str:
-        return f"{self.name}:{self.data.hex()}"
-
-    @classmethod
-    def parse(cls, text: str) -> Self:
-        """Parse the text form of a key, or raise ``ConfigurationError``."""
-        match = _PUBLIC_KEY.fullmatch(text.strip())
-        if match is None:
-            # The text is not quoted, because it could be a private key that was passed by mistake.
-            raise ConfigurationError(
-                "A public key must have the form NAME:HEX, with 64 hexadecimal digits.",
-                next_action="use the output of `apply-ledger checkpoint key public`",
-            )
-        return cls(match[1], bytes.fromhex(match[2]))
-
-    def has_signed(self, message: bytes, signature: bytes) -> bool:
-        """Return whether ``signature`` is this key's signature of ``message``."""
-        try:
-            Ed25519PublicKey.from_public_bytes(self.data).verify(signature, message)
-        except InvalidSignature:
-            return False
-        return True
-
-
-def load_public_key(text_or_path: str) -> PublicKey:
-    """Return a key that is given as ``NAME:HEX`` or as the path of a file. Raise ``ConfigurationError`` if invalid."""
-    if _PUBLIC_KEY.fullmatch(text_or_path):
-        return PublicKey.parse(text_or_path)
-    return _read_public_key(Path(text_or_path))
-
-
-@dataclass(frozen=True, slots=True)
-class KeyFolder:
-    """A folder of keys. Any method raises ``ConfigurationError`` for a name or a key file that cannot be used."""
-
-    path: Path
-
-    def create(self, name: str) -> PublicKey:
-        """Generate a key pair and return its public key. Raise ``ConflictError`` if the name has been used before."""
-        public_path, private_path = self._get_path(name, ".pub"), self._get_path(name, ".key")
-        if any(key.name == name for key in self.list_keys()):
-            raise ConflictError(
-                f"A key named {name!r} already exists in {self.path}.",
-                next_action="choose another name, for example one that includes the year",
-            )
-        private_key = Ed25519PrivateKey.generate()
-        with translate_write_errors(private_path):
-            self.path.mkdir(mode=0o700, parents=True, exist_ok=True)
-            # Set the mode on creation, so that the key is never readable by other users.
-            private_path.touch(mode=0o600, exist_ok=False)
-            with private_path.open("wb") as file:
-                file.write(private_key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
-                file.flush()
-                os.fsync(file.fileno())
-        public_key = PublicKey(name, private_key.public_key().public_bytes_raw())
-        write_durably(public_path, f"{public_key}\n".encode())
-        return public_key
-
-    def list_keys(self) -> list[PublicKey]:
-        """Return the public keys sorted by name, including retired ones."""
-        try:
-            paths = sorted(self.path.iterdir())
-        except FileNotFoundError:
-            return []
-        except OSError as exc:
-            raise ConfigurationError(
-                f"Cannot read the key folder {self.path}: {exc.strerror}.",
-                next_action="correct its permissions, or the checkpoint_keys setting",
-            ) from exc
-        return [_read_public_key(path) for path in paths if path.suffix == ".pub"]
-
-    def get_key(self, name: str) -> PublicKey:
-        """Return one public key, or raise ``NotFoundError``."""
-        path = self._get_path(name, ".pub")
-        if not path.exists():
-            raise NotFoundError(f"There is no key named {name!r} in {self.path}.", next_action=_LIST_KEYS)
-        return _read_public_key(path)
-
-    def is_active(self, key: PublicKey) -> bool:
-        """Return whether the folder has the private half of a key."""
-        return self._get_path(key.name, ".key").exists()
-
-    def retire(self, key: PublicKey) -> None:
-        """Delete the private half of a key. The public half stays, so that old checkpoints can still be verified."""
-        path = self._get_path(key.name, ".key")
-        with translate_write_errors(path):
-            path.unlink(missing_ok=True)
-
-    def load_private_keys(self) -> dict[PublicKey, Ed25519PrivateKey]:
-        """Return the private half of each active key. Raise ``ConfigurationError`` if there is none."""
-        private_keys = {key: self._load_private_key(key) for key in self.list_keys() if self.is_active(key)}
-        if not private_keys:
-            raise ConfigurationError(
-                f"There is no signing key in {self.path}.",
-                next_action="create one with `apply-ledger checkpoint key new NAME`",
-            )
-        return private_keys
-
-    def _load_private_key(self, public_key: PublicKey) -> Ed25519PrivateKey:
-        path = self._get_path(public_key.name, ".key")
-        pem = _read_key_file(path)
-        if path.stat().st_mode & 0o077:
-            raise ConfigurationError(f"Other users can access the key {path}.", next_action=f"run `chmod 600 {path}`")
-        try:
-            key = load_pem_private_key(pem, password=None)
-        except (ValueError, TypeError, UnsupportedAlgorithm):
-            key = None
-        if not isinstance(key, Ed25519PrivateKey) or key.public_key().public_bytes_raw() != public_key.data:
-            raise ConfigurationError(
-                f"The file {path} is not the unencrypted private half of the key {public_key.name!r}.",
-                next_action="restore the file, or retire the key and create a new one",
-            )
-        return key
-
-    def _get_path(self, name: str, suffix: str) -> Path:
-        if not _NAME.fullmatch(name):
-            raise ConfigurationError(
-                f"The key name {name!r} is invalid.", next_action="use up to 64 letters, digits, '.', '-' and '_'"
-            )
-        return self.path / f"{name}{suffix}"
-
-
-def _read_public_key(path: Path) -> PublicKey:
-    return PublicKey.parse(_read_key_file(path).decode(errors="replace"))
-
-
-def _read_key_file(path: Path) -> bytes:
-    try:
-        return path.read_bytes()
-    except OSError as exc:
-        raise ConfigurationError(f"Cannot read the key file {path}: {exc.strerror}.", next_action=_LIST_KEYS) from exc
-
-
-# Signing and publishing
 
 
 @dataclass(frozen=True, slots=True)
@@ -212,6 +54,11 @@ def find_signers(checkpoint: Checkpoint, keys: Sequence[PublicKey]) -> list[Publ
     """Return those of ``keys`` that have a valid signature on the checkpoint."""
     message = _encode_signed_fields(checkpoint)
     return [key for key in keys if key.has_signed(message, bytes.fromhex(checkpoint.signatures.get(str(key), "")))]
+
+
+def find_claimed_signers(checkpoint: Checkpoint, keys: Sequence[PublicKey]) -> list[PublicKey]:
+    """Return those of ``keys`` that have a signature on the checkpoint, valid or not."""
+    return [key for key in keys if str(key) in checkpoint.signatures]
 
 
 def _encode_signed_fields(checkpoint: Checkpoint) -> bytes:
@@ -280,26 +127,41 @@ async def publish_checkpoint(ledger: Ledger, row: BindingRow, keys: KeyFolder, f
     if row.head_position == 0:
         raise ConflictError(f"The log of {row.binding} is empty.", next_action="commit a plan first")
     subfolder = folder / _format_folder_name(row)
-    saved = await asyncio.to_thread(_read_last_saved, subfolder)
+    from_folder = await asyncio.to_thread(_read_last_saved, subfolder)
     last_event = await ledger.get_last_checkpoint_event(row.id)
+    from_log = _parse_trusted_checkpoint(last_event, keys)
     # Read the head last. Otherwise a checkpoint that another process has just published could be ahead of it.
-    row = await ledger.get_binding_by_id(row.id) or row
-    recorded = None if last_event is None else parse_checkpoint_event(last_event)
-    if recorded is not None and not find_signers(recorded, keys.list_keys()):
-        recorded = None  # Anyone who can rewrite the log could have forged it.
-    earlier = [checkpoint for checkpoint in (saved, recorded) if checkpoint is not None]
-    for checkpoint in earlier:
-        await _require_extended(ledger, row, checkpoint)
-    latest = max(earlier, key=lambda checkpoint: checkpoint.position, default=None)
-    await _require_unbroken_chain(ledger, row, start=latest)
+    head = await ledger.get_binding_by_id(row.id) or row
 
-    if recorded is not None and count_unsigned_events(row, last_event) == 0:
-        checkpoint = recorded
-    else:
-        checkpoint = await _record_checkpoint(ledger, row, keys)
-    path = subfolder / f"{checkpoint.position:012}.json"
+    earlier = [checkpoint for checkpoint in (from_folder, from_log) if checkpoint is not None]
+    for checkpoint in earlier:
+        await _require_extended(ledger, head, checkpoint)
+    latest = max(earlier, key=lambda checkpoint: checkpoint.position, default=None)
+    await _require_unbroken_chain(ledger, head, start=latest)
+
+    # After a rotation, even an idle log needs a checkpoint that the new key has signed.
+    is_idle = count_unsigned_events(head, last_event) == 0
+    if from_log is not None and is_idle and _is_signed_by_all(from_log, keys.list_active_keys()):
+        return await _save(from_log, subfolder, is_new=False)
+    return await _save(await _record_checkpoint(ledger, head, keys), subfolder, is_new=True)
+
+
+def _parse_trusted_checkpoint(event: StoredEvent | None, keys: KeyFolder) -> Checkpoint | None:
+    """Return a recorded checkpoint if one of the keys signed it. Anyone who can rewrite the log could forge others."""
+    if event is None:
+        return None
+    checkpoint = parse_checkpoint_event(event)
+    return checkpoint if find_signers(checkpoint, keys.list_keys()) else None
+
+
+def _is_signed_by_all(checkpoint: Checkpoint, keys: Sequence[PublicKey]) -> bool:
+    return len(find_signers(checkpoint, keys)) == len(keys)
+
+
+async def _save(checkpoint: Checkpoint, folder: Path, *, is_new: bool) -> PublishedCheckpoint:
+    path = folder / f"{checkpoint.position:012}.json"
     await asyncio.to_thread(write_checkpoint, path, checkpoint)
-    return PublishedCheckpoint(checkpoint, path, is_new=checkpoint is not recorded)
+    return PublishedCheckpoint(checkpoint, path, is_new)
 
 
 def _format_folder_name(row: BindingRow) -> str:

@@ -25,7 +25,8 @@ from urllib.parse import quote
 from pydantic import TypeAdapter, ValidationError
 
 from ledger.audit import Progress
-from ledger.audit.checkpoint import PublicKey, parse_checkpoint_event, read_checkpoint, write_checkpoint
+from ledger.audit.checkpoint import parse_checkpoint_event, read_checkpoint, write_checkpoint
+from ledger.audit.keys import PublicKey
 from ledger.audit.records import event_to_dict, parse_commit
 from ledger.audit.verify import (
     LogHead,
@@ -48,6 +49,7 @@ from ledger.store.log import BindingRow
 MANIFEST_FILE = "manifest.json"
 EVENTS_FILE = "events.ndjson"
 CHECKPOINT_FILE = "checkpoint.json"
+_MAX_FILE_NAME_BYTES = 255
 _PROGRESS_INTERVAL = 1000
 _EVENT_ADAPTER = TypeAdapter(StoredEvent)
 
@@ -104,19 +106,23 @@ async def verify_export(
 ) -> VerifyReport:
     """Verify an export, as :func:`ledger.audit.verify.verify_log` describes.
 
-    If ``keys`` are given, the export's own checkpoint is checked together with ``checkpoints``.
+    The export's own checkpoint is checked only if it is among ``checkpoints``. See :func:`read_export_checkpoint`.
 
     Raises:
         ApplyLedgerError: The folder is not a complete export.
     """
     manifest = _read_manifest(folder)
-    if keys and (folder / CHECKPOINT_FILE).is_file():
-        checkpoints = [*checkpoints, read_checkpoint(folder / CHECKPOINT_FILE)]
 
     async def read_log(head: LogHead) -> tuple[AsyncIterator[StoredEvent], PlanLoader]:
         return _open_log(folder if head is manifest else _get_branch_folder(folder, head))
 
     return await verify_log(manifest, read_log, checkpoints=checkpoints, keys=keys, progress=progress)
+
+
+def read_export_checkpoint(folder: Path) -> Checkpoint | None:
+    """Return the checkpoint of an export, if it has one. Raise ``ApplyLedgerError`` if the file is not a checkpoint."""
+    path = folder / CHECKPOINT_FILE
+    return read_checkpoint(path) if path.is_file() else None
 
 
 def _open_log(folder: Path) -> tuple[AsyncIterator[StoredEvent], PlanLoader]:
@@ -132,7 +138,10 @@ def _open_log(folder: Path) -> tuple[AsyncIterator[StoredEvent], PlanLoader]:
 
 def _get_branch_folder(folder: Path, head: LogHead) -> Path:
     # A name can be long or have slashes. The hash keeps shortened names apart.
-    return folder / "branches" / quote(f"{head.branch[:50]}-{head.head_hash[:8]}", safe="")
+    name = f"{head.branch[:50]}-{head.head_hash[:8]}"
+    while len(quote(name, safe="")) > _MAX_FILE_NAME_BYTES:  # Quoting turns one character into up to twelve.
+        name = name[1:]
+    return folder / "branches" / quote(name, safe="")
 
 
 def _make_empty_folder(folder: Path) -> None:

@@ -9,16 +9,18 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection, Sequence
 from datetime import datetime
+from itertools import chain
 from typing import Any
 
 from pydantic import Field
 
-from ledger.audit.state import get_state, list_outcomes_by_name
+from ledger.audit.field_names import read_field_names
+from ledger.audit.state import ObjectState, get_state, list_outcomes_by_name
 from ledger.core.models import Position, View
 from ledger.ownership import ObjectOwnership
 from ledger.plan.claims import rename_keys
 from ledger.plan.records import asserted_fields, observed_values
-from ledger.store.history import END_OF_LOG, Action, FieldWrite, Node, Outcome, OutcomeRow, RecordedMerge
+from ledger.store.history import END_OF_LOG, Action, FieldWrite, Node, Order, Outcome, OutcomeRow, RecordedMerge
 from ledger.store.ledger import Ledger
 
 
@@ -144,56 +146,53 @@ async def get_blame(ledger: Ledger, node: Node, *, at: int | None = None) -> Bla
     state = await get_state(ledger, node, at)
     owned = await ledger.read_ownership_at(node.binding_id, at, [node.key])
     ownership = owned.get(node.key) or ObjectOwnership(kind=node.kind)
-
-    # No event has position 0, so it stands for "none".
-    deletion = (state.deletion.position, state.deletion.branch_position) if state.deletion else (0, 0)
-    recorded_delete = state.recorded_delete or 0
-    written = {write.position for write in (*state.writes.values(), *state.in_doubt)}
-    entries = await _load_entries(ledger, node, {*written, deletion[0], recorded_delete})
-
-    # A write counts for the name that its field has now.
-    field_history = await ledger.read_field_history(node.binding_id, at)
-    current_names = field_history.get_former_names(node.kind)  # By former name. None for a removed field.
-    writes = sorted(state.writes.values(), key=lambda write: write.order)
-    last_writes = {current_names.get(write.field) or write.field: write for write in writes}
-    doubts_by_field: dict[str, list[HistoryEntry]] = defaultdict(list)
-    for write in reversed(state.in_doubt):
-        name = current_names.get(write.field) or write.field
-        if name in last_writes and last_writes[name].order > write.order:
-            continue  # It has been overwritten under the field's new name.
-        entry = entries[write.order]
-        if name != write.field:  # Readers look up the doubtful value under the name of the blamed field.
-            entry = entry.model_copy(update={"changes": rename_keys(entry.changes, {write.field: name})})
-        doubts_by_field[name].append(entry)
-
+    field_names = await read_field_names(ledger, node.binding_id, at)
     inherited = await _find_inherited_fields(ledger, node, at)
+    entries = await _load_entries(ledger, node, _list_state_positions(state))
 
     fields = []
-    for name in sorted({*last_writes, *inherited, *ownership.owners, *doubts_by_field}):
-        last = last_writes.get(name)
-        doubts = doubts_by_field[name]
+    for name in sorted({*state.writes, *state.in_doubt, *inherited, *ownership.owners}):
+        last, owner = state.writes.get(name), ownership.owners.get(name)
+        doubts = [
+            _describe_doubt(entries[write.order], write, name) for write in reversed(state.in_doubt.get(name, []))
+        ]
         if last is None and name in inherited:
-            fields.append(inherited[name].model_copy(update={"owner": ownership.owners.get(name), "in_doubt": doubts}))
+            fields.append(inherited[name].model_copy(update={"owner": owner, "in_doubt": doubts}))
             continue
         fields.append(
             FieldBlame(
                 field=name,
                 value=last.new if last else None,
                 peer_ids=last.peer_ids if last else None,
-                owner=ownership.owners.get(name),
+                owner=owner,
                 last_change=entries[last.order] if last else None,
                 in_doubt=doubts,
                 former_name=last.field if last and last.field != name else None,
-                is_removed=name in current_names and current_names[name] is None,
+                is_removed=field_names.is_removed(node.kind, name),
             )
         )
     return Blame(
         node=node,
         fields=fields,
         claimed_by=ownership.claimants,
-        deletion=entries.get(deletion),
-        recorded_delete=entries.get((recorded_delete, 0)),
+        deletion=entries.get(state.deletion.order) if state.deletion else None,
+        recorded_delete=entries.get(Order(state.recorded_delete)) if state.recorded_delete else None,
     )
+
+
+def _list_state_positions(state: ObjectState) -> set[int]:
+    """Return the positions of the outcomes that make up a state."""
+    positions = {write.position for write in chain(state.writes.values(), *state.in_doubt.values())}
+    if state.deletion:
+        positions.add(state.deletion.position)
+    if state.recorded_delete:
+        positions.add(state.recorded_delete)
+    return positions
+
+
+def _describe_doubt(entry: HistoryEntry, write: FieldWrite, present_name: str) -> HistoryEntry:
+    """Return the entry of a write in doubt, in which readers find the value under the field's present name."""
+    return entry.model_copy(update={"changes": rename_keys(entry.changes, {write.field: present_name})})
 
 
 async def _find_inherited_fields(ledger: Ledger, node: Node, at: int) -> dict[str, FieldBlame]:
@@ -209,20 +208,20 @@ async def _find_inherited_fields(ledger: Ledger, node: Node, at: int) -> dict[st
     return {item.field: item.model_copy(update={"inherited_from": base.binding_id}) for item in written}
 
 
-async def _load_entries(ledger: Ledger, node: Node, positions: Collection[int]) -> dict[tuple[int, int], HistoryEntry]:
-    """Return the entries at some positions, newest first, by ``FieldWrite.order``."""
-    writes: dict[tuple[int, int], list[FieldWrite]] = defaultdict(list)
+async def _load_entries(ledger: Ledger, node: Node, positions: Collection[int]) -> dict[Order, HistoryEntry]:
+    """Return the entries at some positions, newest first."""
+    writes: dict[Order, list[FieldWrite]] = defaultdict(list)
     for write in await ledger.list_writes_at(node.binding_id, node.key, positions):
         writes[write.order].append(write)
     entries = {}
     for attempt in await ledger.list_outcomes(node.binding_id, positions):
-        order = attempt.position, 0
+        order = Order(attempt.position)
         entries[order] = _build_entry(node, attempt, writes[order])
     for merge in await ledger.list_merges(node.binding_id, positions):
-        await ledger.catch_up(merge.branch_binding_id)
-        outcomes = [branch_position for position, branch_position in writes if position == merge.position]
-        for attempt in await ledger.list_outcomes(merge.branch_binding_id, outcomes, merged_into=node.binding_id):
-            order = merge.position, attempt.position
+        await ledger.catch_up(merge.branch_binding_id)  # The run and the operation are in the tables of the branch.
+        merged = [order.branch_position for order in writes if order.position == merge.position]
+        for attempt in await ledger.list_outcomes(merge.branch_binding_id, merged, merged_into=node.binding_id):
+            order = Order(merge.position, attempt.position)
             entries[order] = _build_entry(node, attempt, writes[order], merge)
     return {order: entries[order] for order in sorted(entries, reverse=True)}
 

@@ -1,25 +1,23 @@
 """The state of objects at a position in the log, and the difference between two positions.
 
-A state has only what was written through this ledger. It is not a copy of the destination.
+A state has only what was written through this ledger. It is not a copy of the destination. A field that was
+renamed in the schema appears under the name that it has at that position, or at the later one of the two.
 """
 
 from __future__ import annotations
 
-import re
 from collections import defaultdict
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass, field
-from datetime import UTC, datetime
 from itertools import islice
 from typing import Any, Literal
 
-from ledger.core.errors import UsageError
+from ledger.audit.field_names import FieldNames, read_field_names
 from ledger.events.commit import format_utc
 from ledger.plan.canonical import object_key, same_bytes
 from ledger.plan.records import asserted_fields
 from ledger.store.history import Deletion, FieldWrite, Milestones, Node, OutcomeWithoutNode
 from ledger.store.ledger import Ledger
-from ledger.store.log import BindingRow
 
 _NODES_PER_QUERY = 2000
 
@@ -30,8 +28,8 @@ class ObjectState:
 
     Attributes:
         identity: The identity under which the object was last written.
-        writes: The last confirmed write of each field. A deleted object keeps them.
-        in_doubt: The writes with an unknown outcome that have not been overwritten since, oldest first.
+        writes: The last confirmed write of each field, by its present name. A deleted object keeps them.
+        in_doubt: The writes with an unknown outcome that have not been overwritten since, likewise, oldest first.
         deletion: The delete that removed the object or may have, unless a later write shows that it did not.
         recorded_delete: The position of a delete that was recorded but not executed, unless a write followed.
     """
@@ -39,7 +37,7 @@ class ObjectState:
     node: Node
     identity: dict[str, Any]
     writes: dict[str, FieldWrite] = field(default_factory=dict)
-    in_doubt: list[FieldWrite] = field(default_factory=list)
+    in_doubt: dict[str, list[FieldWrite]] = field(default_factory=dict)
     deletion: Deletion | None = None
     recorded_delete: int | None = None
 
@@ -86,9 +84,10 @@ class ObjectState:
         if self.is_deleted:
             return []
         by_position: dict[int, dict[str, Any]] = defaultdict(dict)
-        for write in self.in_doubt:
-            by_position[write.position][write.field] = write.new
-        doubts = [{"position": position, "fields": fields} for position, fields in by_position.items()]
+        for name in sorted(self.in_doubt):
+            for write in self.in_doubt[name]:
+                by_position[write.position][name] = write.new
+        doubts = [{"position": position, "fields": by_position[position]} for position in sorted(by_position)]
         if self.deletion:
             doubts.append({"position": self.deletion.position, "fields": {}, "delete": True})
         return doubts
@@ -104,7 +103,7 @@ class StateChange:
     @property
     def change(self) -> Literal["added", "changed", "removed"]:
         """What happened to the object. Backwards in time, a create removes it and a delete adds it."""
-        if self.before.is_deleted:
+        if self.before.is_deleted:  # An object that is deleted at both positions is not a change.
             return "added"
         if not self.after.exists:
             return "removed"
@@ -137,16 +136,19 @@ class StateChange:
 
 async def get_state(ledger: Ledger, node: Node, at: int) -> ObjectState:
     """Return the state of one object at a position."""
-    [state] = await _load_states(ledger, node.binding_id, [node], await list_outcomes_by_name(ledger, node), at)
+    outcomes = await list_outcomes_by_name(ledger, node)
+    reader = _StateReader(ledger, node.binding_id, outcomes, await read_field_names(ledger, node.binding_id, at))
+    [state] = await reader.read_states([node], at)
     return state
 
 
 async def list_states(ledger: Ledger, binding_id: int, at: int, *, kind: str | None = None) -> list[ObjectState]:
     """Return the state of each object that exists at a position, sorted by object key."""
     outcomes = await ledger.list_outcomes_without_node(binding_id)
+    reader = _StateReader(ledger, binding_id, outcomes, await read_field_names(ledger, binding_id, at))
     states = []
-    async for nodes in _iter_touched_nodes(ledger, binding_id, outcomes, 0, at, kind):
-        states += [state for state in await _load_states(ledger, binding_id, nodes, outcomes, at) if state.exists]
+    async for nodes in reader.iter_touched_nodes(0, at, kind):
+        states += [state for state in await reader.read_states(nodes, at) if state.exists]
     return sorted(states, key=lambda state: state.object_key)
 
 
@@ -159,10 +161,11 @@ async def list_state_changes(
     """
     earlier, later = sorted((first, second))
     outcomes = await ledger.list_outcomes_without_node(binding_id)
+    reader = _StateReader(ledger, binding_id, outcomes, await read_field_names(ledger, binding_id, later))
     changes = []
-    async for nodes in _iter_touched_nodes(ledger, binding_id, outcomes, earlier, later, kind):
-        old_states = await _load_states(ledger, binding_id, nodes, outcomes, earlier)
-        new_states = await _load_states(ledger, binding_id, nodes, outcomes, later)
+    async for nodes in reader.iter_touched_nodes(earlier, later, kind):
+        old_states = await reader.read_states(nodes, earlier)
+        new_states = await reader.read_states(nodes, later)
         for old, new in zip(old_states, new_states, strict=True):
             if _has_changed(old, new):
                 changes.append(StateChange(old, new) if first < second else StateChange(new, old))
@@ -191,59 +194,74 @@ def _has_changed(old: ObjectState, new: ObjectState) -> bool:
     return not same_bytes(old.fields, new.fields)
 
 
-async def _iter_touched_nodes(
-    ledger: Ledger, binding_id: int, outcomes: Sequence[OutcomeWithoutNode], after: int, until: int, kind: str | None
-) -> AsyncIterator[list[Node]]:
-    """Yield, in batches, the objects that had an outcome after one position and up to another."""
-    outcomes = [outcome for outcome in outcomes if after < outcome.position <= until]
-    node_ids = set(await ledger.list_written_node_ids(binding_id, after, until))
-    node_ids.update(outcome.node_id for outcome in outcomes if outcome.node_id)
-    remaining = iter(sorted(node_ids))
-    while batch := list(islice(remaining, _NODES_PER_QUERY)):
-        nodes = await ledger.list_nodes([binding_id], batch)
-        yield [node for node in nodes if kind in (None, node.kind)]
+@dataclass(frozen=True, slots=True)
+class _StateReader:
+    """Reads the states of a binding's objects. ``outcomes`` are those without a node id that may belong to them."""
 
-    unidentified = []  # The objects whose node id the ledger never learned, as after a failed create.
-    for key in {outcome.object_key for outcome in outcomes if outcome.node_id is None}:
-        matches = await ledger.match_names([binding_id], kind, key=key, limit=_NODES_PER_QUERY)
-        unidentified += [match.node for match in matches if match.node.node_id is None]
-    yield unidentified
+    ledger: Ledger
+    binding_id: int
+    outcomes: Sequence[OutcomeWithoutNode]
+    field_names: FieldNames
 
+    async def iter_touched_nodes(self, after: int, until: int, kind: str | None) -> AsyncIterator[list[Node]]:
+        """Yield, in batches, the objects that had an outcome after one position and up to another."""
+        outcomes = [outcome for outcome in self.outcomes if after < outcome.position <= until]
+        node_ids = set(await self.ledger.list_written_node_ids(self.binding_id, after, until))
+        node_ids.update(outcome.node_id for outcome in outcomes if outcome.node_id)
+        remaining = iter(sorted(node_ids))
+        while batch := list(islice(remaining, _NODES_PER_QUERY)):
+            nodes = await self.ledger.list_nodes([self.binding_id], batch)
+            yield [node for node in nodes if kind in (None, node.kind)]
 
-async def _load_states(
-    ledger: Ledger, binding_id: int, nodes: Sequence[Node], outcomes: Sequence[OutcomeWithoutNode], at: int
-) -> list[ObjectState]:
-    """Return the state of each node. ``outcomes`` must include the outcomes without a node id that belong to them."""
-    node_ids = [node.node_id for node in nodes if node.node_id]
-    milestones = await ledger.read_milestones(binding_id, node_ids, at)
-    writes: dict[str | None, list[FieldWrite]] = defaultdict(list)
-    for write in await ledger.list_latest_writes(binding_id, node_ids, at):
-        writes[write.node_id].append(write)
-    outcomes_by_node: dict[str, list[OutcomeWithoutNode]] = defaultdict(list)
-    for outcome in outcomes:
-        if outcome.position <= at:
-            outcomes_by_node[outcome.node_id or outcome.object_key.hex()].append(outcome)
-    return [
-        _build_state(node, milestones.get(node.key, Milestones()), writes[node.node_id], outcomes_by_node[node.key])
-        for node in nodes
-    ]
+        unidentified = []  # The objects whose node id the ledger never learned, as after a failed create.
+        for key in {outcome.object_key for outcome in outcomes if outcome.node_id is None}:
+            matches = await self.ledger.match_names([self.binding_id], kind, key=key, limit=_NODES_PER_QUERY)
+            unidentified += [match.node for match in matches if match.node.node_id is None]
+        yield unidentified
+
+    async def read_states(self, nodes: Sequence[Node], at: int) -> list[ObjectState]:
+        """Return the state of each node at a position."""
+        node_ids = [node.node_id for node in nodes if node.node_id]
+        milestones = await self.ledger.read_milestones(self.binding_id, node_ids, at)
+        renamed_at = self.field_names.list_rename_positions()
+        writes: dict[str | None, list[FieldWrite]] = defaultdict(list)
+        for write in await self.ledger.list_latest_writes(self.binding_id, node_ids, at, renamed_at):
+            writes[write.node_id].append(write)
+        outcomes: dict[str, list[OutcomeWithoutNode]] = defaultdict(list)  # By ``Node.key``.
+        for outcome in self.outcomes:
+            if outcome.position <= at:
+                outcomes[outcome.node_id or outcome.object_key.hex()].append(outcome)
+
+        states = []
+        for node in nodes:
+            own_milestones = milestones.get(node.key, Milestones())
+            states.append(
+                _build_state(node, own_milestones, writes[node.node_id], outcomes[node.key], self.field_names)
+            )
+        return states
 
 
 def _build_state(
-    node: Node, milestones: Milestones, writes: Sequence[FieldWrite], outcomes: Sequence[OutcomeWithoutNode]
+    node: Node,
+    milestones: Milestones,
+    writes: Sequence[FieldWrite],
+    outcomes: Sequence[OutcomeWithoutNode],
+    field_names: FieldNames,
 ) -> ObjectState:
     state = ObjectState(node, milestones.identity or node.identity)
     all_writes = [*writes, *_list_unconfirmed_writes(outcomes, {write.position for write in writes})]
     last_sent = 0  # The position of the last confirmed write to this object, which shows that it still existed.
     for write in sorted(all_writes, key=lambda write: write.order):
-        if write.action == "unlink" and write.field not in state.writes:
-            continue  # The ledger did not write the link that the delete removed.
-        if not write.confirmed:
-            state.in_doubt.append(write)
+        is_unlink = write.action == "unlink"
+        name = _find_unlinked_field(state, write) if is_unlink else field_names.find_present_name(node.kind, write)
+        if name is None:
             continue
-        state.writes[write.field] = write
-        state.in_doubt = [doubt for doubt in state.in_doubt if doubt.field != write.field]
-        if write.action != "unlink":
+        if not write.confirmed:
+            state.in_doubt.setdefault(name, []).append(write)
+            continue
+        state.writes[name] = write
+        state.in_doubt.pop(name, None)
+        if not is_unlink:
             last_sent = write.position
 
     deletion = milestones.deletion
@@ -254,6 +272,15 @@ def _build_state(
     if recorded_delete > last_sent and not state.is_deleted:
         state.recorded_delete = recorded_delete
     return state
+
+
+def _find_unlinked_field(state: ObjectState, unlink: FieldWrite) -> str | None:
+    """Return the present name of the link that a delete removed, or None if the state does not have that link.
+
+    An unlink has the field name of the last write that it changes, even if the field was renamed in between.
+    """
+    names = [name for name, write in state.writes.items() if write.field == unlink.field]
+    return max(names, key=lambda name: state.writes[name].order, default=None)
 
 
 def _list_unconfirmed_writes(outcomes: Sequence[OutcomeWithoutNode], known_positions: set[int]) -> list[FieldWrite]:
@@ -278,74 +305,3 @@ def _list_unconfirmed_writes(outcomes: Sequence[OutcomeWithoutNode], known_posit
                     )
                 )
     return writes
-
-
-# Positions that a user gives as a number or a timestamp
-#
-# Timestamps are resolved by binary search over the database's recording times. If its clock was ever set back, a
-# timestamp can be ambiguous. A position never is.
-
-_WHOLE_SECONDS = re.compile(r"[T ]\d\d:\d\d:\d\d(?![.,\d])")
-
-Bound = int | datetime
-"""A position or a timezone-aware timestamp."""
-
-
-def parse_bound(text: str, *, option: str, upper: bool = False) -> Bound:
-    """Parse a position or an ISO 8601 timestamp, which defaults to UTC.
-
-    Args:
-        text: The value to parse.
-        option: The option's name, for the error message.
-        upper: Whether this is an upper bound. If so, a time without fractions includes that whole second, so that a
-            time copied from a table includes its event.
-
-    Raises:
-        UsageError: ``text`` is neither a position nor a timestamp.
-    """
-    if text.isascii() and text.isdigit() and len(text) < 19:
-        return int(text)
-    try:
-        timestamp = datetime.fromisoformat(text)
-        if upper and _WHOLE_SECONDS.search(text):
-            timestamp = timestamp.replace(microsecond=999_999)
-        if timestamp.tzinfo is None:
-            timestamp = timestamp.replace(tzinfo=UTC)
-        return timestamp.astimezone(UTC)
-    except (ValueError, OverflowError):  # OverflowError: out of range after conversion to UTC.
-        raise UsageError(
-            f"The value {text!r} of {option} is not a position or a timestamp.",
-            next_action="pass a position from `apply-ledger replay`, or a time such as 2026-11-29T18:05:00+01:00",
-        ) from None
-
-
-async def resolve_upper_bound(ledger: Ledger, row: BindingRow, bound: Bound | None) -> int:
-    """Return the position of the last event at or before ``bound``, or 0 if there is none. None means the head."""
-    if bound is None:
-        return row.head_position
-    if isinstance(bound, int):
-        return min(bound, row.head_position)
-    return await _count_events(ledger, row, bound, inclusive=True)
-
-
-async def resolve_lower_bound(ledger: Ledger, row: BindingRow, bound: Bound | None) -> int:
-    """Return the position of the last event before ``bound``, so that reading can start after it."""
-    if bound is None:
-        return 0
-    if isinstance(bound, int):
-        return max(bound - 1, 0)
-    return await _count_events(ledger, row, bound, inclusive=False)
-
-
-async def _count_events(ledger: Ledger, row: BindingRow, timestamp: datetime, *, inclusive: bool) -> int:
-    """Count the events recorded before ``timestamp`` and, if ``inclusive``, at it."""
-    low, high = 0, row.head_position
-    while low < high:
-        middle = (low + high + 1) // 2
-        recorded = await ledger.get_recorded_at(row.id, middle)
-        is_before = recorded is not None and recorded < timestamp
-        if is_before or (inclusive and recorded == timestamp):
-            low = middle
-        else:
-            high = middle - 1
-    return low

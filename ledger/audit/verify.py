@@ -21,7 +21,8 @@ from pydantic import BaseModel, Field, ValidationError, computed_field
 
 from ledger.approvals import APPROVAL_KINDS, Approval, fold_approval, is_same_person, list_approval_reasons
 from ledger.audit import Progress
-from ledger.audit.checkpoint import PublicKey, find_signers
+from ledger.audit.checkpoint import find_claimed_signers, find_signers
+from ledger.audit.keys import PublicKey
 from ledger.audit.records import is_canonical
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import NotFoundError, SafeText, TamperingError
@@ -56,29 +57,45 @@ from ledger.store.log import UNREGISTERED_ID
 MAX_LISTED_PROBLEMS = 200
 _PROGRESS_INTERVAL = 1000
 
+
+class _RunState(StrEnum):
+    """Where a run is in its life. Each value completes the sentence "The run is ..."."""
+
+    NOT_COMMITTED = "not committed"
+    NOT_STARTED = "not started"
+    RUNNING = "running"
+    ENDED = "ended"
+    BEING_DELIVERED = "being delivered"
+    PROPOSED = "proposed"
+    MERGED_OR_CLOSED = "merged or closed"
+
+
 _REQUIRED_RUN_STATES = {
-    "plan.committed": {"not committed"},
-    "run.started": {"not started"},
-    "run.resumed": {"ended"},
-    **{kind: {"running"} for kind in (*OUTCOME_KINDS, "run.applied", "run.failed", "run.interrupted")},
-    "run.stopped": {"running", "being delivered"},
-    "delivery.started": {"not started"},
-    "delivery.failed": {"being delivered"},
-    "run.proposed": {"being delivered"},
-    "proposal.withdrawn": {"proposed"},
-    "proposal.ended": {"proposed", "merged or closed"},  # The branch of a closed proposal can still be merged.
-    "branch.removed": {"not started", "merged or closed"},
+    "plan.committed": {_RunState.NOT_COMMITTED},
+    "run.started": {_RunState.NOT_STARTED},
+    "run.resumed": {_RunState.ENDED},
+    **{kind: {_RunState.RUNNING} for kind in (*OUTCOME_KINDS, "run.applied", "run.failed", "run.interrupted")},
+    "run.stopped": {_RunState.RUNNING, _RunState.BEING_DELIVERED},
+    "delivery.started": {_RunState.NOT_STARTED},
+    "delivery.failed": {_RunState.BEING_DELIVERED},
+    "run.proposed": {_RunState.BEING_DELIVERED},
+    "proposal.withdrawn": {_RunState.PROPOSED},
+    "proposal.ended": {
+        _RunState.PROPOSED,
+        _RunState.MERGED_OR_CLOSED,
+    },  # The branch of a closed proposal can still be merged.
+    "branch.removed": {_RunState.NOT_STARTED, _RunState.MERGED_OR_CLOSED},
 }
 """The state that a run must be in for an event. Refusals and approvals can occur at any time after the commit."""
 _RUN_STATES_AFTER = {
-    "plan.committed": "not started",
-    "run.started": "running",
-    "run.resumed": "running",
-    "delivery.started": "being delivered",
-    "run.proposed": "proposed",
-    "proposal.ended": "merged or closed",
+    "plan.committed": _RunState.NOT_STARTED,
+    "run.started": _RunState.RUNNING,
+    "run.resumed": _RunState.RUNNING,
+    "delivery.started": _RunState.BEING_DELIVERED,
+    "run.proposed": _RunState.PROPOSED,
+    "proposal.ended": _RunState.MERGED_OR_CLOSED,
 }
-_RUN_STATES_AFTER_ENDING = {"running": "ended", "being delivered": "not started"}
+_RUN_STATES_AFTER_ENDING = {_RunState.RUNNING: _RunState.ENDED, _RunState.BEING_DELIVERED: _RunState.NOT_STARTED}
 """What any other terminal event makes of a state. A delivery writes nothing here, so it can start again."""
 
 
@@ -327,6 +344,7 @@ class _LogVerifier:
         for problem in branch.report.problems:
             message = f"Event {problem.position:,} of branch '{name}': {problem.message}"
             self.report.add_problem(Check.MERGES, min(merges), message)
+        self.report.problem_count += branch.report.problem_count - len(branch.report.problems)  # Those not listed.
         self.report.runs += branch.report.runs
 
     async def _check_event(self, event: StoredEvent) -> None:
@@ -371,7 +389,7 @@ class _LogVerifier:
 
     def _check_recorded_checkpoint(self, event: StoredEvent, checkpoint: Checkpoint) -> None:
         """Check a checkpoint in the log. It can reveal a rewrite, but not rule one out: a forger would omit it."""
-        claimed_signers = [key for key in self._keys if str(key) in checkpoint.signatures]
+        claimed_signers = find_claimed_signers(checkpoint, self._keys)
         if find_signers(checkpoint, claimed_signers) != claimed_signers:
             self.report.add_problem(Check.CHECKPOINTS, event.position, "Its checkpoint has a forged signature.")
         elif not self._matches(checkpoint):
@@ -442,15 +460,15 @@ def parse_valid_body(event: StoredEvent) -> Body | None:
 
 def _check_order(run: _RunEvents, report: VerifyReport) -> None:
     """Report the first event that cannot follow the earlier events of its run."""
-    state = "not committed"
+    state = _RunState.NOT_COMMITTED
     for event in run.events:
         if event.kind in _REQUIRED_RUN_STATES:
             is_possible = state in _REQUIRED_RUN_STATES[event.kind]
         else:
-            is_possible = state != "not committed"
+            is_possible = state != _RunState.NOT_COMMITTED
         if not is_possible:
             # The verifier forgets a run once it is applied.
-            found = "not committed, or already applied" if state == "not committed" else state
+            found = "not committed, or already applied" if state == _RunState.NOT_COMMITTED else state
             report.add_problem(Check.EVENTS, event.position, f"It is {event.kind}, but run {run.id} is {found}.")
             return
         if event.kind in _RUN_STATES_AFTER:

@@ -11,7 +11,7 @@ from typing import Annotated, Any
 import typer
 
 from ledger.app import audit
-from ledger.audit.checkpoint import KeyFolder, PublicKey
+from ledger.audit.keys import KeyFolder, PublicKey
 from ledger.audit.verify import VerifyReport
 from ledger.cli.invocation import call_app, get_settings
 from ledger.cli.options import MAX_LIMIT, BranchOption, OutputOption, UrlOption, allow_only
@@ -208,8 +208,7 @@ def print_public_keys(
 ) -> None:
     """Print public keys for use with `verify --key`."""
     folder = _get_key_folder(context)
-    active_keys = [key for key in folder.list_keys() if folder.is_active(key)]
-    keys = active_keys if name is None else [folder.get_key(name)]
+    keys = folder.list_active_keys() if name is None else [folder.get_key(name)]
     for key in keys:
         typer.echo(str(key))
     if not keys:

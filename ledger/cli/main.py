@@ -63,7 +63,7 @@ SECTIONS = {
         ("blame", "history", "Show which run last set each field of an object."),
         ("conflicts", "ownership", "List the fields on which sources disagree."),
         ("drift", "ownership", "List the values that were changed outside the ledger."),
-        ("replay", "history", "Read the event log, or the state at a position."),
+        ("replay", "replay", "Read the event log, or the state at a position."),
         ("verify", "audit", "Check that the ledger has not been altered."),
         ("checkpoint", "audit", "Sign the state of the ledger, and manage the keys."),
         ("export", "audit", "Export the ledger for offline verification."),

@@ -53,12 +53,10 @@ class MergeReplay:
     Attributes:
         binding_id: The binding of the branch.
         position: The position of ``branch.closed``, at which all of the branch's events take effect.
-        base_position: The position on which the run that is being replayed had built.
     """
 
     binding_id: int
     position: int
-    base_position: int | None = 0
     _claims: dict[tuple[str, str], Claim | None] = field(default_factory=dict)
     """The claims that the replayed runs have changed, as they were on the branch, by node id and source."""
 
@@ -73,14 +71,18 @@ class MergeReplay:
     ) -> Claim | None:
         """Note that the branch changed a claim, and return the claim on the default branch after the same change."""
         self._claims[node_id, source] = after
-        if on_default == before:
-            return after
-        if on_default is None or after is None:
-            # One side has released the object and the other has changed it. The source's next pass settles that.
-            return on_default
-        base = before or Claim()
-        merged = merge_claims(base=base, preferred=after, other=on_default)
-        # The branch's run could not write a value that the source has inherited on the default branch since the fork.
-        inherited = [name for name in on_default.unwritten if name not in base.unwritten]
-        unwritten = [name for name in inherited if same_bytes(merged.get(name), on_default.get(name))]
-        return merged.model_copy(update={"unwritten": unwritten})
+        return _merge_change(before=before, after=after, on_default=on_default)
+
+
+def _merge_change(*, before: Claim | None, after: Claim | None, on_default: Claim | None) -> Claim | None:
+    if on_default == before:
+        return after
+    if on_default is None or after is None:
+        # One side has released the object and the other has changed it. The source's next pass settles that.
+        return on_default
+    base = before or Claim()
+    merged = merge_claims(base=base, preferred=after, other=on_default)
+    # The branch's run could not write a value that the source has inherited on the default branch since the fork.
+    newly_unwritten = [name for name in on_default.unwritten if name not in base.unwritten]
+    unwritten = [name for name in newly_unwritten if same_bytes(merged.get(name), on_default.get(name))]
+    return merged.model_copy(update={"unwritten": unwritten})

@@ -1,98 +1,35 @@
-"""The table ``ownership``: the claims on each node and the owners of its fields, with all earlier versions.
+"""The events that change who claims and owns what: the end of a run, a transfer and a renamed field.
 
-Ownership changes when a run ends, when claims are transferred, and when a field is renamed. ``ledger.ownership`` has
-the rules for one object, and ``progress`` says how much of a plan is in force. Batches are computed in a thread, so
-that a writer can renew its lease meanwhile.
+For example, a run of the source ``netbox`` has created the device ``sw1``. At its end, the plan's claim on ``sw1`` is
+stored under the new node id, and ``netbox`` becomes the owner of the claimed fields.
+
+``progress`` says how much of a plan is in force, ``ledger.ownership`` has the rules for one object, and
+``ownership_table`` stores the result. Batches are computed in a thread, so that a writer can renew its lease meanwhile.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import chain
-from typing import Any, NamedTuple
 
-from pydantic import ValidationError
-
-from ledger.core.errors import TamperingError
-from ledger.events.catalog import OwnershipTransferred, PolicyChanged, Precedence, SchemaRecorded
+from ledger.events.catalog import OwnershipTransferred, Precedence, SchemaRecorded
 from ledger.field_history import FieldHistory
 from ledger.ownership import ObjectOwnership
-from ledger.plan.canonical import canonical_json_text
 from ledger.plan.claims import Claim, ClaimChange
 from ledger.plan.model import PlannedOperation
 from ledger.projections.branches import Base, BaseBehindError, MergeReplay, read_base
 from ledger.projections.names import Name, NodeIndex, list_peer_names
-from ledger.projections.page import Transaction, iter_claim_changes, iter_operations, split_batches
-from ledger.projections.progress import RUN_END_KINDS, RunProgress, read_progress
-from ledger.store.database import Session
+from ledger.projections.ownership_table import OwnershipBatch, read_field_history, read_nodes, read_precedence
+from ledger.projections.page import Transaction
+from ledger.projections.plan_lines import iter_claim_changes, iter_operations, split_batches
+from ledger.projections.progress import RUN_END_KINDS, RunProgress, build_claim, is_due, read_progress
 
 OWNERSHIP_KINDS = RUN_END_KINDS | {"ownership.transferred", "schema.recorded", "branch.opened", "branch.closed"}
 """The events that can change claims and owners."""
-_NO_BASE = Base(None, None)
-
-
-class StoredOwnership(Mapping[str, ObjectOwnership]):
-    """Rows of the table, sorted by node id.
-
-    They are kept as text and parsed on each access, because the objects would take more memory than the inventory.
-
-    Attributes:
-        inherited: On a branch, the nodes whose rows are those of the default branch.
-    """
-
-    def __init__(self, rows: Sequence[Any], base_rows: Sequence[Any] = ()) -> None:
-        self.inherited = {row["node_id"] for row in base_rows} - {row["node_id"] for row in rows}
-        visible = [row for row in rows if not row["is_empty"]]
-        visible += [row for row in base_rows if row["node_id"] in self.inherited]
-        self._documents: dict[str, str] = dict(sorted((row["node_id"], row["document"]) for row in visible))
-
-    def __getitem__(self, node_id: str) -> ObjectOwnership:
-        try:
-            return ObjectOwnership.model_validate_json(self._documents[node_id])
-        except ValidationError:
-            raise TamperingError(
-                f"The row of node {node_id} in ledger.ownership is malformed.",
-                next_action="find out who changed it, then run `apply-ledger rebuild`",
-            ) from None  # The validation error would quote stored values.
-
-    def __contains__(self, node_id: object) -> bool:
-        return node_id in self._documents
-
-    def __iter__(self) -> Iterator[str]:
-        return iter(self._documents)
-
-    def __len__(self) -> int:
-        return len(self._documents)
-
-
-async def read_nodes(
-    session: Session, binding_id: int, node_ids: Collection[str], position: int | None, base: Base | None
-) -> StoredOwnership:
-    """Return the ownership of some nodes after the event at a position, or else at present."""
-    wanted = list(set(node_ids))
-    rows = await session.fetch_all("ownership_of_nodes", binding_id, wanted, position)
-    if base is None:
-        return StoredOwnership(rows)
-    return StoredOwnership(rows, await session.fetch_all("ownership_of_nodes", base.binding_id, wanted, base.position))
-
-
-async def read_precedence(session: Session, binding_id: int, position: int | None = None) -> Precedence:
-    """Return the precedence that was in force at a position, or else the last recorded one."""
-    row = await session.fetch_one("policy_at", binding_id, position)
-    return Precedence() if row is None else PolicyChanged.model_validate_json(row["body"]).precedence
-
-
-async def read_field_history(session: Session, binding_id: int, position: int | None = None) -> FieldHistory:
-    """Return what the log has recorded about the schema, up to a position or else up to its end."""
-    rows = await session.fetch_all("schema_records", binding_id, position)
-    base = await read_base(session, binding_id, position)
-    base_rows = await session.fetch_all("schema_records", *base) if base else []
-    history = FieldHistory()
-    for row in (*base_rows, *rows):
-        history.add(SchemaRecorded.model_validate_json(row["body"]), is_from_branch=row["is_from_branch"])
-    return history
+_NO_BASE = Base(binding_id=None, position=None)
+"""The last two parameters of a query that also searches what a branch inherits, if there is no such thing."""
 
 
 async def fold_renames(tx: Transaction, record: SchemaRecorded, position: int) -> None:
@@ -102,7 +39,7 @@ async def fold_renames(tx: Transaction, record: SchemaRecorded, position: int) -
     history = await read_field_history(tx.session, tx.binding_id, position)
     rows = await tx.session.fetch_all("fold_nodes_of_kinds", tx.binding_id, history.list_kind_names(record.kind_id))
     for node_ids in split_batches(row["node_id"] for row in rows):
-        batch = await _Batch.load(tx, position, None, node_ids)
+        batch = await OwnershipBatch.load(tx, position, None, node_ids)
         for owned in batch.objects.values():
             owned.rename_fields(record.renamed)
         await batch.save()
@@ -115,7 +52,7 @@ async def fold_transfer(tx: Transaction, transfer: OwnershipTransferred, positio
     base = await _require_base(tx, position)
     rows = await tx.session.fetch_all("fold_nodes_of_source", tx.binding_id, transfer.source, *(base or _NO_BASE))
     for node_ids in split_batches(row["node_id"] for row in rows):
-        batch = await _Batch.load(tx, position, base, node_ids)
+        batch = await OwnershipBatch.load(tx, position, base, node_ids)
         for owned in batch.objects.values():
             if transfer.to is None:
                 owned.set_claim(transfer.source, None, precedence)
@@ -124,17 +61,15 @@ async def fold_transfer(tx: Transaction, transfer: OwnershipTransferred, positio
         await batch.save()
 
 
-async def fold_run_end(tx: Transaction, run_id: str, position: int, merge: MergeReplay | None) -> None:
+async def fold_run_end(tx: Transaction, run_id: str, end_position: int, merge: MergeReplay | None) -> None:
     """Put in force what a run has achieved in the attempt that ends at a position of its log."""
-    run = await read_progress(tx, merge.binding_id if merge else tx.binding_id, run_id, position)
+    run = await read_progress(tx, merge.binding_id if merge else tx.binding_id, run_id, end_position)
     if run is None:
         return
-    if merge is not None:
-        base = await read_base(tx.session, merge.binding_id, position)
-        merge.base_position = base.position if base else 0
-        position = merge.position
+    position = merge.position if merge else end_position
     precedence = await read_precedence(tx.session, tx.binding_id, position)
-    await _RunEnd(tx, position, run, precedence, await _require_base(tx, position), merge).fold()
+    base = await _require_base(tx, position)
+    await _RunEnd(tx, run, position, end_position, precedence, base, merge).fold()
 
 
 async def _require_base(tx: Transaction, position: int) -> Base | None:
@@ -149,11 +84,19 @@ async def _require_base(tx: Transaction, position: int) -> Base | None:
 
 @dataclass
 class _RunEnd:
-    """The end of one attempt of a run. It has a ``_base`` on a branch, and a ``_merge`` when that is replayed."""
+    """The end of one attempt of a run.
+
+    Attributes:
+        _position: The position at which it takes effect: that of the merge, if any, or else ``_end_position``.
+        _end_position: The position of the event in the run's own log.
+        _base: Set while the tables of a branch are folded.
+        _merge: Set while a merged branch is replayed on the tables of the default branch.
+    """
 
     _tx: Transaction
-    _position: int
     _run: RunProgress
+    _position: int
+    _end_position: int
     _precedence: Precedence
     _base: Base | None
     _merge: MergeReplay | None
@@ -161,22 +104,23 @@ class _RunEnd:
     async def fold(self) -> None:
         if self._run.has_claims:
             claimed = await self._fold_claims()
-            await self._fold_unclaimed_writes(self._run.new_writes.keys() - claimed)
-        elif self._run.new_writes:
+            await self._fold_unclaimed_writes(self._run.just_written_kinds.keys() - claimed)
+        elif self._run.just_written_kinds:
             async for operations in iter_operations(self._tx, self._run.checksum):
                 await self._fold_implicit_claims(operations)
-        if self._run.removed:
+        if self._run.removed_node_ids:
             await self._fold_deletes()
 
-    async def _load(self, node_ids: Collection[str], names: Iterable[Name] = ()) -> _Batch:
-        return await _Batch.load(self._tx, self._position, self._base, node_ids, names)
+    async def _load(self, node_ids: Collection[str], names: Iterable[Name] = ()) -> OwnershipBatch:
+        return await OwnershipBatch.load(self._tx, self._position, self._base, node_ids, names)
 
-    def _get_or_add_object(self, batch: _Batch, node_id: str, kind: str) -> ObjectOwnership:
+    def _get_or_add_object(self, batch: OwnershipBatch, node_id: str, kind: str) -> ObjectOwnership:
+        """Return the ownership of a node, after adding it to the batch if it has none yet."""
         if node_id not in batch.objects:
             if self._merge is not None and batch.index.is_deleted(node_id):
                 return ObjectOwnership(kind=kind)  # It was deleted after the fork, so changes to it are not saved.
             # A create is an upsert, so it counts as the creation only if the object has no ownership yet.
-            creator = self._run.source if node_id in self._run.created else None
+            creator = self._run.source if node_id in self._run.created_node_ids else None
             batch.objects[node_id] = ObjectOwnership(kind=kind, created_by=creator)
         return batch.objects[node_id]
 
@@ -191,7 +135,7 @@ class _RunEnd:
             names: dict[str, Name] = {}  # By node id.
             for change in changes:
                 node_id = self._run.get_node_id(change.node)
-                if node_id is None or not self._run.is_due(change):
+                if node_id is None or not is_due(self._run, change):
                     continue
                 due[node_id] = _replace_former_names(change, history)
                 if change.claim and change.claim.identity:
@@ -209,20 +153,21 @@ class _RunEnd:
             claimed.update(due)
         return claimed
 
-    def _apply_claims(self, batch: _Batch, due: Mapping[str, ClaimChange]) -> None:
+    def _apply_claims(self, batch: OwnershipBatch, due: Mapping[str, ClaimChange]) -> None:
         for node_id, change in due.items():
             owned = self._get_or_add_object(batch, node_id, change.kind)
-            claim, forced = self._run.build_claim(change, previous=owned.claims.get(self._run.source, Claim()))
+            claim, forced = build_claim(self._run, change, previous=owned.claims.get(self._run.source, Claim()))
             self._set_claim(node_id, owned, change, claim, forced)
 
-    async def _merge_claims(self, merge: MergeReplay, batch: _Batch, due: Mapping[str, ClaimChange]) -> None:
+    async def _merge_claims(self, merge: MergeReplay, batch: OwnershipBatch, due: Mapping[str, ClaimChange]) -> None:
         """Apply only what each claim changed on the branch, because the default branch may have changed the rest."""
         tx, source = self._tx, self._run.source
-        inherited = await read_nodes(tx.session, tx.binding_id, due, merge.base_position, None)
+        base = await read_base(tx.session, merge.binding_id, self._end_position)
+        inherited = await read_nodes(tx.session, tx.binding_id, due, base.position if base else 0, None)
         for node_id, change in due.items():
             owned = self._get_or_add_object(batch, node_id, change.kind)
             before = merge.get_claim(node_id, source, inherited)
-            after, forced = self._run.build_claim(change, previous=before or Claim())
+            after, forced = build_claim(self._run, change, previous=before or Claim())
             claim = merge.change_claim(node_id, source, before=before, after=after, on_default=owned.claims.get(source))
             self._set_claim(node_id, owned, change, claim, forced)
 
@@ -231,14 +176,14 @@ class _RunEnd:
     ) -> None:
         owned.set_claim(self._run.source, claim, self._precedence, forced)
         if change.restore is not None:
-            owned.restore(self._run.source, change.restore, is_new=node_id in self._run.created)
+            owned.restore(self._run.source, change.restore, is_new=node_id in self._run.created_node_ids)
 
     async def _fold_unclaimed_writes(self, written: Collection[str]) -> None:
         """Settle the creator and the name of the nodes that were written without a change to their claim."""
         for node_ids in split_batches(sorted(written)):
             batch = await self._load(node_ids)
             for node_id in node_ids:
-                self._get_or_add_object(batch, node_id, self._run.new_writes[node_id])
+                self._get_or_add_object(batch, node_id, self._run.just_written_kinds[node_id])
             await batch.save()
 
     # Plans from other tools
@@ -248,16 +193,15 @@ class _RunEnd:
         writes: list[tuple[str, PlannedOperation]] = []
         peers: list[Name] = []
         for operation in operations:
-            success = self._run.successes.get(operation.operation_id)
-            if success and success.position > self._run.previous_end and operation.action != "delete":
-                writes.append((success.node_id, operation))
+            if operation.operation_id in self._run.just_applied and operation.action != "delete":
+                writes.append((self._run.just_applied[operation.operation_id], operation))
                 peers += chain.from_iterable(list_peer_names(operation).values())
 
         batch = await self._load({node_id for node_id, _ in writes}, peers)
         await asyncio.to_thread(self._apply_writes, batch, writes)
         await batch.save()
 
-    def _apply_writes(self, batch: _Batch, writes: Iterable[tuple[str, PlannedOperation]]) -> None:
+    def _apply_writes(self, batch: OwnershipBatch, writes: Iterable[tuple[str, PlannedOperation]]) -> None:
         for node_id, operation in writes:
             owned = self._get_or_add_object(batch, node_id, operation.kind)
             written = _build_implicit_claim(operation, batch.index)
@@ -267,10 +211,10 @@ class _RunEnd:
 
     async def _fold_deletes(self) -> None:
         """End the ownership of the deleted nodes, and drop every claim on a link to them."""
-        tx, removed = self._tx, self._run.removed
+        tx, removed = self._tx, self._run.removed_node_ids
         for node_ids in split_batches(sorted(removed)):
             batch = await self._load(node_ids)
-            batch.objects = {node_id: ObjectOwnership(kind=owned.kind) for node_id, owned in batch.objects.items()}
+            batch.clear()
             await batch.save()
         # Search the claims instead of the cascades: a link that lost a conflict is claimed, but was never written.
         rows = await tx.session.fetch_all(
@@ -308,100 +252,3 @@ def _build_implicit_claim(operation: PlannedOperation, index: NodeIndex) -> Clai
         elif node_ids:
             peers[reference.field] = node_ids
     return Claim(identity=operation.identity, values=values, links=links, peers=peers)
-
-
-class _Row(NamedTuple):
-    """A new row of the table. Columns of type ``json`` are text."""
-
-    binding_id: int
-    node_id: str
-    from_position: int
-    kind: str
-    claims: str
-    owners: str
-    created_by: str | None
-    orphan_of: str | None
-    dropped_rows: str
-    former_identities: str
-    former_ids: list[str]
-    peer_ids: list[str]
-    has_conflict: bool
-    is_empty: bool
-
-
-class _Batch:
-    """The ownership of some nodes while the event at ``position`` changes it.
-
-    Attributes:
-        objects: The ownership by node id. Change it in place or add to it, and then call :meth:`save`.
-        index: The names of these nodes.
-    """
-
-    def __init__(
-        self, tx: Transaction, position: int, base: Base | None, stored: StoredOwnership, index: NodeIndex
-    ) -> None:
-        self.objects = dict(stored)
-        self.index = index
-        self._tx = tx
-        self._position = position
-        self._is_branch = base is not None
-        self._stored_rows = {node_id: self._build_row(node_id, owned) for node_id, owned in self.objects.items()}
-
-    @classmethod
-    async def load(
-        cls, tx: Transaction, position: int, base: Base | None, node_ids: Collection[str], names: Iterable[Name] = ()
-    ) -> _Batch:
-        """Read the present ownership of some nodes. ``names`` are those that will be looked up in ``index``."""
-        stored = await read_nodes(tx.session, tx.binding_id, node_ids, None, base)
-        index = await NodeIndex.load(tx, node_ids, names)
-        return await asyncio.to_thread(_Batch, tx, position, base, stored, index)
-
-    async def save(self) -> None:
-        """Write a new version of each object that has changed."""
-        tx = self._tx
-        changed = await asyncio.to_thread(self._find_changes)
-        # A branch keeps an empty row, which hides the inherited one and is not among the stored rows.
-        replaced = [node_id for node_id in changed if self._is_branch or node_id in self._stored_rows]
-        if replaced:
-            await tx.session.fetch_all("fold_end_ownership", tx.binding_id, replaced, self._position)
-        await tx.insert("ownership", [row for row in changed.values() if self._is_branch or not row.is_empty])
-
-        await asyncio.to_thread(self._choose_names)
-        await self.index.save()
-
-    def _find_changes(self) -> dict[str, _Row]:
-        rows = {node_id: self._build_row(node_id, owned) for node_id, owned in self.objects.items()}
-        return {node_id: row for node_id, row in rows.items() if row != self._stored_rows.get(node_id)}
-
-    def _choose_names(self) -> None:
-        """Show each node under the identity of the source that owns its key, and not of the one that wrote last."""
-        for node_id, owned in self.objects.items():
-            identities = owned.list_identities()
-            if not identities:
-                continue
-            name = Name.build(owned.kind, identities[-1])  # The last is from the source that owns most of the key.
-            if not self.index.has_name(node_id, name):
-                self.index.set_display_name(node_id, name, self._position)
-
-    def _build_row(self, node_id: str, owned: ObjectOwnership) -> _Row:
-        peer_ids = {peer for claim in owned.claims.values() for peer in claim.list_peers()}
-        return _Row(
-            binding_id=self._tx.binding_id,
-            node_id=node_id,
-            from_position=self._position,
-            kind=owned.kind,
-            claims=_encode_claims(owned.claims),
-            owners=canonical_json_text(owned.owners),
-            created_by=owned.created_by,
-            orphan_of=owned.orphan_of,
-            dropped_rows=_encode_claims(owned.dropped_rows),
-            former_identities=canonical_json_text(owned.former_identities),
-            former_ids=list(owned.former_ids),
-            peer_ids=sorted(peer_ids),
-            has_conflict=any(owned.iter_conflicts()),
-            is_empty=owned.is_empty,
-        )
-
-
-def _encode_claims(claims: Mapping[str, Claim]) -> str:
-    return canonical_json_text({source: claim.model_dump(exclude_defaults=True) for source, claim in claims.items()})

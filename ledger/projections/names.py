@@ -92,11 +92,17 @@ class NodeIndex:
         return node_id in self._nodes
 
     def find_last_holder(self, name: Name) -> str | None:
-        """Return the existing node that last had a name, even if it has been renamed since."""
+        """Return the node that a reference means: the existing one that last had the name, even if renamed since.
+
+        A reference to a keyless object has the node id as its identity.
+        """
         return self._holders.get(name.key) or get_node_id(name.identity)
 
     def find_current_holder(self, name: Name) -> str | None:
-        """Return the node that still has a name. A name with other fields, as another source uses, is no rename."""
+        """Return the node that an upsert of this name would find: the one that still has it.
+
+        A name with other fields, as another source uses, is no rename.
+        """
         node_id = self._holders.get(name.key)
         if node_id is None:
             return None
@@ -125,7 +131,7 @@ class NodeIndex:
         if node.object_key != name.key:
             self._put(node._replace(name=row.name, identity=row.identity, object_key=name.key))
 
-    def has_name(self, node_id: str, name: Name) -> bool:
+    def is_shown_as(self, node_id: str, name: Name) -> bool:
         """Return whether a node is shown under this name."""
         return node_id in self._nodes and self._nodes[node_id].object_key == name.key
 

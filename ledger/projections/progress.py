@@ -1,27 +1,119 @@
 """How far a run has come, and which of its plan's claims are therefore in force.
 
-A claim says what a source asserts once its plan is applied. If a run stops halfway, the source must not own a value
-that it never wrote. So a claim waits for the operations on its object, field by field, and takes effect in parts over
-the *attempts* of the run: from its start or a resumption to the next event that ends it.
+A claim says what a source asserts once its plan is applied. If the run stops halfway, the source must not own a value
+that it never wrote. :func:`read_progress` compares the plan's operations with their recorded outcomes.
+:func:`is_due` and :func:`build_claim` then say what becomes of each claim.
 
-Claims and operations name an object by its *target*: its node id, or the id of the operation that creates it.
+For example, a plan creates the site ``ams``, creates the device ``sw1``, and gives ``sw1`` its primary address in a
+later step. The run stops after the two creates. The claim on ``ams`` takes effect, and so does that on ``sw1``, but
+without the address. The address follows when the run has been resumed and ends again.
+
+An *attempt* lasts from the start or a resumption of a run to the next event that ends it. A *target* is how claims and
+operations name an object: by its node id, or by the id of the operation that creates it.
 """
 
 from __future__ import annotations
 
 import json
-from collections.abc import Collection
-from dataclasses import dataclass, field
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass
+from functools import cached_property
 from typing import Any, NamedTuple
 
 from ledger.events.catalog import TERMINAL_KINDS, UNAPPROVED_KINDS
 from ledger.plan.claims import Claim, ClaimChange
 from ledger.plan.model import NODE_ID, PlannedOperation, is_placeholder
-from ledger.projections.page import Transaction, iter_operations
+from ledger.projections.page import Transaction
+from ledger.projections.plan_lines import iter_operations
 from ledger.store.database import Session
 
 RUN_END_KINDS = TERMINAL_KINDS - UNAPPROVED_KINDS
 """The events that can end an attempt. ``plan.refused`` also occurs outside of one."""
+
+
+class TargetProgress(NamedTuple):
+    """How far the operations on one object have come. The defaults describe an object that has none.
+
+    Attributes:
+        written_node_id: The node that an applied create or update wrote, in any attempt.
+        kind: The kind of that node.
+        is_created: One of those operations is a create.
+        is_just_written: One of them was applied in the attempt that has just ended.
+        has_remaining_writes: A create or an update has not been applied yet.
+        remaining_fields: The fields that those will change.
+        updates_links: An update sets a relationship, applied or not. That can change the peer's end too.
+        is_in_delete: The object is in the cascade of a delete, applied or not.
+        is_removed: That delete has been applied.
+    """
+
+    written_node_id: str | None = None
+    kind: str = ""
+    is_created: bool = False
+    is_just_written: bool = False
+    has_remaining_writes: bool = False
+    remaining_fields: frozenset[str] = frozenset()
+    updates_links: bool = False
+    is_in_delete: bool = False
+    is_removed: bool = False
+
+    @property
+    def is_written(self) -> bool:
+        """Whether any attempt has created or updated the object."""
+        return self.written_node_id is not None
+
+    @property
+    def is_pending(self) -> bool:
+        """Whether claims have to wait for the object.
+
+        A plan releases the objects that it deletes, but they keep their claims for as long as they exist. Applying the
+        delete does not end that wait, because it ends their whole ownership instead.
+        """
+        return self.has_remaining_writes or self.is_in_delete
+
+
+_NO_OPERATIONS = TargetProgress()
+
+
+@dataclass(frozen=True)
+class RunProgress:
+    """A run at the end of an attempt.
+
+    Attributes:
+        has_claims: False for a plan from another tool.
+        targets: The progress of each object that has an operation, by target.
+        just_applied: The node id that each operation of this attempt wrote, by operation id.
+    """
+
+    source: str
+    checksum: str
+    has_claims: bool
+    is_first_attempt: bool
+    targets: Mapping[str, TargetProgress]
+    just_applied: Mapping[str, str]
+
+    def get(self, target: str) -> TargetProgress:
+        """Return the progress of any object, even if the plan has no operation on it."""
+        return self.targets.get(target, _NO_OPERATIONS)
+
+    def get_node_id(self, target: str) -> str | None:
+        """Return the node id of a target, or None if it has not been created."""
+        return self.get(target).written_node_id if is_operation_id(target) else target
+
+    @cached_property
+    def created_node_ids(self) -> set[str]:
+        """The nodes that the creates of any attempt wrote."""
+        return {item.written_node_id for item in self.targets.values() if item.written_node_id and item.is_created}
+
+    @cached_property
+    def removed_node_ids(self) -> set[str]:
+        """The nodes that the deletes of any attempt removed."""
+        return {target for target, item in self.targets.items() if item.is_removed}
+
+    @cached_property
+    def just_written_kinds(self) -> dict[str, str]:
+        """The kind of each node that this attempt created or updated, by node id."""
+        written = [item for item in self.targets.values() if item.is_just_written]
+        return {item.written_node_id: item.kind for item in written if item.written_node_id}
 
 
 def is_operation_id(target: str) -> bool:
@@ -29,162 +121,35 @@ def is_operation_id(target: str) -> bool:
     return target.startswith("op_")
 
 
-class Success(NamedTuple):
-    """The node that an operation wrote, and the position of its outcome."""
+async def read_progress(tx: Transaction, log_binding_id: int, run_id: str, position: int) -> RunProgress | None:
+    """Return the progress of a run at an event, or None if that ends no attempt or the plan is not stored.
 
-    node_id: str
-    position: int
-
-
-@dataclass(slots=True)
-class RunProgress:
-    """A run at the end of an attempt.
-
-    Attributes:
-        has_claims: False for a plan from another tool.
-        previous_end: The position at which the previous attempt ended, or 0 if this is the first.
-        successes: The operations that any attempt applied, by id.
-        created: The nodes that its creates wrote.
-        removed: The nodes that its deletes removed.
-        new_writes: The kind of each node that this attempt wrote.
+    ``log_binding_id`` has the run's events. It differs from the transaction's binding while a merge is replayed.
     """
+    ends = await list_attempt_ends(tx.session, log_binding_id, run_id)
+    if position not in ends:
+        return None
+    artifact = await tx.get_artifact(log_binding_id, run_id)
+    body = await tx.get_plan_body(artifact.checksum) if artifact else None
+    if artifact is None or body is None:
+        return None
 
-    source: str
-    checksum: str
-    has_claims: bool
-    previous_end: int
-    successes: dict[str, Success]
-    created: set[str] = field(default_factory=set)
-    removed: set[str] = field(default_factory=set)
-    new_writes: dict[str, str] = field(default_factory=dict)
-
-    _last_success: dict[str, int] = field(default_factory=dict)
-    """The position of the last applied operation on each target."""
-    _pending_fields: dict[str, set[str]] = field(default_factory=dict)
-    """The fields that the remaining operations change, by target. A target with an empty set is pending too."""
-    _relinked: set[str] = field(default_factory=set)
-    """The targets on which an update sets a relationship, which may change the other end too."""
-
-    def add_operation(self, operation: PlannedOperation) -> None:
-        """Take account of the plan's next operation."""
-        success = self.successes.get(operation.operation_id)
-        if operation.action == "delete":
-            self._add_delete(operation, is_applied=success is not None)
-            return
-
-        relationships = {reference.field for reference in operation.relationships or ()} - operation.identity.keys()
-        if relationships and operation.action == "update":
-            self._relinked.add(operation.target)
-        if success is None:
-            attributes = (operation.payload or {}).keys() - operation.identity.keys()
-            self._pending_fields.setdefault(operation.target, set()).update(attributes, relationships)
-            return
-
-        self._last_success[operation.target] = success.position
-        if operation.action == "create":
-            self.created.add(success.node_id)
-        if success.position > self.previous_end:
-            self.new_writes[success.node_id] = operation.kind
-
-    def _add_delete(self, operation: PlannedOperation, *, is_applied: bool) -> None:
-        for item in operation.cascade or ():
-            # The plan releases these objects, but they keep their claims for as long as they exist.
-            self._pending_fields.setdefault(item.id, set())
-            if is_applied:
-                self.removed.add(item.id)
-
-    def get_node_id(self, target: str) -> str | None:
-        """Return the node id of a target, or None if it has not been created."""
-        if target in self.successes:
-            return self.successes[target].node_id
-        return None if is_operation_id(target) else target
-
-    def is_due(self, change: ClaimChange) -> bool:
-        """Return whether a claim, or a further part of it, takes effect at the end of this attempt."""
-        target = change.node
-        if target in self._pending_fields and target not in self._last_success:
-            return False  # It has operations, and none of them has been applied.
-        if self._is_first_attempt or self._was_just_written(target):
-            return True
-        # An earlier attempt has put this claim in force, and another source may have taken its fields since. It is
-        # repeated only to add a link that had to wait for its peer.
-        peers = change.claim.list_peers() if change.claim else []
-        awaited = [peer for peer in peers if peer in self._relinked or peer in self.successes]
-        return any(self._was_just_written(peer) for peer in awaited)
-
-    def build_claim(self, change: ClaimChange, previous: Claim) -> tuple[Claim | None, list[str]]:
-        """Return the part of a due claim that is in force, with node ids, and the fields that it takes by force.
-
-        A field that still waits for an operation stays as it is in the source's ``previous`` claim.
-        """
-        target, planned = change.node, change.claim
-        if planned is None:
-            return None, []  # The source releases the object.
-
-        links = self._resolve_links(target, planned)
-        waiting_links = planned.links.keys() - links.keys()
-        waiting = self._pending_fields.get(target, set()) | waiting_links
-        claim = Claim(
-            identity=self._resolve_identity(target, planned),
-            rows=planned.rows,
-            issuer=planned.issuer,
-            values=_keep_previous(planned.values, previous.values, waiting),
-            links=_keep_previous(links, previous.links, waiting),
-            peers=_keep_previous(self._resolve_peers(planned), previous.peers, waiting),
-        )
-        if waiting and claim == Claim():
-            return None, []  # No part of it is in force yet.
-
-        forced = [name for name in change.forced if name not in waiting]
-        if not self._is_first_attempt and not self._was_just_written(target):
-            # Only the links that have waited until now are new. The other fields were forced once already.
-            forced = [name for name in forced if self._was_just_written(planned.links.get(name, ""))]
-        return claim, forced
-
-    @property
-    def _is_first_attempt(self) -> bool:
-        return self.previous_end == 0
-
-    def _was_just_written(self, target: str) -> bool:
-        """Return whether this attempt applied an operation on a target."""
-        return self._last_success.get(target, 0) > self.previous_end
-
-    def _resolve_identity(self, target: str, claim: Claim) -> dict[str, Any] | None:
-        if claim.identity and is_placeholder(claim.identity):
-            return {NODE_ID: self.get_node_id(target)}  # Later plans name a keyless object by its node id.
-        return claim.identity
-
-    def _resolve_links(self, target: str, claim: Claim) -> dict[str, str]:
-        """Return the links that are in force, with node ids.
-
-        A link waits until its peer exists. If the run has not written the target, the link may be written from the
-        other end, so it also waits for the remaining updates of a peer that gets new relationships.
-        """
-        links = {}
-        for name, peer in claim.links.items():
-            node_id = self.get_node_id(peer)
-            peer_will_link = peer in self._pending_fields and peer in self._relinked
-            waits_for_peer = peer_will_link and target not in self._last_success
-            if node_id and not waits_for_peer:
-                links[name] = node_id
-        return links
-
-    def _resolve_peers(self, claim: Claim) -> dict[str, list[str]]:
-        peers = {}
-        for name, targets in claim.peers.items():
-            node_ids = [self.get_node_id(target) for target in targets]
-            peers[name] = sorted(node_id for node_id in node_ids if node_id)
-        return peers
-
-
-def _keep_previous(planned: dict[str, Any], previous: dict[str, Any], waiting: Collection[str]) -> dict[str, Any]:
-    in_force = {name: value for name, value in planned.items() if name not in waiting}
-    kept = {name: value for name, value in previous.items() if name in waiting}
-    return in_force | kept
+    previous_end = max((end for end in ends if end < position), default=0)
+    rows = await tx.session.fetch_all("fold_read_successes", log_binding_id, run_id, position)
+    applied = {row["operation_id"]: row["node_id"] for row in rows}
+    just_applied = {row["operation_id"]: row["node_id"] for row in rows if row["position"] > previous_end}
+    return RunProgress(
+        source=artifact.source,
+        checksum=artifact.checksum,
+        has_claims=json.loads(body).get("claims") is not None,
+        is_first_attempt=position == ends[0],
+        targets=await _read_targets(tx, artifact.checksum, applied, just_applied),
+        just_applied=just_applied,
+    )
 
 
 async def list_attempt_ends(session: Session, binding_id: int, run_id: str) -> list[int]:
-    """Return the positions at which the attempts of a run ended."""
+    """Return the positions at which the attempts of a run ended, in order."""
     ends, is_running = [], False
     for event in await session.fetch_all("attempt_events", binding_id, run_id):
         if event["kind"] in ("run.started", "run.resumed"):
@@ -195,25 +160,132 @@ async def list_attempt_ends(session: Session, binding_id: int, run_id: str) -> l
     return ends
 
 
-async def read_progress(tx: Transaction, binding_id: int, run_id: str, position: int) -> RunProgress | None:
-    """Return the progress of a run at an event, or None if that ends no attempt or the plan is not stored."""
-    ends = await list_attempt_ends(tx.session, binding_id, run_id)
-    if position not in ends:
-        return None
-    artifact = await tx.get_artifact(binding_id, run_id)
-    body = await tx.get_plan_body(artifact.checksum) if artifact else None
-    if artifact is None or body is None:
-        return None
-
-    rows = await tx.session.fetch_all("fold_read_successes", binding_id, run_id, position)
-    progress = RunProgress(
-        source=artifact.source,
-        checksum=artifact.checksum,
-        has_claims=json.loads(body).get("claims") is not None,
-        previous_end=max((end for end in ends if end < position), default=0),
-        successes={row["operation_id"]: Success(row["node_id"], row["position"]) for row in rows},
-    )
-    async for operations in iter_operations(tx, artifact.checksum):
+async def _read_targets(
+    tx: Transaction, checksum: str, applied: Mapping[str, str], just_applied: Collection[str]
+) -> dict[str, TargetProgress]:
+    """Add up a plan's operations by target. ``applied`` has the node id of each applied one, by operation id."""
+    targets: dict[str, TargetProgress] = {}
+    async for operations in iter_operations(tx, checksum):
         for operation in operations:
-            progress.add_operation(operation)
-    return progress
+            node_id = applied.get(operation.operation_id)
+            if operation.action == "delete":
+                for item in operation.cascade or ():
+                    targets[item.id] = _add_delete(targets.get(item.id, _NO_OPERATIONS), is_applied=node_id is not None)
+            else:
+                before = targets.get(operation.target, _NO_OPERATIONS)
+                is_just_applied = operation.operation_id in just_applied
+                targets[operation.target] = _add_write(before, operation, node_id, is_just_applied=is_just_applied)
+    return targets
+
+
+def _add_delete(before: TargetProgress, *, is_applied: bool) -> TargetProgress:
+    return before._replace(is_in_delete=True, is_removed=before.is_removed or is_applied)
+
+
+def _add_write(
+    before: TargetProgress, operation: PlannedOperation, node_id: str | None, *, is_just_applied: bool
+) -> TargetProgress:
+    """Take account of a create or an update. ``node_id`` is the node that it wrote, or None if it remains."""
+    # The fields of the identity only name the object.
+    relationships = {reference.field for reference in operation.relationships or ()} - operation.identity.keys()
+    updates_links = before.updates_links or (operation.action == "update" and bool(relationships))
+    if node_id is None:
+        attributes = (operation.payload or {}).keys() - operation.identity.keys()
+        remaining_fields = before.remaining_fields | attributes | relationships
+        return before._replace(
+            has_remaining_writes=True, remaining_fields=remaining_fields, updates_links=updates_links
+        )
+    return before._replace(
+        written_node_id=node_id,
+        kind=operation.kind,
+        is_created=before.is_created or operation.action == "create",
+        is_just_written=before.is_just_written or is_just_applied,
+        updates_links=updates_links,
+    )
+
+
+# What becomes of a claim
+
+
+def is_due(run: RunProgress, change: ClaimChange) -> bool:
+    """Return whether a claim, or a further part of it, takes effect at the end of this attempt."""
+    progress = run.get(change.node)
+    if progress.is_pending and not progress.is_written:
+        return False
+    if run.is_first_attempt or progress.is_just_written:
+        return True
+    # An earlier attempt has put this claim in force, and another source may have taken its fields since. It is
+    # repeated only to add a link that was waiting.
+    peers = change.claim.list_peers() if change.claim else []
+    return any(_may_have_waited_for(run, peer) and run.get(peer).is_just_written for peer in peers)
+
+
+def build_claim(run: RunProgress, change: ClaimChange, previous: Claim) -> tuple[Claim | None, list[str]]:
+    """Return the part of a due claim that is in force, with node ids, and the fields that it takes by force.
+
+    A field that is still waiting stays as it is in the source's ``previous`` claim. None releases the object.
+    """
+    target, planned = change.node, change.claim
+    if planned is None:
+        return None, []
+
+    links = {}
+    for name, peer in planned.links.items():
+        node_id = run.get_node_id(peer)
+        if node_id and not _waits_for_other_end(run, target, peer):
+            links[name] = node_id
+    waiting_links = planned.links.keys() - links.keys()
+    waiting = waiting_links | run.get(target).remaining_fields
+
+    claim = Claim(
+        identity=_resolve_identity(run, target, planned),
+        rows=planned.rows,
+        issuer=planned.issuer,
+        values=_keep_previous(planned.values, previous.values, waiting),
+        links=_keep_previous(links, previous.links, waiting),
+        peers=_keep_previous(_resolve_peers(run, planned), previous.peers, waiting),
+    )
+    if waiting and claim == Claim():
+        return None, []  # No part of it is in force yet.
+
+    forced = [name for name in change.forced if name not in waiting]
+    if run.is_first_attempt or run.get(target).is_just_written:
+        return claim, forced
+    # Only the links that have waited until now are new. The other fields were forced once already.
+    new_links = [name for name, peer in planned.links.items() if run.get(peer).is_just_written]
+    return claim, [name for name in forced if name in new_links]
+
+
+def _may_have_waited_for(run: RunProgress, peer: str) -> bool:
+    """Return whether links wait for this peer: until it is created, or as :func:`_waits_for_other_end` describes."""
+    return is_operation_id(peer) or run.get(peer).updates_links
+
+
+def _waits_for_other_end(run: RunProgress, target: str, peer: str) -> bool:
+    """Return whether a link may still be written from the peer's end.
+
+    For example, an interface claims its device, but the plan writes that link in an update of the device's interfaces.
+    """
+    other_end = run.get(peer)
+    return not run.get(target).is_written and other_end.updates_links and other_end.is_pending
+
+
+def _resolve_identity(run: RunProgress, target: str, claim: Claim) -> dict[str, Any] | None:
+    if claim.identity and is_placeholder(claim.identity):
+        return {NODE_ID: run.get_node_id(target)}  # Later plans name a keyless object by its node id.
+    return claim.identity
+
+
+def _resolve_peers(run: RunProgress, claim: Claim) -> dict[str, list[str]]:
+    """Return the node ids in each relationship of cardinality many, without the peers that do not exist yet."""
+    peers = {}
+    for name, targets in claim.peers.items():
+        node_ids = [run.get_node_id(target) for target in targets]
+        peers[name] = sorted(node_id for node_id in node_ids if node_id)
+    return peers
+
+
+def _keep_previous(planned: dict[str, Any], previous: dict[str, Any], waiting: Collection[str]) -> dict[str, Any]:
+    in_force = {name: value for name, value in planned.items() if name not in waiting}
+    kept = {name: value for name, value in previous.items() if name in waiting}
+    return in_force | kept

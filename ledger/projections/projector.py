@@ -7,38 +7,22 @@ transaction. Any number of projectors can therefore run at once, and each event 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
-from itertools import groupby
 from typing import Any, NamedTuple, TypeVar
 
 from ledger.core.errors import TamperingError
-from ledger.events.catalog import (
-    OUTCOME_KINDS,
-    BranchClosed,
-    BranchOpened,
-    OwnershipTransferred,
-    RunStarted,
-    SchemaRecorded,
-)
-from ledger.projections.branches import BaseBehindError, MergeReplay
-from ledger.projections.claims import OWNERSHIP_KINDS, fold_renames, fold_run_end, fold_transfer
-from ledger.projections.field_writes import fold_outcomes
-from ledger.projections.names import Name, NodeIndex
+from ledger.projections.branches import BaseBehindError
+from ledger.projections.node_fold import fold_nodes
 from ledger.projections.page import (
     PAGE_SIZE,
     Cursor,
-    LoadedEvent,
-    Page,
     Transaction,
     build_mismatch_error,
     follow_chain,
-    iter_claim_changes,
-    iter_observed_updates,
     read_page,
 )
-from ledger.projections.progress import RUN_END_KINDS, is_operation_id
 from ledger.projections.run_fold import fold_runs
 from ledger.store.database import Session, transaction
 
@@ -54,15 +38,15 @@ class Rebuild(NamedTuple):
     changed_tables: list[str]
 
 
-class _CursorLockedError(Exception):
-    """Another projector holds the cursor."""
+class _BusyError(Exception):
+    """Another projector holds the binding's cursor, or that of the default branch which has to catch up first."""
 
 
 class Projector:
     """The methods of ``Ledger`` that maintain the projection tables."""
 
     _session: Session
-    is_projector: bool = False
+    is_projector: bool
     """Whether this login may change the tables."""
 
     async def update_projections(self, binding_id: int, *, wait: bool = True, page_size: int = PAGE_SIZE) -> int:
@@ -81,7 +65,7 @@ class Projector:
         while position < head:
             try:
                 position = await self._run_locked(binding_id, partial(_advance, head=head, page_size=page_size))
-            except _CursorLockedError:
+            except _BusyError:
                 if not wait:
                     break
                 # Poll, because a rebuild can outlast the lock timeout, and a waiting query would occupy a connection.
@@ -109,6 +93,10 @@ class Projector:
         if errors:
             raise errors[0]
 
+    async def get_projected_position(self, binding_id: int) -> int:
+        """Return the position of the last event that the tables include. Rows that are read afterwards may be newer."""
+        return await self._session.fetch_value("projected_position", binding_id) or 0
+
     async def get_projection_lags(self, binding_id: int | None = None) -> dict[int, int]:
         """Return the number of events that the tables do not include yet, by binding ID."""
         rows = await self._session.fetch_all("projection_progress", binding_id)
@@ -122,7 +110,7 @@ class Projector:
         """
         await self._session.fetch_all("create_cursor", binding_id)
         while True:
-            with suppress(_CursorLockedError):
+            with suppress(_BusyError):
                 return await self._run_locked(binding_id, partial(_rebuild, page_size=page_size))
             await asyncio.sleep(_LOCK_POLL_SECONDS)
 
@@ -147,7 +135,7 @@ class Projector:
                 tx = Transaction(connection, binding_id)
                 row = await tx.session.fetch_one("try_lock_cursor", binding_id)
                 if row is None:
-                    raise _CursorLockedError
+                    raise _BusyError
                 return await func(tx, Cursor(*row))
 
         while True:
@@ -155,7 +143,7 @@ class Projector:
                 return await self._session.run(run, action="update the projections")
             except BaseBehindError as behind:
                 if await self.update_projections(behind.binding_id, wait=False) < behind.position:
-                    raise _CursorLockedError from behind
+                    raise _BusyError from behind
 
 
 async def _advance(tx: Transaction, cursor: Cursor, *, head: int, page_size: int) -> int:
@@ -196,90 +184,3 @@ async def _fold_page(tx: Transaction, cursor: Cursor, limit: int) -> Cursor:
     await fold_runs(tx, page)
     await fold_nodes(tx, page)
     return reached
-
-
-# The fold that writes the tables node, node_name, field_write and ownership
-#
-# - The start of a run names the existing objects that its plan is about.
-# - An outcome records the fields that its operation wrote (field_writes).
-# - The end of a run, a transfer and a renamed field change who claims and owns them (claims).
-# - The merge of a branch does all of that for the events in the branch's log (branches).
-
-_FOLDED_KINDS = OUTCOME_KINDS | OWNERSHIP_KINDS | {"run.started"}
-
-
-async def fold_nodes(tx: Transaction, page: Page, merge: MergeReplay | None = None) -> None:
-    """Update the tables with the next page of events, which are the binding's own or those of a ``merge``."""
-    events = [loaded for loaded in page if loaded.event.kind in _FOLDED_KINDS and loaded.body is not None]
-    for are_outcomes, group in groupby(events, lambda loaded: loaded.event.kind in OUTCOME_KINDS):
-        if are_outcomes:
-            await fold_outcomes(tx, list(group), merge)
-        else:
-            for loaded in group:
-                await _fold_event(tx, loaded, merge)
-
-
-async def _fold_event(tx: Transaction, loaded: LoadedEvent, merge: MergeReplay | None) -> None:
-    event, body = loaded.event, loaded.body
-    position = merge.position if merge else event.position
-    if isinstance(body, RunStarted):
-        if loaded.manifest is not None:
-            await _name_existing_nodes(tx, body.plan_checksum, position)
-    elif isinstance(body, OwnershipTransferred):
-        await fold_transfer(tx, body, position)
-    elif event.kind in RUN_END_KINDS and event.run_id is not None:
-        await fold_run_end(tx, event.run_id, event.position, merge)
-    elif merge is not None:
-        return  # The remaining kinds concern only the binding in whose log they are.
-    elif isinstance(body, SchemaRecorded):
-        await fold_renames(tx, body, position)
-    elif isinstance(body, BranchOpened):
-        await tx.session.fetch_all("fold_open_branch", tx.binding_id, position)
-    elif isinstance(body, BranchClosed) and body.merged:
-        await _fold_merge(tx, body, position)
-
-
-async def _fold_merge(tx: Transaction, closed: BranchClosed, position: int) -> None:
-    """Replay the log of a merged branch. Raise ``TamperingError`` unless it leads to the recorded head."""
-    branch_id = await tx.session.fetch_value("fold_merged_binding", tx.binding_id, position)
-    opening = await read_page(tx.session, branch_id, closed.opened_position - 1, limit=1)
-    if not opening:
-        raise build_mismatch_error(tx.binding_id, position)
-    merge = MergeReplay(branch_id, position)
-    cursor = Cursor(closed.opened_position, opening[0].event.hash)
-    while cursor.position < closed.head_position:
-        limit = min(PAGE_SIZE, closed.head_position - cursor.position)
-        page = await read_page(tx.session, branch_id, cursor.position, limit)
-        cursor = follow_chain(branch_id, cursor, page)
-        await fold_nodes(tx, page, merge)
-    if cursor.hash.hex() != closed.head_hash:
-        raise build_mismatch_error(tx.binding_id, position)
-
-
-async def _name_existing_nodes(tx: Transaction, checksum: str, position: int) -> None:
-    """Record the names that a plan found. Its operations refer to peers by name, and this gives their node ids."""
-    updated: set[str] = set()
-    async for updates in iter_observed_updates(tx, checksum):
-        names = {update.destination_id: Name.build(update.kind, update.observed_identity) for update in updates}
-        await _add_names(tx, names, position)
-        updated.update(names)
-
-    async for changes in iter_claim_changes(tx, checksum):
-        names = {}
-        for change in changes:
-            # The claim on a new or an updated object has a name that it gets only if its operation succeeds.
-            has_operation = is_operation_id(change.node) or change.node in updated
-            if change.claim and change.claim.identity and not has_operation:
-                names[change.node] = Name.build(change.kind, change.claim.identity)
-        await _add_names(tx, names, position)
-
-
-async def _add_names(tx: Transaction, names: Mapping[str, Name], position: int) -> None:
-    def add_names(index: NodeIndex) -> None:
-        for node_id, name in names.items():
-            index.add_lookup_name(node_id, name, position)
-
-    if names:
-        index = await NodeIndex.load(tx, names)
-        await asyncio.to_thread(add_names, index)
-        await index.save()

@@ -89,7 +89,7 @@ def apply_event(run: Run, loaded: LoadedEvent) -> Run:
         changes["timeline"] = [*run.timeline, _build_step(event, body)]
         changes["approval"] = advance_approval(run.approval, event)
         changes["proposal"] = advance_proposal(run.proposal, event, body)
-        changes |= _read_facts(run, loaded)
+        changes |= _copy_from_event(run, loaded)
         changes |= _change_state(run, event, body)
     return run.model_copy(update=changes)
 
@@ -145,7 +145,8 @@ def _add_attempt(run: Run, event: StoredEvent, body: OutcomeBody) -> Changes:
 # The lifecycle
 
 
-def _read_facts(run: Run, loaded: LoadedEvent) -> Changes:
+def _copy_from_event(run: Run, loaded: LoadedEvent) -> Changes:
+    """Return the fields of a run that repeat what a lifecycle event says."""
     event = loaded.event
     match loaded.body:
         case PlanCommitted(commit=commit):
@@ -337,7 +338,6 @@ def _build_operation_rows(binding_id: int, page: Page) -> list[_OperationRow]:
 def _build_operation_row(binding_id: int, loaded: LoadedEvent, lines: PlanLines) -> _OperationRow:
     event, body, operation = loaded.event, loaded.body, lines.operation
     failure = body if isinstance(body, OperationFailed | OperationUnknown) else None
-    planned_node_id = operation.get("destination_id") or (lines.coverage or {}).get("destination_id")
     return _OperationRow(
         binding_id=binding_id,
         position=event.position,
@@ -352,7 +352,7 @@ def _build_operation_row(binding_id: int, loaded: LoadedEvent, lines: PlanLines)
         kind=operation.get("kind", ""),
         name=format_name(operation.get("identity", {})),
         object_key=lines.object_key,
-        node_id=body.node_id if isinstance(body, OperationApplied) else planned_node_id,
+        node_id=body.node_id if isinstance(body, OperationApplied) else lines.planned_node_id,
         outcome=event.kind.removeprefix("operation."),
         rejected=isinstance(body, OperationUnknown) and body.rejected,
         error=failure.error if failure else None,

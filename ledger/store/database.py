@@ -11,6 +11,7 @@ import hashlib
 import random
 import re
 import time
+from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
@@ -269,8 +270,31 @@ async def transaction(connection: Any) -> AsyncIterator[None]:
     await tx.commit()
 
 
-class Session:
-    """A connection pool for named queries."""
+class Session(ABC):
+    """Runs named queries."""
+
+    @abstractmethod
+    async def run(self, func: Callable[[Any], Awaitable[T]], *, action: str) -> T:
+        """Call ``func`` with a connection. ``action`` completes the error message "Could not ..."."""
+
+    async def fetch_all(self, name: str, *arguments: Any) -> list[Any]:
+        """Return all rows of a named query."""
+        text = get_query(name)
+        return await self.run(lambda connection: connection.fetch(text, *arguments), action=describe_query(name))
+
+    async def fetch_one(self, name: str, *arguments: Any, action: str | None = None) -> Any:
+        """Return the first row of a named query, or None. ``action`` overrides its description in errors."""
+        text, description = get_query(name), action or describe_query(name)
+        return await self.run(lambda connection: connection.fetchrow(text, *arguments), action=description)
+
+    async def fetch_value(self, name: str, *arguments: Any) -> Any:
+        """Return the first column of the first row of a named query, or None."""
+        text = get_query(name)
+        return await self.run(lambda connection: connection.fetchval(text, *arguments), action=describe_query(name))
+
+
+class PooledSession(Session):
+    """Named queries on a connection pool."""
 
     def __init__(self, pool: Any, timeouts: Timeouts, retry_for: float) -> None:
         self._pool = pool
@@ -325,21 +349,6 @@ class Session:
         with translate_errors(action):
             return await retry_transient(self._retry_for, self._run_once, func)
 
-    async def fetch_all(self, name: str, *arguments: Any) -> list[Any]:
-        """Return all rows of a named query."""
-        text = get_query(name)
-        return await self.run(lambda connection: connection.fetch(text, *arguments), action=describe_query(name))
-
-    async def fetch_one(self, name: str, *arguments: Any, action: str | None = None) -> Any:
-        """Return the first row of a named query, or None. ``action`` overrides its description in errors."""
-        text, description = get_query(name), action or describe_query(name)
-        return await self.run(lambda connection: connection.fetchrow(text, *arguments), action=description)
-
-    async def fetch_value(self, name: str, *arguments: Any) -> Any:
-        """Return the first column of the first row of a named query, or None."""
-        text = get_query(name)
-        return await self.run(lambda connection: connection.fetchval(text, *arguments), action=describe_query(name))
-
     async def _run_once(self, func: Callable[[Any], Awaitable[T]]) -> T:
         async with self._acquire() as connection:
             return await func(connection)
@@ -359,10 +368,10 @@ class Session:
 
 
 class PinnedSession(Session):
-    """Named queries on one connection, for use inside :meth:`Session.run`, which retries and translates errors."""
+    """Named queries on one connection, inside :meth:`PooledSession.run`, which retries and translates errors."""
 
     def __init__(self, connection: Any) -> None:
-        self._connection = connection  # There is no pool, so close() must not be called.
+        self._connection = connection
 
     async def run(self, func: Callable[[Any], Awaitable[T]], *, action: str) -> T:  # noqa: ARG002
         """Call ``func`` with the connection."""
@@ -375,4 +384,5 @@ async def _skip_reset(_connection: Any) -> None:
 
 def build_record(record_type: type[T], row: Mapping[str, Any], **converted: Any) -> T:
     """Build a record from the columns that are named like its fields. ``converted`` gives the other values."""
-    return record_type(**{name: row[name] for name in get_annotations(record_type).keys() - converted}, **converted)
+    columns = {name: row[name] for name in get_annotations(record_type) if name not in converted}
+    return record_type(**columns, **converted)

@@ -7,7 +7,7 @@ process that started it exits. Its folder contains::
     credentials.json     the password of each role
     owner.lock           held while the server is started or stopped
     data/                PGDATA
-    socket/              the socket, unless this path would be too long
+    socket/              the socket, unless this path would be too long or has a comma
     programs/            a copy of the binaries, if the server's account cannot reach the originals
     server.log
 
@@ -30,7 +30,7 @@ from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from urllib.parse import quote, urlencode
+from urllib.parse import quote
 
 import asyncpg
 import filelock
@@ -111,9 +111,8 @@ class EmbeddedPostgres:
             passwords = self._load_passwords()
             dsns = Dsns(
                 admin=self._cluster.dsn(DATABASE, user=SUPERUSER, password=passwords["admin"]),
-                **{
-                    key: self._cluster.dsn(DATABASE, user=role, password=passwords[key]) for key, role in _ROLES.items()
-                },
+                writer=self._cluster.dsn(DATABASE, user=_ROLES["writer"], password=passwords["writer"]),
+                reader=self._cluster.dsn(DATABASE, user=_ROLES["reader"], password=passwords["reader"]),
             )
             if self.status().pid is not None and await _is_ready(dsns):
                 return dsns
@@ -259,7 +258,8 @@ class Cluster:
     def sockets(self) -> Path:
         """The socket directory."""
         preferred = self.folder / "socket"
-        if len(os.fsencode(preferred)) <= _MAX_SOCKET_FOLDER_BYTES:
+        is_too_long = len(os.fsencode(preferred)) > _MAX_SOCKET_FOLDER_BYTES
+        if not is_too_long and "," not in str(preferred):  # The server and its clients read a comma as a separator.
             return preferred
         digest = hashlib.sha256(os.fsencode(self.folder.resolve())).hexdigest()[:16]
         return Path(f"/tmp/apply-ledger-{os.geteuid()}-{digest}")  # noqa: S108 - start() checks that it is private
@@ -267,7 +267,8 @@ class Cluster:
     def dsn(self, database: str, *, user: str, password: str | None) -> str:
         """Return a connection URI. It contains the password, so never log it."""
         login = user if password is None else f"{user}:{quote(password, safe='')}"
-        return f"postgresql://{login}@/{database}?{urlencode({'host': self.sockets, 'port': _PORT})}"
+        host = quote(os.fsencode(self.sockets), safe="")  # Not a form encoding: libpq does not read "+" as a space.
+        return f"postgresql://{login}@/{database}?host={host}&port={_PORT}"
 
     def exists(self) -> bool:
         """Return whether the cluster has been created."""
@@ -280,11 +281,12 @@ class Cluster:
         except (FileNotFoundError, ValueError):
             return None
         # After a crash, another process may have been given the recorded ID.
-        return pid if self._is_server_process(pid) else None
+        return pid if self._works_in_data_folder(pid) else None
 
     def find_processes(self) -> list[int]:
-        """Return the process IDs of the server and its backends."""
-        return [pid for pid in psutil.pids() if self._is_server_process(pid)]
+        """Return the process IDs of the server and its backends, but not of a shell that was left in its folder."""
+        servers = [process.pid for process in psutil.process_iter(["name"]) if process.info["name"] == "postgres"]
+        return [pid for pid in servers if self._works_in_data_folder(pid)]
 
     def create(self, password: str) -> None:
         """Create the cluster, with ``password`` for the superuser. An interrupted attempt leaves no data directory."""
@@ -321,8 +323,8 @@ class Cluster:
         if self.pid() is not None:
             self._run("pg_ctl", "stop", "-s", "-D", self.data, "-m", mode, "-t", str(int(self.timeout)))
 
-    def _is_server_process(self, pid: int) -> bool:
-        """Recognize PostgreSQL's processes by their working directory."""
+    def _works_in_data_folder(self, pid: int) -> bool:
+        """Return whether ``data`` is the working directory of a process, as it is for all of this cluster's."""
         try:
             return pid > 0 and Path(psutil.Process(pid).cwd()) == self.data.resolve()
         except psutil.Error:  # The process has exited, is a zombie or belongs to another account.

@@ -23,6 +23,7 @@ Action = Literal["create", "update", "delete", "unlink"]
 Outcome = Literal["applied", "skipped", "failed", "unknown"]
 
 _OPERATIONS_PER_RECENT_NODE = 5
+"""A guess, because steps and retries write one node several times. If it is too low, the list is merely shorter."""
 
 
 class Node(View):
@@ -98,6 +99,13 @@ class NodeName(NamedTuple):
     identity: dict[str, Any]
 
 
+class Order(NamedTuple):
+    """The place of an outcome among all that took effect on a binding. Those of one merge share its ``position``."""
+
+    position: int
+    branch_position: int = 0
+
+
 @dataclass(frozen=True, slots=True)
 class FieldWrite:
     """A row of ``ledger.field_write``.
@@ -125,9 +133,9 @@ class FieldWrite:
     branch_position: int = 0
 
     @property
-    def order(self) -> tuple[int, int]:
-        """The place of its outcome among all that took effect on the binding."""
-        return self.position, self.branch_position
+    def order(self) -> Order:
+        """The place of its outcome."""
+        return Order(self.position, self.branch_position)
 
 
 @dataclass(frozen=True, slots=True)
@@ -187,6 +195,11 @@ class Deletion:
     run_id: str
     recorded_at: datetime
     confirmed: bool
+
+    @property
+    def order(self) -> Order:
+        """The place of its outcome."""
+        return Order(self.position, self.branch_position)
 
 
 class Milestones(NamedTuple):
@@ -278,7 +291,7 @@ class HistoryQueries:
     async def find_branch_end(self, binding_id: int, run_id: str) -> BranchEnd | None:
         """Return what became of the branch on which a run started, or None if it is open or is no branch."""
         row = await self._session.fetch_one("branch_of_run", binding_id, run_id)
-        return None if row is None or row["merged"] is None else BranchEnd(*row)
+        return None if row is None or row["merged"] is None else BranchEnd(**row)
 
     async def list_merges(self, binding_id: int, positions: Collection[int] | None = None) -> list[RecordedMerge]:
         """Return the merges into a binding, or those at some positions, oldest first."""
@@ -300,10 +313,13 @@ class HistoryQueries:
         return [_parse_write(row) for row in rows]
 
     async def list_latest_writes(
-        self, binding_id: int, node_ids: Collection[str], until: int = END_OF_LOG
+        self, binding_id: int, node_ids: Collection[str], until: int = END_OF_LOG, renamed_at: Sequence[int] = ()
     ) -> list[FieldWrite]:
-        """Return each field's last confirmed create or update and its later writes, oldest first, without deletes."""
-        rows = await self._session.fetch_all("latest_writes", binding_id, list(node_ids), until)
+        """Return each field's last confirmed create or update and its later writes, oldest first, without deletes.
+
+        ``renamed_at`` are the sorted positions of field renames. Each period between them has its own last writes.
+        """
+        rows = await self._session.fetch_all("latest_writes", binding_id, list(node_ids), until, list(renamed_at))
         return [_parse_write(row) for row in rows]
 
     async def list_written_links(self, binding_id: int, run_id: str) -> list[FieldWrite]:
@@ -329,10 +345,6 @@ class HistoryQueries:
             deletion = None if row["position"] is None else build_record(Deletion, row)
             milestones[row["node_id"]] = Milestones(_decode(row["identity"]), row["recorded_delete"], deletion)
         return milestones
-
-    async def get_projected_position(self, binding_id: int) -> int:
-        """Return the position of the last event that the tables include."""
-        return await self._session.fetch_value("projected_position", binding_id) or 0
 
     async def find_last_writing_run(self, binding_id: int, after: int) -> str | None:
         """Return the id of the run that made the last write after a position. This reads the log, so it is current."""

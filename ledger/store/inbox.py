@@ -85,7 +85,7 @@ class RefusedMessage(View):
 class InboxQueries(BindingQueries):
     """The command methods of ``Ledger``."""
 
-    is_committer = False
+    is_committer: bool
     """Whether the login has ``ledger_committer`` and cannot be a writer. The database then checks every field."""
 
     async def submit_commit(self, binding_id: int, commit: PlanCommit) -> StoredCommand:

@@ -7,7 +7,7 @@ from typing import NamedTuple, Self
 from ledger.events.catalog import PolicyChanged
 from ledger.store.approvals import ApprovalQueries
 from ledger.store.branches import BranchQueries
-from ledger.store.database import Session, Timeouts
+from ledger.store.database import PooledSession, Timeouts
 from ledger.store.history import HistoryQueries
 from ledger.store.inbox import InboxQueries
 from ledger.store.ownership import OwnershipQueries
@@ -40,8 +40,12 @@ class Ledger(
     recorded, but it is safe to submit it again.
     """
 
-    def __init__(self, session: Session) -> None:
+    _session: PooledSession
+
+    def __init__(self, session: PooledSession, *, is_committer: bool, is_projector: bool) -> None:
         self._session = session
+        self.is_committer = is_committer
+        self.is_projector = is_projector
 
     @classmethod
     async def open(
@@ -68,7 +72,7 @@ class Ledger(
             LedgerUnavailableError, LedgerPermissionError: The connection failed.
             LedgerSetupError: The server could lose committed events, or its schema does not match this version.
         """
-        session = await Session.open(
+        session = await PooledSession.open(
             dsn,
             application_name=application_name,
             timeouts=timeouts or Timeouts(),
@@ -76,13 +80,12 @@ class Ledger(
             retry_for=retry_for,
             allow_unsafe_fsync=allow_unsafe_fsync,
         )
-        ledger = cls(session)
         try:
-            ledger.is_committer, ledger.is_projector = await session.fetch_one("read_privileges")
+            is_committer, is_projector = await session.fetch_one("read_privileges")
         except BaseException:  # Close the pool on cancellation too.
             await session.close()
             raise
-        return ledger
+        return cls(session, is_committer=is_committer, is_projector=is_projector)
 
     async def read_policy(self, binding_id: int, base_id: int | None) -> PolicyChanged:
         """Return the recorded policy of a binding, with the present schedules' ``approve_deletes``.

@@ -9,11 +9,13 @@ from typing import Any, NamedTuple
 
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import UnavailableError
+from ledger.events.catalog import SchemaRecorded
 from ledger.field_history import FieldHistory
 from ledger.ownership import ObjectOwnership, Ownership
 from ledger.plan.canonical import same_bytes
 from ledger.projections.branches import Base, read_base
-from ledger.projections.claims import OWNERSHIP_KINDS, StoredOwnership, read_field_history, read_nodes, read_precedence
+from ledger.projections.claims import OWNERSHIP_KINDS
+from ledger.projections.ownership_table import StoredOwnership, read_field_history, read_nodes, read_precedence
 from ledger.projections.progress import list_attempt_ends
 from ledger.projections.projector import Projector
 from ledger.store.log import BindingQueries
@@ -29,6 +31,14 @@ class RunOwnership(NamedTuple):
     before: Mapping[str, ObjectOwnership]
     after: Mapping[str, ObjectOwnership]
     changed: set[str]
+
+
+class FieldRename(NamedTuple):
+    """The fields of one kind that were renamed at a position. ``new_names`` has their names by the old ones."""
+
+    position: int
+    kind_id: str
+    new_names: Mapping[str, str]
 
 
 class OwnershipQueries(Projector, BindingQueries):
@@ -63,7 +73,7 @@ class OwnershipQueries(Projector, BindingQueries):
     async def read_ownership(self, binding_id: int, node_ids: Collection[str] | None = None) -> Ownership:
         """Return the ownership of all objects, or of some."""
         base = await self._catch_up_with_base(binding_id)
-        position = await self._read_position(binding_id)
+        position = await self.get_projected_position(binding_id)
         if node_ids is None:
             rows = await self._session.fetch_all("present_ownership", binding_id)
             base_rows = await self._session.fetch_all("present_ownership", base.binding_id) if base else []
@@ -81,7 +91,7 @@ class OwnershipQueries(Projector, BindingQueries):
         The conflicts that a branch inherits are left out, so that each is reported once.
         """
         await self.catch_up(binding_id)
-        position = await self._read_position(binding_id)
+        position = await self.get_projected_position(binding_id)
         objects = StoredOwnership(await self._session.fetch_all("conflicting_ownership", binding_id))
         precedence = await read_precedence(self._session, binding_id)
         return Ownership(objects, precedence, position, await self.read_field_history(binding_id, position))
@@ -132,6 +142,15 @@ class OwnershipQueries(Projector, BindingQueries):
         """Return the recorded names of fields, up to a position or else up to the end of the log."""
         return await read_field_history(self._session, binding_id, position)
 
+    async def list_field_renames(self, binding_id: int, position: int) -> list[FieldRename]:
+        """Return the renames up to a position, oldest first. The records of a branch rename nothing."""
+        renames = []
+        for row in await self._session.fetch_all("schema_records", binding_id, position):
+            record = SchemaRecorded.model_validate_json(row["body"])
+            if record.renamed and not row["is_from_branch"]:
+                renames.append(FieldRename(row["position"], record.kind_id, record.renamed))
+        return renames
+
     async def find_nodes_by_key(self, binding_id: int, object_keys: Collection[bytes]) -> dict[bytes, list[str]]:
         """Return the existing nodes that have had each name, the most recent last. Unknown names are left out."""
         base = await self._catch_up_with_base(binding_id)
@@ -154,10 +173,6 @@ class OwnershipQueries(Projector, BindingQueries):
             await self.catch_up(base.binding_id)
         await self.catch_up(binding_id)
         return base
-
-    async def _read_position(self, binding_id: int) -> int:
-        """Return the position of the tables. Read it before the rows, so that they are at least as new as it says."""
-        return await self._session.fetch_value("projected_position", binding_id) or 0
 
 
 def _dump(objects: Mapping[str, ObjectOwnership], node_id: str) -> dict[str, Any] | None:

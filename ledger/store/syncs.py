@@ -13,7 +13,7 @@ from pydantic import AwareDatetime, BaseModel, ConfigDict, Field, TypeAdapter, V
 from ledger.core.errors import SafeText, format_sentence
 from ledger.core.exit_codes import ExitCode
 from ledger.plan.report import Problem
-from ledger.projections.page import parse_operation
+from ledger.projections.plan_lines import parse_operation
 from ledger.projections.run import Run, RunState
 from ledger.proposals import Proposal
 from ledger.retries import MIN_REPEATS, Attempts, FailedWrite, UnstableWrite, build_repeat_key

@@ -10,6 +10,7 @@ from typing import Annotated
 import structlog
 from fastapi import Depends, Request
 
+from ledger.app.audit import verify_on_server
 from ledger.app.context import Context
 from ledger.app.destinations import read_destination
 from ledger.app.drift import DriftView, find_drift
@@ -17,7 +18,7 @@ from ledger.app.reviews import Reviews
 from ledger.app.schedules import list_syncs
 from ledger.app.settings import Settings
 from ledger.app.tokens import Caller
-from ledger.audit.verify import VerifyReport, verify_binding
+from ledger.audit.verify import VerifyReport
 from ledger.core.errors import ForbiddenError, NotFoundError, TamperingError
 from ledger.events.catalog import StoredEvent
 from ledger.projections.run import Run
@@ -115,9 +116,9 @@ class WebService:
         )
 
     async def verify(self, binding_id: int) -> VerifyReport:
-        """Verify the whole log of a binding, apart from signatures, because the server is given no keys."""
+        """Verify the whole log of a binding, and the signatures of this installation's keys."""
         row = await self.get_binding_row(binding_id)
-        return await verify_binding(self.ledger, row.binding)
+        return await verify_on_server(self.settings, self.ledger, row)
 
 
 def get_service(request: Request) -> WebService:

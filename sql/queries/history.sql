@@ -177,10 +177,12 @@ order by field;
 
 -- name: latest_writes
 -- For each field of the nodes $2, the last confirmed create or update up to position $3, and the writes after it.
+-- A name can pass to another field at the sorted positions $4, so each period between them is treated on its own.
 select node_id, field, position, action, run_id, source, recorded_at, old, new, peer_ids, confirmed, repeats,
        branch_position
 from (
-    select *, max(position) filter (where confirmed and action <> 'unlink') over (partition by node_id, field) as latest
+    select *, max(position) filter (where confirmed and action <> 'unlink')
+              over (partition by node_id, field, width_bucket(position, $4::bigint[])) as latest
     from ledger.field_write
     where binding_id = $1 and node_id = any ($2::text[]) and position <= $3 and action <> 'delete'
 ) w

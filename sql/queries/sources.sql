@@ -43,7 +43,7 @@ with opened as (
     select max(position) as position from ledger.event
     where binding_id = $1 and kind = 'branch.opened' and position <= coalesce($2::bigint, 9223372036854775807)
 )
-select e.body, e.branch_position > 0 or opened.position is not null as is_from_branch
+select e.position, e.body, e.branch_position > 0 or opened.position is not null as is_from_branch
 from ledger.effective_event e, opened
 where e.binding_id = $1 and e.kind = 'schema.recorded'
   and e.position between coalesce(opened.position, 0) and coalesce($2::bigint, 9223372036854775807)

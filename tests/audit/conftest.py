@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from ledger.audit.checkpoint import KeyFolder
+from ledger.audit.keys import KeyFolder
 from ledger.store.ledger import Ledger
 from ledger.store.log import BindingRow
 from tests.support.ledgers.audit_scenario import create_audit_database

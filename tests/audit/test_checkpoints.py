@@ -10,18 +10,21 @@ from pathlib import Path
 
 import pytest
 
+from ledger.app.audit import publish_checkpoints, verify_on_server
+from ledger.app.context import Context
+from ledger.app.settings import Settings
 from ledger.audit.checkpoint import (
     CheckpointScheduler,
-    KeyFolder,
     PublishedCheckpoint,
     count_unsigned_events,
     find_signers,
-    load_public_key,
     publish_checkpoint,
     read_checkpoint,
 )
-from ledger.audit.verify import verify_binding
+from ledger.audit.keys import KeyFolder, load_public_key
+from ledger.audit.verify import Check, verify_binding
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, ConflictError, NotFoundError, TamperingError
+from ledger.events.catalog import new_event
 from ledger.store.ledger import Ledger
 from tests.support.ledgers.recorded_runs import BINDING, make_commit, make_plan
 from tests.support.ledgers.tampering import edit
@@ -135,6 +138,40 @@ async def test_checkpoint_of_an_unknown_key_is_not_reused(copy: Ledger, keys: Ke
     await publish(copy, strangers)
 
     assert find_signers((await publish(copy, keys)).checkpoint, keys.list_keys())
+
+
+async def test_idle_log_is_signed_again_after_a_rotation(copy: Ledger, keys: KeyFolder) -> None:
+    await publish(copy, keys)
+    new_key = keys.create("next")
+
+    assert find_signers(read_checkpoint((await publish(copy, keys)).path), [new_key])
+    assert not (await publish(copy, keys)).is_new
+
+
+@pytest.mark.rules("G8")
+async def test_server_finds_a_forged_signature_if_it_can_read_the_keys(copy: Ledger, keys: KeyFolder) -> None:
+    forged = (await publish(copy, keys)).checkpoint.model_copy(update={"signed_at": "2020-01-01T00:00:00Z"})
+    event = new_event("checkpoint.published", forged, url=forged.url, branch=forged.branch, key="forged")
+    await copy.append_control((await copy.list_bindings())[0].id, [event])
+    [row] = await copy.list_bindings()
+
+    report = await verify_on_server(Settings(checkpoint_keys=keys.path), copy, row)
+    assert [problem.check for problem in report.problems] == [Check.CHECKPOINTS]
+    assert (await verify_on_server(Settings(checkpoint_keys=keys.path / "audit.pub"), copy, row)).is_intact
+
+
+async def test_tampered_log_does_not_keep_others_from_being_signed(
+    copy: Ledger, copy_dsns: dict[str, str], keys: KeyFolder, tmp_path: Path
+) -> None:
+    await append_commit(copy)
+    other = BINDING.model_copy(update={"branch": "other"})
+    commit = make_commit(make_plan("other")).model_copy(update={"binding": other})
+    await copy.submit_commit(await copy.register_binding(other), commit)
+    await edit(copy_dsns, EDIT_LAST_COMMIT)
+
+    with pytest.raises(TamperingError):
+        await publish_checkpoints(Context(Settings(checkpoint_keys=keys.path), ledger=copy), tmp_path)
+    assert list_signed_positions(tmp_path) == [1]
 
 
 async def test_empty_log_is_not_signed(copy: Ledger, keys: KeyFolder, tmp_path: Path) -> None:

@@ -86,6 +86,13 @@ def test_auditor_verifies_a_checkpoint_and_an_export(cli: CommandLine) -> None:
     (cli.folder / "removed.json").rename(cli.folder / "evidence/checkpoint.json")
     assert (passed.returncode, "A trusted checkpoint covers" in passed.stdout) == (0, True)
 
+    assert "A trusted checkpoint covers" in cli.run("verify", "--export", "evidence").stdout
+    elsewhere = offline | {"APPLY_LEDGER_CHECKPOINT_KEYS": str(cli.folder / "other-keys")}
+    assert cli.run("checkpoint", "key", "new", "audit", **elsewhere).returncode == 0
+    foreign = cli.run("verify", "--export", "evidence", **elsewhere)
+    assert (foreign.returncode, "checkpoint was not checked" in foreign.stderr) == (0, True)
+    assert cli.run("verify", "--export", "evidence", "--key", f"audit:{'ab' * 32}").returncode == 9
+
     events = cli.folder / "evidence" / "events.ndjson"
     events.write_text(events.read_text().replace("summer", "winter"))
     failed = cli.run("verify", "--export", "evidence", "--key", key["key"], **offline)

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from ledger.cli.history import summarize_event
+from ledger.cli.replay import summarize_event
 
 
 @pytest.mark.parametrize(

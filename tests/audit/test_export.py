@@ -16,9 +16,10 @@ import pyarrow.parquet as pq
 import pytest
 from cryptography.exceptions import InvalidSignature
 
-from ledger.audit.checkpoint import KeyFolder, PublicKey, publish_checkpoint
-from ledger.audit.export import export_binding, verify_export
-from ledger.audit.verify import Check
+from ledger.audit.checkpoint import publish_checkpoint
+from ledger.audit.export import export_binding, read_export_checkpoint, verify_export
+from ledger.audit.keys import KeyFolder, PublicKey
+from ledger.audit.verify import Check, VerifyReport
 from ledger.core.errors import ApplyLedgerError, ConflictError
 from ledger.store.ledger import Ledger
 from ledger.store.log import BindingRow
@@ -56,6 +57,12 @@ def key(signed: Path) -> PublicKey:
     return KeyFolder(signed / "keys").get_key("audit")
 
 
+async def verify_signed(export: Path, keys: list[PublicKey]) -> VerifyReport:
+    checkpoint = read_export_checkpoint(export)
+    assert checkpoint is not None
+    return await verify_export(export, checkpoints=[checkpoint], keys=keys)
+
+
 def replace_in(path: Path, old: str, new: str) -> None:
     text = path.read_text(encoding="utf-8")
     assert old in text
@@ -76,13 +83,13 @@ def truncate_consistently(export: Path) -> None:
 
 @pytest.mark.rules("G8")
 async def test_export_is_verified_against_its_checkpoint(export: Path, key: PublicKey, keys: KeyFolder) -> None:
-    report = await verify_export(export, keys=[key])
+    report = await verify_signed(export, [key])
     assert (report.problems, report.runs, report.signed_position) == ([], 4, report.head_position - 1)
 
     without_key = await verify_export(export)
     assert (without_key.is_intact, without_key.signed_position) == (True, None)
 
-    with_other_key = await verify_export(export, keys=keys.list_keys())
+    with_other_key = await verify_signed(export, keys.list_keys())
     assert [problem.check for problem in with_other_key.problems] == [Check.CHECKPOINTS]
 
 
@@ -111,7 +118,7 @@ FORGERIES: dict[str, tuple[Callable[[Path], object], Check]] = {
 async def test_forged_export_is_found(export: Path, key: PublicKey, name: str) -> None:
     forge, check = FORGERIES[name]
     forge(export)
-    assert check in {problem.check for problem in (await verify_export(export, keys=[key])).problems}
+    assert check in {problem.check for problem in (await verify_signed(export, [key])).problems}
 
 
 async def test_incomplete_export_is_an_error(export: Path) -> None:

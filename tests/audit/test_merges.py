@@ -25,7 +25,9 @@ from tests.support.ledgers.recorded_runs import BINDING, Recorder, copy_scenario
 from tests.support.ledgers.tampering import edit
 from tests.support.servers.postgres import PostgresServer
 
-BRANCH = DestinationBinding(url=BINDING.url, branch="team/week")
+BRANCH = DestinationBinding(
+    url=BINDING.url, branch="team/" + "東京" * 20
+)  # Too long for a file name once it is quoted.
 MAIN_ID = 1
 
 

@@ -7,7 +7,8 @@ from typing import Any
 
 import pytest
 
-from ledger.audit.state import list_state_changes, list_states, parse_bound, resolve_lower_bound, resolve_upper_bound
+from ledger.audit.bounds import parse_bound, resolve_lower_bound, resolve_upper_bound
+from ledger.audit.state import list_state_changes, list_states
 from ledger.core.errors import UsageError
 from ledger.store.ledger import Ledger
 from ledger.store.log import BindingRow

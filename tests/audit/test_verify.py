@@ -17,7 +17,8 @@ import pytest
 from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 
-from ledger.audit.checkpoint import KeyFolder, PublicKey, sign_checkpoint
+from ledger.audit.checkpoint import sign_checkpoint
+from ledger.audit.keys import KeyFolder, PublicKey
 from ledger.audit.verify import (
     MAX_LISTED_PROBLEMS,
     Check,

@@ -8,8 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from ledger.audit.checkpoint import load_public_key, read_checkpoint
+from ledger.audit.checkpoint import read_checkpoint
 from ledger.audit.export import EVENTS_FILE, verify_export
+from ledger.audit.keys import load_public_key
 from ledger.audit.verify import verify_binding
 from ledger.events.catalog import BODIES
 from ledger.plan.manifest import EXTENDED_FORMAT_VERSION

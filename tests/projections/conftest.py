@@ -16,7 +16,7 @@ async def tags(
     ledger_dsns: dict[str, str], binding: DestinationBinding, monkeypatch: pytest.MonkeyPatch
 ) -> AsyncIterator[Tags]:
     """Yield a new binding to record runs on. Afterwards, a rebuild in other pages must give the same rows (G9)."""
-    monkeypatch.setattr("ledger.projections.page.BATCH_SIZE", 2)
+    monkeypatch.setattr("ledger.projections.plan_lines.BATCH_SIZE", 2)
     async with recorder(ledger_dsns, binding) as recording:
         yield Tags(recording)
         await recording.ledger.update_projections(recording.binding_id)

@@ -9,11 +9,13 @@ from typing import Any
 import pytest
 
 from ledger.audit.history import get_blame
+from ledger.audit.state import list_state_changes, list_states
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import SchemaRecorded
 from ledger.plan.canonical import object_key
 from ledger.plan.claims import Claim, ClaimChange
 from ledger.projections.branches import MergeReplay
+from ledger.store.history import END_OF_LOG
 from tests.projections.tags import BLUE, RED, Tags, claim, delete_tags
 from tests.projections.test_ownership import transfer
 from tests.support.ledgers.audit_scenario import TAG, changed_tag, tag
@@ -210,3 +212,37 @@ async def test_write_in_doubt_follows_a_renamed_field(tags: Tags) -> None:
 
     await tags.run("a", changed_tag("red", shade="3"), observed={"red": {"shade": "2"}})
     assert await read_doubts() == {"shade": []}
+
+
+async def test_state_and_diff_show_a_renamed_field_once(tags: Tags) -> None:
+    await record_fields(tags, {}, f1="color")
+    await create(tags, "a", "red", color="1")
+    before = await tags.ledger.update_projections(tags.binding_id)
+    await record_fields(tags, {"color": "shade"}, f1="shade")
+    await tags.run("a", changed_tag("red", shade="2"), observed={"red": {"shade": "1"}})
+    await tags.ledger.update_projections(tags.binding_id)
+
+    [earlier] = await list_states(tags.ledger, tags.binding_id, before)
+    [later] = await list_states(tags.ledger, tags.binding_id, END_OF_LOG)
+    [change] = await list_state_changes(tags.ledger, tags.binding_id, before, END_OF_LOG)
+    assert (earlier.fields, later.fields) == ({"color": "1", "name": "red"}, {"name": "red", "shade": "2"})
+    assert change.list_fields() == {"shade": {"before": "1", "after": "2"}}
+
+
+async def test_blame_follows_fields_that_swap_names(tags: Tags) -> None:
+    async def read_values() -> dict[str, tuple[Any, str | None]]:
+        await tags.ledger.update_projections(tags.binding_id)
+        [node] = await tags.ledger.list_nodes([tags.binding_id], [RED])
+        fields = [item for item in (await get_blame(tags.ledger, node)).fields if item.field != "name"]
+        return {item.field: (item.value, item.former_name) for item in fields}
+
+    await record_fields(tags, {}, f1="color", f2="shade")
+    await create(tags, "a", "red", color="1", shade="2")
+    await record_fields(tags, {"color": "shade", "shade": "color"}, f1="shade", f2="color")
+    assert await read_values() == {"color": ("2", "shade"), "shade": ("1", "color")}
+
+    await tags.run("a", changed_tag("red", color="3"), observed={"red": {"color": "2"}})
+    assert await read_values() == {"color": ("3", None), "shade": ("1", "color")}
+
+    await record_fields(tags, {"shade": "color"}, f1="color")  # The other field was removed.
+    assert await read_values() == {"color": ("1", None)}

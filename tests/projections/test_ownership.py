@@ -8,7 +8,7 @@ from ledger.core.errors import TamperingError, UnavailableError
 from ledger.events.catalog import OwnershipTransferred, PolicyChanged, Precedence
 from ledger.ownership import Conflict
 from ledger.plan.claims import ClaimChange
-from ledger.projections.claims import StoredOwnership
+from ledger.projections.ownership_table import StoredOwnership
 from ledger.store.ledger import Ledger
 from tests.projections.tags import BLUE, RED, Tags, claim, delete_tags
 from tests.support.ledgers.audit_scenario import TAG, changed_tag, tag

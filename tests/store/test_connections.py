@@ -13,7 +13,7 @@ import pytest
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError
 from ledger.core.exit_codes import ExitCode
-from ledger.store.database import Session, Timeouts, get_sql_dir, transaction
+from ledger.store.database import PooledSession, Timeouts, get_sql_dir, transaction
 from ledger.store.errors import (
     LedgerPermissionError,
     LedgerSetupError,
@@ -70,7 +70,8 @@ async def test_ledger_closes_although_its_server_has_gone_away(
         connections.append(connection)
         raise BrokenPipeError  # The loss is noticed only when the client says goodbye.
 
-    ledger = await Ledger.open(dsns["writer"], allow_unsafe_fsync=True)
+    own_dsn = f"{dsns['writer']}&sslmode=disable"  # Sessions of the shared DSN are kept open for the next test.
+    ledger = await Ledger.open(own_dsn, allow_unsafe_fsync=True)
     monkeypatch.setattr(asyncpg.Connection, "close", close)
     await ledger.close()
     assert {connection.is_closed() for connection in connections} == {True}
@@ -193,7 +194,7 @@ async def test_cancellation_that_the_driver_swallows_is_raised() -> None:
         async def release(self, *_: object, **__: float) -> None:
             pass
 
-    reading = asyncio.create_task(Session(Pool(), Timeouts(), 0).fetch_value("read_privileges"))
+    reading = asyncio.create_task(PooledSession(Pool(), Timeouts(), 0).fetch_value("read_privileges"))
     await asyncio.sleep(0)
     reading.cancel()
     with pytest.raises(asyncio.CancelledError):

@@ -8,6 +8,7 @@ import os
 import shutil
 import signal
 import stat
+import subprocess
 import tempfile
 from collections.abc import Iterator
 from contextlib import suppress
@@ -114,6 +115,18 @@ async def test_killed_server_recovers_although_its_process_id_was_reused(
     assert server.status().pid is None
     async with await Ledger.open((await server.ensure_running()).reader) as ledger:
         assert await ledger.get_binding(binding) is not None
+
+
+def test_shell_in_the_data_folder_is_not_a_server_process(created_folder: Path) -> None:
+    cluster = Cluster(created_folder)
+    with subprocess.Popen(["/bin/sh"], stdin=subprocess.PIPE, cwd=cluster.data) as shell:
+        processes = cluster.find_processes()
+    assert (cluster.pid() in processes, shell.pid in processes) == (True, False)
+
+
+def test_dsn_names_the_socket_folder_as_libpq_reads_it() -> None:
+    assert "?host=%2Fmy%20data%2Fsocket&" in Cluster(Path("/my data")).dsn("db", user="ada", password=None)
+    assert "%2C" not in Cluster(Path("/one,two")).dsn("db", user="ada", password=None)
 
 
 async def test_missing_credentials_are_not_regenerated(created_folder: Path) -> None:

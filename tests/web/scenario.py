@@ -13,7 +13,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from ledger.audit.checkpoint import KeyFolder, publish_checkpoint
+from ledger.audit.checkpoint import publish_checkpoint
+from ledger.audit.keys import KeyFolder
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import Finding
 from ledger.events.catalog import OperationFailed, OperationUnknown, PlanRefused, Truncation, new_outcome

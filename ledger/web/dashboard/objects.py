@@ -10,9 +10,9 @@ from starlette.responses import Response
 
 from ledger.app.conflicts import list_conflicts
 from ledger.app.drift import list_not_converging
+from ledger.audit.bounds import parse_bound, resolve_upper_bound
 from ledger.audit.history import get_blame, get_history
 from ledger.audit.lookup import get_node, search_nodes
-from ledger.audit.state import parse_bound, resolve_upper_bound
 from ledger.web.auth import CAN_AUDIT, CAN_READ
 from ledger.web.dashboard.rendering import PageQuery, SearchText, render
 from ledger.web.parameters import MAX_BIGINT, BindingId, ObjectKey

@@ -20,7 +20,7 @@ from typing import Any, TypeVar
 from unittest import mock
 
 from ledger.store import database, writer
-from ledger.store.database import Session, open_connection
+from ledger.store.database import PooledSession, open_connection
 
 T = TypeVar("T")
 _MAX_IDLE = 2
@@ -30,7 +30,7 @@ _idle: dict[str, dict[str, list[Any]]] = {}
 """The pools and connections that nobody has borrowed, by DSN and by options."""
 _lock = threading.Lock()
 _loop: asyncio.AbstractEventLoop
-_open_pool = Session.open
+_open_pool = PooledSession.open
 
 
 @contextmanager
@@ -40,7 +40,10 @@ def lend_sessions() -> Iterator[None]:
     _loop = asyncio.new_event_loop()
     thread = threading.Thread(target=_loop.run_forever, name="database-sessions", daemon=True)
     thread.start()
-    with mock.patch.object(Session, "open", _borrow_pool), mock.patch.object(writer, "open_connection", _borrow_one):
+    with (
+        mock.patch.object(PooledSession, "open", _borrow_pool),
+        mock.patch.object(writer, "open_connection", _borrow_one),
+    ):
         yield
     close_sessions(list(_idle))
     _loop.call_soon_threadsafe(_loop.stop)
@@ -64,7 +67,7 @@ def close_sessions(dsns: Iterable[str]) -> None:
                 asyncio.run_coroutine_threadsafe(session.close(), _loop).result()
 
 
-async def _borrow_pool(dsn: str, **options: Any) -> Session:
+async def _borrow_pool(dsn: str, **options: Any) -> PooledSession:
     if dsn not in _idle:
         return await _open_pool(dsn, **options)
     pool = _take(dsn, options)
@@ -90,10 +93,10 @@ async def _borrow_one(dsn: str, **options: Any) -> Any:
     return _BorrowedConnection(connection, dsn, options)
 
 
-class _BorrowedPool(Session):
+class _BorrowedPool(PooledSession):
     """The pool of a ``Ledger``."""
 
-    def __init__(self, pool: Session, dsn: str, options: dict[str, Any]) -> None:
+    def __init__(self, pool: PooledSession, dsn: str, options: dict[str, Any]) -> None:
         self._borrowed = pool
         self._give_back = partial(_give_back, pool, dsn, options)
         self._is_closed = False

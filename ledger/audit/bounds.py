@@ -1,0 +1,79 @@
+"""Positions in a log that a user gives as a number or a timestamp.
+
+Timestamps are resolved by binary search over the database's recording times. If its clock was ever set back, a
+timestamp can be ambiguous. A position never is.
+"""
+
+from __future__ import annotations
+
+import re
+from datetime import UTC, datetime
+
+from ledger.core.errors import UsageError
+from ledger.store.ledger import Ledger
+from ledger.store.log import BindingRow
+
+_WHOLE_SECONDS = re.compile(r"[T ]\d\d:\d\d:\d\d(?![.,\d])")
+
+Bound = int | datetime
+"""A position or a timezone-aware timestamp."""
+
+
+def parse_bound(text: str, *, option: str, upper: bool = False) -> Bound:
+    """Parse a position or an ISO 8601 timestamp, which defaults to UTC. A date alone is the start of that day.
+
+    Args:
+        text: The value to parse.
+        option: The option's name, for the error message.
+        upper: Whether this is an upper bound. If so, a time without fractions includes that whole second, so that a
+            time copied from a table includes its event.
+
+    Raises:
+        UsageError: ``text`` is neither a position nor a timestamp.
+    """
+    if text.isascii() and text.isdigit() and len(text) < 19:
+        return int(text)
+    try:
+        timestamp = datetime.fromisoformat(text)
+        if upper and _WHOLE_SECONDS.search(text):
+            timestamp = timestamp.replace(microsecond=999_999)
+        if timestamp.tzinfo is None:
+            timestamp = timestamp.replace(tzinfo=UTC)
+        return timestamp.astimezone(UTC)
+    except (ValueError, OverflowError):  # OverflowError: out of range after conversion to UTC.
+        raise UsageError(
+            f"The value {text!r} of {option} is not a position or a timestamp.",
+            next_action="pass a position from `apply-ledger replay`, or a time such as 2026-11-29T18:05:00+01:00",
+        ) from None
+
+
+async def resolve_upper_bound(ledger: Ledger, row: BindingRow, bound: Bound | None) -> int:
+    """Return the position of the last event at or before ``bound``, or 0 if there is none. None means the head."""
+    if bound is None:
+        return row.head_position
+    if isinstance(bound, int):
+        return min(bound, row.head_position)
+    return await _count_events(ledger, row, bound, inclusive=True)
+
+
+async def resolve_lower_bound(ledger: Ledger, row: BindingRow, bound: Bound | None) -> int:
+    """Return the position of the last event before ``bound``, so that reading can start after it."""
+    if bound is None:
+        return 0
+    if isinstance(bound, int):
+        return max(bound - 1, 0)
+    return await _count_events(ledger, row, bound, inclusive=False)
+
+
+async def _count_events(ledger: Ledger, row: BindingRow, timestamp: datetime, *, inclusive: bool) -> int:
+    """Count the events recorded before ``timestamp`` and, if ``inclusive``, at it."""
+    low, high = 0, row.head_position
+    while low < high:
+        middle = (low + high + 1) // 2
+        recorded = await ledger.get_recorded_at(row.id, middle)
+        is_before = recorded is not None and recorded < timestamp
+        if is_before or (inclusive and recorded == timestamp):
+            low = middle
+        else:
+            high = middle - 1
+    return low

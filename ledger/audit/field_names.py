@@ -1,0 +1,57 @@
+"""The present name of a field that was written before the schema changed.
+
+A write is stored under the name that its field had then. For example, ``note`` is written at position 5 and renamed to
+``community`` at position 9. From position 9 on, that write is the value of ``community``. A later write to ``note``
+belongs to another field, which has taken the name.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+
+from ledger.field_history import FieldHistory
+from ledger.store.history import FieldWrite
+from ledger.store.ledger import Ledger
+from ledger.store.ownership import FieldRename
+
+
+@dataclass(frozen=True, slots=True)
+class FieldNames:
+    """The names of a binding's fields at one position. ``renames`` has those up to there by kind, oldest first."""
+
+    history: FieldHistory
+    renames: Mapping[str, Sequence[FieldRename]]
+
+    def find_present_name(self, kind: str, write: FieldWrite) -> str | None:
+        """Return the name of a written field, or None if it was removed and another field was given its name."""
+        name = write.field
+        for rename in self.renames.get(kind, ()):
+            if rename.position < write.position:
+                continue
+            if name in rename.new_names:
+                name = rename.new_names[name]
+            elif name in rename.new_names.values():
+                return None
+        # A write on a branch, or by a plan that has waited, can use a name that was already out of date.
+        return self.history.get_former_names(kind).get(name) or name
+
+    def is_removed(self, kind: str, name: str) -> bool:
+        """Return whether the schema no longer has a field."""
+        former_names = self.history.get_former_names(kind)
+        return name in former_names and former_names[name] is None
+
+    def list_rename_positions(self) -> list[int]:
+        """Return the positions at which any field was renamed, in order."""
+        return sorted({rename.position for renames in self.renames.values() for rename in renames})
+
+
+async def read_field_names(ledger: Ledger, binding_id: int, at: int) -> FieldNames:
+    """Return the names of a binding's fields at a position."""
+    history = await ledger.read_field_history(binding_id, at)
+    renames: dict[str, list[FieldRename]] = defaultdict(list)
+    for rename in await ledger.list_field_renames(binding_id, at):
+        for kind in history.list_kind_names(rename.kind_id):
+            renames[kind].append(rename)
+    return FieldNames(history, renames)

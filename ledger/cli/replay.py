@@ -1,0 +1,238 @@
+"""The command ``replay``, which lists the events of the log or the states of objects that result from them."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
+from contextlib import aclosing
+from dataclasses import replace
+from typing import Annotated, Any, TypeVar
+
+import typer
+
+from ledger.app import history as queries
+from ledger.app.context import Context
+from ledger.app.history import ChangeRecord, EventFilter, StateRecord
+from ledger.audit.bounds import Bound, parse_bound
+from ledger.audit.lookup import parse_selector
+from ledger.audit.records import event_to_dict
+from ledger.cli.invocation import call_app
+from ledger.cli.options import (
+    MAX_LIMIT,
+    BranchOption,
+    OutputOption,
+    UrlOption,
+    allow_only,
+    require_with,
+)
+from ledger.cli.output import (
+    OutputFormat,
+    print_table,
+    shorten_timestamp,
+    stderr,
+    write_document,
+    write_record_line,
+    write_stream_header,
+)
+from ledger.core.text import escape_text
+from ledger.plan.describe import escape_name, format_name
+
+T = TypeVar("T")
+Record = Mapping[str, Any]
+"""An event, a state or a change, as the JSON output has it."""
+
+DEFAULT_TABLE_ROWS = 50
+_EVENT_COLUMNS = ("position", "recorded_at", "kind", "run_id", "operation_id", "ordinal", "attempt", "writer_epoch")
+_STATE_COLUMNS = ("name", "kind", "position", "recorded_at", "run_id", "in_doubt", "fields")
+_DIFF_COLUMNS = ("change", "name", "kind", "position", "recorded_at", "run_id", "fields")
+_ORIGIN_KEYS = ("source", "actor", "reason", "remainder", "superseded_by", "withdrawn_by")
+
+RunOption = Annotated[str | None, typer.Option("--run", help="Only the events of this run.")]
+OperationOption = Annotated[str | None, typer.Option("--operation", help="Only the events of this operation.")]
+KindOption = Annotated[str | None, typer.Option("--kind", help="The object kind, for --state, --diff or --identity.")]
+IdentityOption = Annotated[
+    list[str] | None,
+    typer.Option("--identity", metavar="NAME", help="Only this object: its name, node id or a FIELD=VALUE pair."),
+]
+AfterOption = Annotated[int, typer.Option("--after", min=0, help="Only the events after this position.")]
+FromOption = Annotated[str | None, typer.Option("--from", metavar="WHEN", help="The first event to list.")]
+ToOption = Annotated[str | None, typer.Option("--to", metavar="WHEN", help="The last event to list.")]
+StateOption = Annotated[bool, typer.Option("--state", help="Show the state of each object instead of events.")]
+StateAtOption = Annotated[str | None, typer.Option("--at", metavar="WHEN", help="The last event for --state.")]
+DiffOption = Annotated[
+    tuple[str, str] | None,
+    typer.Option("--diff", metavar="WHEN WHEN", help="Show the objects that changed in between."),
+]
+LimitOption = Annotated[
+    int | None,
+    typer.Option("--limit", min=1, max=MAX_LIMIT, help="Maximum number of records. A table shows 50 by default."),
+]
+
+
+def register(app: typer.Typer) -> None:
+    """Add the commands of this module."""
+    app.command("replay")(replay)
+
+
+def replay(
+    context: typer.Context,
+    run: RunOption = None,
+    operation: OperationOption = None,
+    kind: KindOption = None,
+    identity: IdentityOption = None,
+    url: UrlOption = None,
+    branch: BranchOption = None,
+    after: AfterOption = 0,
+    start: FromOption = None,
+    end: ToOption = None,
+    state: StateOption = False,
+    at: StateAtOption = None,
+    diff: DiffOption = None,
+    limit: LimitOption = None,
+    output: OutputOption = OutputFormat.TABLE,
+) -> None:
+    """List the recorded events in order, or the object states that result from them.
+
+    WHEN is an event position, or an ISO 8601 date or time (UTC by default).
+    """
+    _check_replay_options(context)
+    as_of = _parse_upper_bound(at, "--at")
+    selector = replace(parse_selector(identity), kind=kind) if identity else None
+
+    async def write(app: Context) -> None:
+        if diff is not None:
+            first, second = (parse_bound(text, option="--diff", upper=True) for text in diff)
+            changes = queries.diff(app, first, second, url=url, branch=branch, kind=kind)
+            await _write_stream("state-diff", changes, ChangeRecord.to_dict, _print_changes, limit, output)
+        elif state:
+            states = queries.state(app, url=url, branch=branch, at=as_of, kind=kind, selector=selector)
+            await _write_stream("state", states, StateRecord.to_dict, _print_states, limit, output)
+        else:
+            where = EventFilter(
+                run=run,
+                operation_id=operation,
+                selector=selector,
+                after=after,
+                start=None if start is None else parse_bound(start, option="--from"),
+                end=_parse_upper_bound(end, "--to"),
+            )
+            events = queries.replay(app, where, url=url, branch=branch)
+            await _write_stream("events", events, event_to_dict, _print_events, limit, output)
+
+    call_app(context, write)
+
+
+def _check_replay_options(context: typer.Context) -> None:
+    allow_only(context, "--state", "--url", "--branch", "--kind", "--identity", "--limit", "--at")
+    allow_only(context, "--diff", "--url", "--branch", "--kind", "--limit")
+    require_with(context, "--at", "--state")
+    require_with(context, "--kind", "--state", "--diff", "--identity")
+
+
+def _parse_upper_bound(text: str | None, option: str) -> Bound | None:
+    return None if text is None else parse_bound(text, option=option, upper=True)
+
+
+async def _write_stream(
+    stream: str,
+    items: AsyncGenerator[T, None],
+    to_dict: Callable[[T], dict[str, Any]],
+    print_records: Callable[[Sequence[Record]], None],
+    limit: int | None,
+    output: OutputFormat,
+) -> None:
+    """Write up to ``limit`` items. NDJSON is written as it is read."""
+    if output is OutputFormat.TABLE:
+        limit = limit or DEFAULT_TABLE_ROWS
+    records: list[dict[str, Any]] = []
+    emit = write_record_line if output is OutputFormat.NDJSON else records.append
+    count = 0
+    async with aclosing(items):
+        item = await anext(items, None)  # An invalid filter fails here, before any output.
+        if output is OutputFormat.NDJSON:
+            write_stream_header(stream)
+        while item is not None and count != limit:
+            emit(to_dict(item))
+            count += 1
+            item = await anext(items, None)
+    if output is OutputFormat.JSON:
+        write_document(records)
+    elif output is OutputFormat.TABLE:
+        print_records(records)
+        if item is not None:  # The limit has ended the loop.
+            stderr.print(f"Showing the first {count:,}. Use --limit to see more.", style="dim")
+
+
+def _print_events(records: Sequence[Record]) -> None:
+    rows = [{**record, "details": summarize_event(record["kind"], record["body"]) or None} for record in records]
+    spare = ("writer_epoch", "attempt", "ordinal", "recorded_at", "details")
+    _print_rows(rows, (*_EVENT_COLUMNS, "details"), spare=spare)
+
+
+def _print_states(records: Sequence[Record]) -> None:
+    _print_rows([_describe_object(record) for record in records], _STATE_COLUMNS, spare=("recorded_at", "run_id"))
+    _print_positions(records, "as of event {as_of:,}")
+
+
+def _print_changes(records: Sequence[Record]) -> None:
+    _print_rows([_describe_object(record) for record in records], _DIFF_COLUMNS, spare=("recorded_at", "run_id"))
+    _print_positions(records, "from event {from:,} to {to:,}")
+
+
+def _describe_object(record: Record) -> Record:
+    row = {
+        **record,
+        "name": format_name(record["identity"], kind=record["kind"]),
+        "in_doubt": record["in_doubt"] or None,
+    }
+    if not record["fields"] and record["delete_recorded"]:
+        row["fields"] = "delete recorded, not executed"
+    return row
+
+
+def _print_rows(rows: Sequence[Record], columns: Sequence[str], *, spare: Sequence[str]) -> None:
+    """Print a table. A narrow terminal drops the ``spare`` columns, in that order."""
+    if len({row["run_id"] for row in rows}) == 1:  # A column that is the same in every row goes first.
+        spare = ("run_id", *spare)
+    if len({row["branch"] for row in rows}) > 1:  # Each branch has positions of its own.
+        columns = ("branch", *columns)
+    shortened = [{**row, "recorded_at": shorten_timestamp(row["recorded_at"])} for row in rows]
+    print_table(shortened, columns, spare=spare, folded=("details", "fields"))
+
+
+def _print_positions(records: Sequence[Record], template: str) -> None:
+    """Show the positions that times, or positions past the head, were resolved to."""
+    for line in sorted({f"{record['url']} [{record['branch']}]: {template.format_map(record)}" for record in records}):
+        stderr.print(escape_text(line), style="dim")
+
+
+def summarize_event(kind: str, body: object) -> str:
+    """Return the main values of an event body. A tampered body may have any shape."""
+    if not isinstance(body, Mapping):
+        return ""
+    if kind == "writer.opened":
+        return _format_values(body, ("host", "process_id", "role"))
+    if kind == "ownership.transferred":
+        return _format_values(body, ("source", "to", "actor", "reason"))
+    if kind == "plan.refused":
+        findings = body.get("findings")
+        codes = [_get_text(finding, "code") for finding in findings[:3]] if isinstance(findings, list) else []
+        parts = [", ".join(filter(None, codes)), _format_values(body, _ORIGIN_KEYS)]
+        return "; ".join(filter(None, parts))
+    if kind == "branch.closed":
+        return f"{'merged' if body.get('merged') else 'deleted'} {_format_values(body, ('branch', 'merged_by'))}"
+    if kind == "checkpoint.published":
+        return f"events up to {escape_name(str(body.get('position')))}"
+    if kind.startswith(("plan.", "run.", "rejection.")):
+        commit = body.get("commit")
+        return _format_values(commit if isinstance(commit, Mapping) else body, _ORIGIN_KEYS)
+    return _format_values(body, ("kind", "node_id", "error", "reason"))
+
+
+def _format_values(body: Mapping[str, Any], keys: Sequence[str]) -> str:
+    texts = {key.removesuffix("_id"): _get_text(body, key) for key in keys}
+    return ", ".join(f"{label} {text}" for label, text in texts.items() if text)
+
+
+def _get_text(body: object, key: str) -> str:
+    value = body.get(key) if isinstance(body, Mapping) else None
+    return escape_name(value) if isinstance(value, str) else ""

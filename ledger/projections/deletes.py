@@ -1,0 +1,83 @@
+"""What an executed delete leaves in the tables ``node`` and ``field_write``.
+
+For example, deleting the device ``sw1`` also removes its interface ``eth0``. Both nodes are marked as deleted, and each
+of their fields gets a row that sets it to null. An address that was linked to ``eth0`` remains, and gets an ``unlink``
+row. An unknown outcome gives only the rows of ``sw1`` and ``eth0``, unconfirmed. A failed one gives none.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection, Iterable
+
+from ledger.plan.canonical import canonical_json_text
+from ledger.plan.model import RemovedObject, get_node_id
+from ledger.plan.records import get_removed_fields
+from ledger.projections.names import Name, NodeIndex
+from ledger.projections.outcomes import FieldWriteRow, Outcome
+from ledger.projections.page import Transaction
+
+_NULL = "null"
+
+
+async def fold_delete(tx: Transaction, outcome: Outcome) -> None:
+    """Record an executed delete for each object of its cascade, and for the objects that linked to them."""
+    cascade = {item.id: item for item in outcome.operation.cascade or ()}
+    await _record_nodes(tx, outcome, cascade.values())
+    if not outcome.may_have_written:
+        return
+
+    rows = []
+    last_writes = await _read_last_writes(tx, cascade)
+    for item in cascade.values():
+        rows += _build_removal_rows(outcome, item, last_writes[item.id])
+    if outcome.is_applied:
+        for link in await tx.session.fetch_all("fold_read_links", tx.binding_id, list(cascade)):
+            if link["node_id"] not in cascade:
+                rows.append(_build_unlink_row(outcome, FieldWriteRow(**link), cascade))
+    await tx.insert("field_write", rows)
+
+
+async def _record_nodes(tx: Transaction, outcome: Outcome, cascade: Collection[RemovedObject]) -> None:
+    index = await NodeIndex.load(tx, [item.id for item in cascade])
+    for item in cascade:
+        # A cascade names an object by its id if it has no key. That should not become a name of a known node.
+        is_keyless = get_node_id(item.identity) is not None
+        if item.id not in index or not is_keyless:
+            index.add_lookup_name(item.id, Name.build(item.kind, item.identity), outcome.position)
+        if outcome.is_applied:
+            index.mark_deleted(item.id, outcome.position)
+    await index.save()
+
+
+async def _read_last_writes(tx: Transaction, node_ids: Collection[str]) -> dict[str, list[FieldWriteRow]]:
+    """Return the last confirmed write to each field, by node id."""
+    last_writes: dict[str, list[FieldWriteRow]] = {node_id: [] for node_id in node_ids}
+    for row in await tx.session.fetch_all("fold_read_fields", tx.binding_id, list(node_ids)):
+        last_writes[row["node_id"]].append(FieldWriteRow(**row))
+    return last_writes
+
+
+def _build_removal_rows(
+    outcome: Outcome, item: RemovedObject, last_writes: Iterable[FieldWriteRow]
+) -> list[FieldWriteRow]:
+    """Return a row for each field that the plan observed on a deleted object, or that the ledger has written."""
+    old_values: dict[str, str | None] = {
+        field: canonical_json_text(value) for field, value in get_removed_fields(item).items()
+    }
+    for last in last_writes:
+        if last.run_id == outcome.run_id:
+            old_values[last.field] = last.new
+        elif last.new != _NULL:
+            old_values.setdefault(last.field, None)  # The plan leaves out nulls and defaults, so it may be either.
+    return [outcome.build_row(item.id, field, old=old, new=_NULL) for field, old in old_values.items()]
+
+
+def _build_unlink_row(outcome: Outcome, last: FieldWriteRow, removed: Collection[str]) -> FieldWriteRow:
+    """Return the row that drops deleted nodes from a written relationship, as the destination did."""
+    value, peer_ids = json.loads(last.new), last.peer_ids or []
+    kept = [index for index, peer_id in enumerate(peer_ids) if peer_id not in removed]
+    is_many = isinstance(value, list)  # Its peers are in the order of peer_ids.
+    remaining = [value[index] for index in kept] if is_many else None
+    row = outcome.build_row(last.node_id, last.field, old=last.new, new=canonical_json_text(remaining))
+    return row._replace(action="unlink", peer_ids=[peer_ids[index] for index in kept])

@@ -1,0 +1,135 @@
+"""The fold that writes the tables ``node``, ``node_name``, ``field_write`` and ``ownership``.
+
+- The start of a run names the existing objects that its plan is about.
+- An outcome records the fields that its operation wrote (``field_writes`` and ``deletes``).
+- The end of a run, a transfer and a renamed field change who claims and owns them (``claims``).
+- The merge of a branch does all of that for the events in the branch's log (``branches``).
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from itertools import groupby
+
+from ledger.events.catalog import (
+    OUTCOME_KINDS,
+    Body,
+    BranchClosed,
+    BranchOpened,
+    OwnershipTransferred,
+    RunStarted,
+    SchemaRecorded,
+)
+from ledger.projections.branches import MergeReplay
+from ledger.projections.claims import OWNERSHIP_KINDS, fold_renames, fold_run_end, fold_transfer
+from ledger.projections.deletes import fold_delete
+from ledger.projections.field_writes import fold_writes
+from ledger.projections.names import Name, NodeIndex
+from ledger.projections.outcomes import parse_outcomes
+from ledger.projections.page import (
+    PAGE_SIZE,
+    Cursor,
+    LoadedEvent,
+    Page,
+    Transaction,
+    build_mismatch_error,
+    follow_chain,
+    read_page,
+)
+from ledger.projections.plan_lines import iter_claim_changes, iter_observed_updates
+from ledger.projections.progress import RUN_END_KINDS, is_operation_id
+
+_FOLDED_KINDS = OUTCOME_KINDS | OWNERSHIP_KINDS | {"run.started"}
+
+
+async def fold_nodes(tx: Transaction, page: Page, merge: MergeReplay | None = None) -> None:
+    """Update the tables with the next page of events, which are the binding's own or those of a ``merge``."""
+    events = [loaded for loaded in page if loaded.event.kind in _FOLDED_KINDS and loaded.body is not None]
+    for are_outcomes, group in groupby(events, lambda loaded: loaded.event.kind in OUTCOME_KINDS):
+        if are_outcomes:
+            await _fold_outcomes(tx, list(group), merge)
+        else:
+            for loaded in group:
+                await _fold_event(tx, loaded, merge)
+
+
+async def _fold_outcomes(tx: Transaction, events: Sequence[LoadedEvent], merge: MergeReplay | None) -> None:
+    outcomes = await asyncio.to_thread(parse_outcomes, tx.binding_id, events, merge)
+    batches = groupby(outcomes, lambda outcome: (outcome.run_id, outcome.operation.is_executed_delete))
+    for (_run_id, are_deletes), batch in batches:
+        if are_deletes:
+            for outcome in batch:
+                await fold_delete(tx, outcome)
+        else:
+            await fold_writes(tx, list(batch))
+
+
+async def _fold_event(tx: Transaction, loaded: LoadedEvent, merge: MergeReplay | None) -> None:
+    event, body = loaded.event, loaded.body
+    effective_position = merge.position if merge else event.position
+    if isinstance(body, RunStarted):
+        if loaded.manifest is not None:
+            await _name_existing_nodes(tx, body.plan_checksum, effective_position)
+    elif isinstance(body, OwnershipTransferred):
+        await fold_transfer(tx, body, effective_position)
+    elif event.kind in RUN_END_KINDS and event.run_id is not None:
+        await fold_run_end(tx, event.run_id, event.position, merge)
+    elif merge is None:
+        await _fold_unmergeable_event(tx, body, event.position)
+
+
+async def _fold_unmergeable_event(tx: Transaction, body: Body | None, position: int) -> None:
+    """Fold an event that concerns only the binding in whose log it is."""
+    if isinstance(body, SchemaRecorded):
+        await fold_renames(tx, body, position)
+    elif isinstance(body, BranchOpened):
+        await tx.session.fetch_all("fold_open_branch", tx.binding_id, position)
+    elif isinstance(body, BranchClosed) and body.merged:
+        await _fold_merge(tx, body, position)
+
+
+async def _fold_merge(tx: Transaction, closed: BranchClosed, position: int) -> None:
+    """Replay the log of a merged branch. Raise ``TamperingError`` unless it leads to the recorded head."""
+    branch_id = await tx.session.fetch_value("fold_merged_binding", tx.binding_id, position)
+    opening = await read_page(tx.session, branch_id, closed.opened_position - 1, limit=1)
+    if not opening:
+        raise build_mismatch_error(tx.binding_id, position)
+    merge = MergeReplay(branch_id, position)
+    cursor = Cursor(closed.opened_position, opening[0].event.hash)
+    while cursor.position < closed.head_position:
+        limit = min(PAGE_SIZE, closed.head_position - cursor.position)
+        page = await read_page(tx.session, branch_id, cursor.position, limit)
+        cursor = follow_chain(branch_id, cursor, page)
+        await fold_nodes(tx, page, merge)
+    if cursor.hash.hex() != closed.head_hash:
+        raise build_mismatch_error(tx.binding_id, position)
+
+
+async def _name_existing_nodes(tx: Transaction, checksum: str, position: int) -> None:
+    """Record the names that a plan found. Its operations refer to peers by name, and this gives their node ids."""
+    updated: set[str] = set()
+    async for updates in iter_observed_updates(tx, checksum):
+        names = {update.destination_id: Name.build(update.kind, update.observed_identity) for update in updates}
+        await _add_names(tx, names, position)
+        updated.update(names)
+
+    async for changes in iter_claim_changes(tx, checksum):
+        names = {}
+        for change in changes:
+            # The claim on a new or an updated object has a name that it gets only if its operation succeeds.
+            has_operation = is_operation_id(change.node) or change.node in updated
+            if change.claim and change.claim.identity and not has_operation:
+                names[change.node] = Name.build(change.kind, change.claim.identity)
+        await _add_names(tx, names, position)
+
+
+async def _add_names(tx: Transaction, names: Mapping[str, Name], position: int) -> None:
+    def add_names(index: NodeIndex) -> None:
+        for node_id, name in names.items():
+            index.add_lookup_name(node_id, name, position)
+
+    if names:
+        index = await NodeIndex.load(tx, names)
+        await asyncio.to_thread(add_names, index)
+        await index.save()

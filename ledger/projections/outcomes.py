@@ -1,0 +1,139 @@
+"""An ``operation.*`` event together with its planned operation, and the rows of ``field_write`` that it leaves.
+
+``field_writes`` builds the rows of creates and updates, and ``deletes`` those of executed deletes. Values come only
+from admitted plans, and admission refuses the value of a Password attribute (G12).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Any, NamedTuple
+
+from ledger.events.catalog import OperationApplied
+from ledger.plan.model import PlannedOperation
+from ledger.projections.branches import MergeReplay
+from ledger.projections.page import LoadedEvent
+from ledger.projections.plan_lines import parse_operation
+
+
+class FieldWriteRow(NamedTuple):
+    """A row of the table ``field_write``: one write to one field of a node.
+
+    Attributes:
+        position, branch_position: As in :class:`Outcome`.
+        action: The operation's action, or ``unlink`` if a delete removed a peer from this relationship.
+        old: The value before the write, as JSON text, or None if it is not known. An empty field is ``"null"``.
+        new: The value that was written, as JSON text.
+        peer_ids: The node id of each peer in ``new``, in the same order, with None for a peer whose id the ledger does
+            not know. Only a write to a relationship has this list, and the row of a deleted object does not.
+        confirmed: Whether the destination confirmed the write. If not, it may or may not have happened.
+        repeats: How many runs of the source in a row, including this one, have had to write this value.
+    """
+
+    binding_id: int
+    node_id: str
+    field: str
+    position: int
+    run_id: str
+    source: str
+    recorded_at: datetime
+    action: str
+    old: str | None
+    new: str
+    peer_ids: list[str | None] | None
+    confirmed: bool
+    repeats: int
+    branch_position: int
+
+
+@dataclass(frozen=True, slots=True)
+class Outcome:
+    """The outcome of one attempt at an operation.
+
+    Attributes:
+        binding_id: The binding on which it takes effect.
+        position: The position of its event or, if that is in the log of a merged branch, of the merge.
+        branch_position: The position of its event in the log of a merged branch, or 0.
+        checksum: The checksum of its plan.
+        coverage: The operation's coverage line. A step has none, and neither has a plan from another tool.
+        is_applied: Whether the destination confirmed the write.
+        may_have_written: Whether it is applied or unknown, as opposed to failed or skipped.
+        node_id: The node, if the event or the plan has its id. A create that is not applied has none.
+        omitted_fields: The relationships that are null in the payload and were not sent. Known only if it is applied.
+    """
+
+    binding_id: int
+    position: int
+    branch_position: int
+    recorded_at: datetime
+    run_id: str
+    source: str
+    checksum: str
+    operation: PlannedOperation
+    coverage: dict[str, Any] | None
+    is_applied: bool
+    may_have_written: bool
+    node_id: str | None
+    omitted_fields: Sequence[str]
+
+    def build_row(
+        self,
+        node_id: str,
+        field: str,
+        *,
+        old: str | None,
+        new: str,
+        peer_ids: list[str | None] | None = None,
+        repeats: int = 1,
+    ) -> FieldWriteRow:
+        """Return a row for one field that this outcome wrote, or may have written."""
+        return FieldWriteRow(
+            binding_id=self.binding_id,
+            node_id=node_id,
+            field=field,
+            position=self.position,
+            run_id=self.run_id,
+            source=self.source,
+            recorded_at=self.recorded_at,
+            action=self.operation.action,
+            old=old,
+            new=new,
+            peer_ids=peer_ids,
+            confirmed=self.is_applied,
+            repeats=repeats,
+            branch_position=self.branch_position,
+        )
+
+
+def parse_outcomes(binding_id: int, events: Iterable[LoadedEvent], merge: MergeReplay | None) -> list[Outcome]:
+    """Parse ``operation.*`` events. One whose plan was removed or edited is left out, and ``verify`` reports it."""
+    outcomes = []
+    for loaded in events:
+        event, lines = loaded.event, loaded.lines
+        if lines is None:
+            continue
+        try:
+            operation = parse_operation(lines.operation)
+        except ValueError:
+            continue
+        applied = loaded.body if isinstance(loaded.body, OperationApplied) else None
+        outcomes.append(
+            Outcome(
+                binding_id=binding_id,
+                position=merge.position if merge else event.position,
+                branch_position=event.position if merge else 0,
+                recorded_at=event.recorded_at,
+                run_id=str(event.run_id),
+                source=lines.source,
+                checksum=lines.plan_checksum,
+                operation=operation,
+                coverage=lines.coverage,
+                is_applied=applied is not None,
+                may_have_written=event.kind in ("operation.applied", "operation.unknown"),
+                node_id=applied.node_id if applied else lines.planned_node_id,
+                omitted_fields=applied.omitted_fields if applied else (),
+            )
+        )
+    return outcomes
