@@ -183,15 +183,15 @@ MUTANTS = (
     Mutant(
         "--only deletes nothing outside the selection",
         "producers/planner/selection.py",
-        "reasons = self._find_excluded(content, selected)",
-        "reasons = {}",
+        "skipped = self._find_skipped(full, selected)",
+        "skipped = {}",
         "tests/ownership/test_selection.py::test_change_that_needs_an_unselected_delete_is_skipped",
     ),
     Mutant(
         "a withdrawal does not drop the hold of a dependant",
         "producers/planner/decisions.py",
-        "return _keep_holds_on_record(ended, replaced)",
-        "return Withdrawals(ended, replaced)",
+        "fragile_runs = _find_runs_with_held_dependants(replaced)",
+        "fragile_runs = set()",
         "tests/schedules/test_held_changes.py::test_hold_survives_a_failed_run_that_withdraws_what_it_needed",
     ),
     Mutant(
@@ -351,7 +351,7 @@ MUTANTS = (
     Mutant(
         "a reassigned row id is not trusted until it is replaced",
         "producers/planner/decisions.py",
-        "find_rebound_nodes(self._context) & unsettled",
+        "find_rebound_nodes(wanted.context)",
         "set()",
         "tests/schedules/test_held_changes.py::test_reassigned_id_is_not_trusted_until_it_is_replaced",
     ),
@@ -371,23 +371,23 @@ MUTANTS = (
     ),
     Mutant(
         "a peer set keeps the peers of other sources",
-        "producers/planner/ownership.py",
-        "if is_claimed or is_left_to_peer",
-        "if is_left_to_peer",
+        "producers/planner/kept_links.py",
+        "return is_claimed or is_left_to_peer",
+        "return is_left_to_peer",
         "tests/ownership/test_conflicts.py::test_owner_keeps_its_field_and_tags_are_merged",
     ),
     Mutant(
         "a change of the source does not overwrite a kept edit",
         "producers/planner/drift.py",
-        "if verdict in (_Verdict.HOLD, _Verdict.KEEP):",
+        "if verdict in (Verdict.HOLD, Verdict.KEEP):",
         "if False:",
         "tests/ownership/test_manual_edits.py::test_kept_edit_stays_until_the_source_changes_and_then_waits",
     ),
     Mutant(
         "a list with a bad link keeps the peer that it may have meant",
-        "producers/planner/ownership.py",
-        "may_be_meant = is_incomplete and not",
-        "may_be_meant = False and not",
+        "producers/planner/kept_links.py",
+        "may_be_meant = has_bad_link and",
+        "may_be_meant = False and",
         "tests/ownership/test_problems.py::test_existing_links_stay_with_their_claims",
     ),
     Mutant(
@@ -400,7 +400,7 @@ MUTANTS = (
     Mutant(
         "a one-to-one link that is taken over frees its previous peer",
         "producers/planner/ownership.py",
-        "_unlink_moved_peers(context, item, outcome)",
+        "links.unlink_moved_peers(item)",
         "item",
         "tests/ownership/test_conflicts.py::test_forced_one_to_one_link_unlinks_previous_peer",
     ),
@@ -708,7 +708,7 @@ MUTANTS = (
     Mutant(
         "a rejected write is skipped",
         "producers/planner/decisions.py",
-        "if earlier.forbids(operation, wanted.observed):",
+        "if repeat is not None and change.forbids(repeat.operation, repeat.observed):",
         "if False:",
         "tests/planner/test_rejections.py::test_only_the_rejected_change_of_an_object_is_skipped",
     ),
@@ -722,7 +722,7 @@ MUTANTS = (
     Mutant(
         "a waiting change stays held",
         "producers/planner/triage.py",
-        "holds += decisions.find_lasting_holds(holds)",
+        "holds += find_lasting_holds(wanted, earlier, new_holds=holds)",
         "pass",
         "tests/planner/test_rejections.py::test_rejected_create_with_other_values_is_held_again",
     ),

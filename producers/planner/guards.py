@@ -2,7 +2,7 @@
 
 A guard compares the plan with what the ledger knows about this destination, and keeps no state of its own.
 
-* :func:`find_holds` judges a finished plan, above all its deletes.
+* :func:`find_guard_holds` judges a finished plan, above all its deletes.
 * :func:`hold_similar_keys` judges new keys while rows are matched. So does the guard in ``renames``.
 """
 
@@ -22,7 +22,7 @@ from producers.planner.model import Context, Row
 from producers.planner.problems import Problems
 
 
-def find_holds(context: Context, content: PlanContent) -> list[tuple[str, Hold]]:
+def find_guard_holds(context: Context, content: PlanContent) -> list[tuple[str, Hold]]:
     """Return the target of each change that a guard doubts, with the hold. A target can have several."""
     holds = []
     deletes = [operation for operation in content.operations if operation.is_executed_delete]

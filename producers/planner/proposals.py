@@ -1,141 +1,192 @@
 """Proposals: what a pass must leave out, because a source has only one open Proposed Change at a time (ADR 0042).
 
-The open proposal comes first, then a run that was approved while it was open, and then new changes. A proposal is
-never edited. It stays until a person merges or closes it, or the source no longer asks for one of its changes.
+The changes of a source form a queue. Suppose that an update of device sw1 is proposed, a person has meanwhile approved
+the delete of sw2, and the source now adds sw3:
+
+1. The open proposal, with sw1, comes first. It is never edited. It stays until a person merges or closes it, or a pass
+   closes it because the source no longer asks for one of its changes, or because the pass writes sw1 directly.
+2. The approved run, with sw2, is *deferred*. The first pass after the end of the proposal proposes it.
+3. New changes, such as sw3, are *postponed* to a pass that has nothing ahead of it.
+
+A delete also waits while another source claims its object in an open proposal. A deferred run with such a delete gives
+up its place in the queue until then.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Sequence, Set
+from typing import NamedTuple
 
-from ledger.approvals import AGNOSTIC_HOLD, HeldChange, find_agnostic_targets
+from ledger.approvals import HeldChange, find_agnostic_targets
 from ledger.core.text import format_count
-from ledger.plan.manifest import Hold
-from ledger.plan.model import list_deletes
+from ledger.plan.model import PlannedOperation, collect_removed, list_deletes
 from ledger.plan.split import PlanContent, find_dependants
-from ledger.proposals import Backlog
-from producers.planner.decisions import EarlierDecisions
+from ledger.proposals import Backlog, Proposal
 from producers.planner.model import Context
 from producers.planner.selection import Selection
+from producers.planner.wanted import WantedPlan
+
+
+class QueueReport(NamedTuple):
+    """What a pass means for the queue.
+
+    Attributes:
+        withdrawn: The proposed changes because of which it closes the open proposal.
+        backlog: What is ahead of its changes.
+    """
+
+    withdrawn: Sequence[HeldChange]
+    backlog: Backlog
+    warnings: list[str]
+
+
+class _DeferredRun(NamedTuple):
+    """An approved run that waits. ``rival`` is another source's open proposal that claims an object that it deletes."""
+
+    run_id: str
+    changes: Sequence[HeldChange]
+    rival: Proposal | None
 
 
 class ProposalQueue:
-    """Compares a source's open proposal and its deferred runs with the plan that it wants now.
+    """The open proposal and the deferred runs of a source, as far as it still asks for their changes."""
 
-    A pass closes the proposal in two cases: one of its changes is *outdated*, because the source no longer asks for it,
-    or the pass itself writes one of its objects.
-    """
-
-    def __init__(self, context: Context, decisions: EarlierDecisions, selection: Selection | None) -> None:
-        self._context = context
-        self._ledger = context.ledger
-        self._is_proposing = context.ledger.deliver == "proposed_change"
-        self._outdated = decisions.list_outdated(context.ledger.proposed)
-        if selection is not None:  # A partial pass closes no proposal over a change that it was not asked about.
-            self._outdated = [change for change in self._outdated if selection.has_change(change)]
-        self._approved = _list_approved(context.ledger.waiting, decisions)
-        self._proposal = None if self._outdated else context.ledger.proposal  # An outdated one holds nothing back.
+    def __init__(self, wanted: WantedPlan, selection: Selection | None) -> None:
+        self._context = wanted.context
+        ledger = wanted.context.ledger
+        self._is_proposing = ledger.deliver == "proposed_change"
+        # A pass with --only closes no proposal over a change that it was not asked about.
+        selected = [change for change in ledger.proposed if selection is None or selection.has_change(change)]
+        self._outdated = [change for change in selected if wanted.is_outdated(change)]
+        self._proposal_ahead = None if self._outdated else ledger.proposal  # An outdated one is about to be closed.
+        self._deferred = _list_deferred_runs(wanted)
+        # The writer would refuse a run that has a rival, so no pass tries to propose it.
+        self._run_ahead = next((run.run_id for run in self._deferred if run.rival is None), None)
 
     def find_queued(self) -> dict[str, str]:
         """Return why each change that is already on its way is left out, by target."""
-        reasons = {change.target: f"it is approved in run {change.approval.run_id}" for change in self._approved}
-        if self._is_proposing and self._proposal is not None:  # A direct pass writes these changes itself.
-            for change in self._ledger.proposed:
-                reasons[change.target] = f"it has a change in the open proposal of run {self._proposal.run_id}"
+        reasons = {}
+        for run in self._deferred:
+            for change in run.changes:
+                reasons[change.target] = f"it is approved in run {run.run_id}"
+        if self._is_proposing and self._proposal_ahead is not None:  # A direct pass writes these changes itself.
+            for change in self._context.ledger.proposed:
+                reasons[change.target] = f"it has a change in the open proposal of run {self._proposal_ahead.run_id}"
         return reasons
 
-    def find_holds(self, content: PlanContent) -> list[tuple[str, Hold]]:
-        """Return the targets of the writes that a branch cannot keep from the default branch, each with its hold."""
-        return [(target, AGNOSTIC_HOLD) for target in self._find_agnostic(content)]
-
-    def find_postponed(self, content: PlanContent, held: set[str]) -> dict[str, str]:
-        """Return why some changes must wait for a later pass, by target. ``held`` are the targets with a hold."""
-        reasons = self._find_contested_deletes(content)
+    def find_postponed(self, content: PlanContent, with_holds: Set[str]) -> dict[str, str]:
+        """Return why some changes must wait for a later pass, by target. Of several reasons, the last one is given."""
+        reasons = _postpone_contested_deletes(self._context, content)
         if not self._is_proposing:
             return reasons
-        in_held_plan = held.union(find_dependants(content, held))
-        safe = content.targets - in_held_plan
-        safe_writes = safe & content.written_targets  # Claims need no proposal, so only writes wait.
-        reasons |= _separate_agnostic(content, self._find_agnostic(content), in_held_plan)
-        if self._proposal is not None or self._approved:
-            reasons |= dict.fromkeys(safe_writes, "it waits for the next proposal")
-        elif safe_writes:
-            # A held plan starts from the default branch, which lacks the safe changes until they are merged.
-            held_dependants = find_dependants(content, safe)
-            reasons |= dict.fromkeys(held_dependants, "it is held, and needs a change that must be merged first")
+        held = {*with_holds, *find_dependants(content, with_holds)}
+        reasons |= _postpone_mixed_writes(content, find_agnostic_changes(self._context, content), held)
+        is_anything_ahead = self._proposal_ahead is not None or self._run_ahead is not None
+        if is_anything_ahead:
+            reasons |= _postpone_safe_writes(content, held)
+        else:
+            reasons |= _postpone_until_merged(content, held)
         return reasons
 
-    def list_withdrawals(self, content: PlanContent) -> Sequence[HeldChange]:
-        """Return the proposed changes for which a pass with this content closes the proposal."""
-        if self._outdated:
-            return self._outdated
-        written = content.written_targets
-        return [change for change in self._ledger.proposed if change.target in written]
-
-    def describe_withdrawals(self, withdrawn: Sequence[HeldChange]) -> list[str]:
-        """Return a warning if a pass withdraws any proposed changes."""
-        if self._ledger.proposal is None or not withdrawn:
-            return []
-        cause = "the source no longer asks for" if self._outdated else "it replaces"
-        changes = format_count(len(withdrawn), "proposed change")
-        return [f"This plan closes {self._ledger.proposal.url}, because {cause} {changes}."]
-
-    def describe_backlog(self, content: PlanContent, ready: PlanContent) -> Backlog:
-        """Return what is ahead of a pass that has postponed all of ``content`` but ``ready``."""
-        return Backlog(
-            proposal=None if self.list_withdrawals(ready) else self._proposal,
-            approved_run=self._approved[0].approval.run_id if self._approved else None,
-            postponed=len(content.written_targets - ready.written_targets) if self._is_proposing else 0,
+    def report(self, ready: PlanContent, *, before_postponing: PlanContent) -> QueueReport:
+        """Return the effect of a pass whose plans have the changes ``ready``."""
+        ledger, written = self._context.ledger, ready.written_targets
+        withdrawn = self._outdated or [change for change in ledger.proposed if change.target in written]
+        backlog = Backlog(
+            proposal=None if withdrawn else ledger.proposal,
+            approved_run=self._run_ahead,
+            postponed=len(before_postponing.written_targets - written) if self._is_proposing else 0,
         )
-
-    def _find_contested_deletes(self, content: PlanContent) -> dict[str, str]:
-        """Return why each delete waits whose object will belong to another source if a proposal is merged."""
-        reasons = {}
-        for delete in list_deletes(content.operations):
-            for member in delete.cascade or ():
-                if rival := self._ledger.proposed_claims.get(member.id):
-                    reasons[delete.target] = f"{rival.source} claims it in the open proposal of run {rival.run_id}"
-        return reasons
-
-    def _find_agnostic(self, content: PlanContent) -> set[str]:
-        if not self._is_proposing:
-            return set()
-        return find_agnostic_targets(content.operations, content.coverage, self._context.schema)
+        warnings = []
+        if withdrawn and ledger.proposal is not None:
+            cause = "the source no longer asks for" if self._outdated else "it replaces"
+            changes = format_count(len(withdrawn), "proposed change")
+            warnings.append(f"This plan closes {ledger.proposal.url}, because {cause} {changes}.")
+        for run in self._deferred:
+            if run.rival is not None:
+                warnings.append(
+                    f"Run {run.run_id} is approved, but deletes an object that source '{run.rival.source}' claims in "
+                    f"{run.rival.url}. It waits until that proposal is merged or closed."
+                )
+        return QueueReport(withdrawn, backlog, warnings)
 
 
-def _list_approved(waiting: Sequence[HeldChange], decisions: EarlierDecisions) -> list[HeldChange]:
-    """Return the changes of the deferred runs that the source still asks for in full, oldest run first."""
+def _list_deferred_runs(wanted: WantedPlan) -> list[_DeferredRun]:
+    """Return the deferred runs that the source still asks for in full, oldest first."""
     changes_by_run = defaultdict(list)
-    for change in waiting:
+    for change in wanted.context.ledger.waiting:
         if change.approval.is_deferred:
             changes_by_run[change.approval.run_id].append(change)
-    approved = []
-    for changes in changes_by_run.values():
-        if not decisions.list_outdated(changes):
-            approved += changes
-    return approved
+    runs = []
+    for run_id, changes in changes_by_run.items():
+        if not any(wanted.is_outdated(change) for change in changes):
+            rival = _find_rival(wanted.context, [change.operation for change in changes])
+            runs.append(_DeferredRun(run_id, changes, rival))
+    return runs
 
 
-def _separate_agnostic(content: PlanContent, agnostic: set[str], held: set[str]) -> dict[str, str]:
-    """Return the held changes to leave out, so that a plan has either only branch-agnostic writes or none.
+def _find_rival(context: Context, operations: Sequence[PlannedOperation]) -> Proposal | None:
+    """Return an open proposal in which another source claims an object that some operations delete."""
+    for node_id in collect_removed(operations):
+        if rival := context.ledger.proposed_claims.get(node_id):
+            return rival
+    return None
+
+
+# The rules for postponing. Each returns its reasons by target, and ``held`` are the targets of the held plan.
+
+
+def _postpone_contested_deletes(context: Context, content: PlanContent) -> dict[str, str]:
+    """Postpone each delete whose object will belong to another source if a proposal is merged."""
+    reasons = {}
+    for delete in list_deletes(content.operations):
+        if rival := _find_rival(context, [delete]):
+            reasons[delete.target] = f"{rival.source} claims it in the open proposal of run {rival.run_id}"
+    return reasons
+
+
+def _postpone_safe_writes(content: PlanContent, held: Set[str]) -> dict[str, str]:
+    """Postpone all that would be proposed now. Claims need no proposal, so they do not wait."""
+    return dict.fromkeys(content.written_targets - held, "it waits for the next proposal")
+
+
+def _postpone_until_merged(content: PlanContent, held: Set[str]) -> dict[str, str]:
+    """Postpone the held changes that need the safe plan, because the default branch lacks that until it is merged."""
+    is_safe_plan_proposed = bool(content.written_targets - held)
+    if not is_safe_plan_proposed:
+        return {}
+    safe = content.targets - held
+    held_dependants = find_dependants(content, safe)  # The result has no change of ``safe`` itself.
+    return dict.fromkeys(held_dependants, "it is held, and needs a change that must be merged first")
+
+
+def _postpone_mixed_writes(content: PlanContent, agnostic: Set[str], held: Set[str]) -> dict[str, str]:
+    """Postpone held changes, so that the held plan has either only branch-agnostic writes or none.
 
     The first sort is applied directly and the second is proposed, but a pass has only one held plan. The
     branch-agnostic changes get it, unless all of them need an ordinary write.
     """
     if not agnostic:
         return {}
-    agnostic = agnostic | _find_inseparable(content, agnostic)
-    ordinary = content.written_targets - agnostic
-    blocked = agnostic & find_dependants(content, ordinary).keys()
+    direct = _add_inseparable(content, agnostic)
+    ordinary = content.written_targets - direct
+    blocked = direct.intersection(find_dependants(content, ordinary))
     reasons = dict.fromkeys(blocked, "it is branch-agnostic, and needs a change that must be merged first")
-    if agnostic - blocked:
-        reasons |= dict.fromkeys(held & ordinary, "it waits until the branch-agnostic changes are decided")
+    if direct != blocked:
+        reasons |= dict.fromkeys(ordinary & held, "it waits until the branch-agnostic changes are decided")
     return reasons
 
 
-def _find_inseparable(content: PlanContent, agnostic: set[str]) -> set[str]:
-    """Return the changes that need a branch-agnostic one which needs them in turn.
+def find_agnostic_changes(context: Context, content: PlanContent) -> set[str]:
+    """Return the targets of the writes that should be proposed, but would take effect on all branches at once."""
+    if context.ledger.deliver != "proposed_change":
+        return set()
+    return find_agnostic_targets(content.operations, content.coverage, context.schema)
+
+
+def _add_inseparable(content: PlanContent, agnostic: Set[str]) -> set[str]:
+    """Return the branch-agnostic changes, with those that need one which needs them in turn.
 
     Neither could ever go first, so they are held and applied together. If the destination requires proposals, that
     takes an approver.
@@ -145,8 +196,8 @@ def _find_inseparable(content: PlanContent, agnostic: set[str]) -> set[str]:
     graph = nx.DiGraph()
     for target, needs in content.needs.items():
         graph.add_edges_from((target, needed) for needed in needs)
-    inseparable: set[str] = set()
+    together = set(agnostic)
     for component in nx.strongly_connected_components(graph):
-        if component & agnostic:
-            inseparable |= component
-    return inseparable
+        if not agnostic.isdisjoint(component):
+            together |= component
+    return together

@@ -6,19 +6,21 @@ A run stops at its first failure, so this is what keeps one bad write from block
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, replace
 from itertools import chain
 from typing import Any, TypeVar
 
 from ledger.core.errors import Finding
 from ledger.plan.canonical import same_bytes
+from ledger.plan.claims import ClaimChange
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.describe import format_object
 from ledger.plan.model import PlannedOperation, is_placeholder
 from ledger.plan.split import PlanContent, find_dependants
 from ledger.retries import Attempts, FailedWrite, UnstableWrite, build_repeat_key
 from producers.errors import PlanningError
+from producers.planner.model import Context
 from producers.planner.problems import Occurrence
 from producers.planner.request import PlanRequest
 
@@ -34,11 +36,12 @@ _RETRY_ADVICE = (
 
 @dataclass(frozen=True, slots=True)
 class Retry:
-    """A change that was tried before."""
+    """A change that was tried before. ``is_whole_change`` is False if the change also writes values that were not."""
 
     target: str
     problem: Occurrence
     attempts: Attempts
+    is_whole_change: bool = True
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,10 +70,10 @@ def find_retries(content: PlanContent, request: PlanRequest) -> Retries:
             left_out[retry.target] = retry.problem
         else:
             due.append(retry)
-    for retry, is_whole_change in _match_unstable_writes(content, request.ledger.unstable_writes):
+    for retry in _match_unstable_writes(content, request.ledger.unstable_writes):
         problems.append(retry.problem)
         # A value that does not stay must not keep the object's other values out.
-        if is_whole_change and policy.leaves_out(retry.attempts, now):
+        if retry.is_whole_change and policy.leaves_out(retry.attempts, now):
             left_out.setdefault(retry.target, retry.problem)
     return Retries(problems, left_out, due)
 
@@ -93,8 +96,8 @@ def _match_failed_writes(content: PlanContent, writes: Sequence[FailedWrite]) ->
     return list(retries.values())
 
 
-def _match_unstable_writes(content: PlanContent, writes: Sequence[UnstableWrite]) -> Iterator[tuple[Retry, bool]]:
-    """Yield each value or object that is to be written yet again, and whether its change consists only of such."""
+def _match_unstable_writes(content: PlanContent, writes: Sequence[UnstableWrite]) -> Iterator[Retry]:
+    """Yield each value or object that is to be written yet again."""
     if not writes:
         return
     by_field = {(write.target, write.field): write for write in writes}
@@ -107,7 +110,7 @@ def _match_unstable_writes(content: PlanContent, writes: Sequence[UnstableWrite]
                 repeated.append(write)
         is_whole_change = len(repeated) == len(values)
         for write in repeated:
-            yield Retry(write.target, _describe_repeats(line, write), write.attempts), is_whole_change
+            yield Retry(write.target, _describe_repeats(line, write), write.attempts, is_whole_change)
 
 
 def _get_written_values(line: CoverageLine) -> dict[str | None, Any]:
@@ -168,3 +171,28 @@ def _move_to_end(content: PlanContent, targets: Collection[str]) -> PlanContent:
 
     operations = sorted(map(move, content.operations), key=lambda operation: operation.order)
     return replace(content, operations=operations, coverage=[move(line) for line in content.coverage])
+
+
+def keep_new_row_ids(context: Context, content: PlanContent, attempted: PlanContent, held: Set[str]) -> PlanContent:
+    """Return ``content`` with a claim on the new row ids of each change that is in ``attempted`` but was left out.
+
+    Which row describes a node does not depend on a write. The old id would lead another row to the node. The ids of
+    ``held`` changes are not recorded, because they may be the very thing that is in doubt.
+    """
+    if content.claims is None:
+        return content
+    planned_or_held = content.targets | held
+    claims = list(content.claims)
+    for change in attempted.claims or ():
+        if change.node in planned_or_held or change.claim is None:
+            continue
+        state, previous = context.claims.get(change.node), context.claims.get_own_claim(change.node)
+        if state is None or previous is None:
+            continue
+        replaces_ids = bool(previous.rows) and bool(change.claim.rows) and previous.rows != change.claim.rows
+        if not replaces_ids:
+            continue
+        claim = previous.model_copy(update={"rows": change.claim.rows, "issuer": change.claim.issuer})
+        contested = state.find_contested(context.source, claim)
+        claims.append(ClaimChange(kind=change.kind, node=change.node, claim=claim, contested=contested))
+    return replace(content, claims=claims)

@@ -33,12 +33,14 @@ from producers.planner.extract.mapping import CompiledMapping, compute_schema_ha
 from producers.planner.lineage import mark_branch_agnostic, mark_protected
 from producers.planner.model import ComputedPlan, Context
 from producers.planner.needs import record_needs
+from producers.planner.parts import PlanPart
 from producers.planner.problems import list_problems, require_no_conflicts
 from producers.planner.request import PlanRequest, ProgressReporter
 from producers.planner.result import Plan
-from producers.planner.selection import Selection, explain_selection
+from producers.planner.selection import Selection
+from producers.planner.selection_report import explain_selection
 from producers.planner.templates import order_after_templates
-from producers.planner.triage import PlanPart, triage_changes
+from producers.planner.triage import triage_changes
 from producers.run_directory import (
     SHORTCUT_FILE,
     EndpointRows,

@@ -195,6 +195,20 @@ async def test_approved_delete_is_deferred_while_another_proposal_claims_its_obj
     await site.app.approve(held.run_id, reason="retired")
     assert ((await site.app.wait(held.run_id)).status, list_states(site)) == ("deferred", ["open"])
 
+    events = site.cli.read(0, "replay", "--url", site.cli.sandbox.url)
+    result = await propose(site, "a")
+    assert (result.outcome, result.exit_code) == ("unchanged", ExitCode.DONE)
+    assert f"Run {held.run_id} is approved, but deletes an object that source 'other'" in result.plan.warnings[0]
+    assert site.cli.read(0, "replay", "--url", site.cli.sandbox.url) == events
+
+    await propose(site, "a", a=NEW)  # Other changes do not wait with it.
+    merge(site)
+    await propose(site, "a", a=NEW)
+    site.cli.sandbox.store.proposed_changes.close(list_changes(site)[0].id)
+    await propose(site, "a", a=NEW)
+    merge(site)
+    assert site.read() == {"a": "new"}
+
 
 async def test_claims_do_not_wait_for_the_open_proposal_of_their_source(site: Installation) -> None:
     await propose_as_other(site, "c")

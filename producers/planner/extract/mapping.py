@@ -159,6 +159,14 @@ class CompiledMapping:
         """A cached function ``(kind, field, peer_kind)`` that returns the peer's end of a link, if it has one."""
         return cache(partial(_find_reverse, self.schema))
 
+    def has_field(self, kind: str, name: str) -> bool:
+        """Return whether any entry maps a field of a kind."""
+        return name in self._fields_by_kind.get(kind, ())
+
+    @cached_property
+    def _fields_by_kind(self) -> dict[str, tuple[str, ...]]:
+        return {kind: mapped.fields for kind, mapped in self.kinds.items()}
+
     def get_identifiers(self, kind: str) -> tuple[str, ...]:
         """Return the fields that identify a kind: the mapping's identifiers, or else the schema's key.
 

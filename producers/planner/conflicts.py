@@ -1,0 +1,219 @@
+"""Conflicts: take the values that other sources own out of the desired objects.
+
+A *conflict* is a value of this source that differs from that of the field's owner. It is *lost* unless this source has
+precedence or forces it. A lost value is left out of the plan, and the rest of its object is still written.
+
+A link is owned on each of its single ends, and is lost if it loses on either. A site that lists device sw1 therefore
+conflicts with a source that gives sw1 another site. A link without a single end, like a tag, never conflicts.
+
+A null is never a conflict, but it does not clear a value that another source has too.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Mapping, Sequence, Set
+from dataclasses import replace
+from typing import Any, NamedTuple
+
+from ledger.plan.coverage import ConflictPeer, FieldConflict
+from producers.planner.extract.records import ObjectRef
+from producers.planner.model import Context, DesiredObject, End, Matches, ObjectId, Row
+from producers.planner.problems import Problems
+
+LinkKey = tuple[ObjectId, str, ObjectId]
+"""A link as a row gives it: the row's object, the relationship and the peer."""
+
+
+class Settlement(NamedTuple):
+    """The result of all conflicts.
+
+    Attributes:
+        objects: The objects with their conflicts, and without the values that have lost.
+        forced: The fields that ``--force-conflicts`` takes over, by node.
+        lost_links: The ends on which each link has lost.
+    """
+
+    objects: Mapping[ObjectId, DesiredObject]
+    forced: Mapping[ObjectId, Set[str]]
+    lost_links: Mapping[LinkKey, Set[End]]
+
+
+class _Conflict(NamedTuple):
+    """A conflict that one field of a row causes.
+
+    Attributes:
+        field: The field of the row, such as a site's ``devices``.
+        peer: The peer in that field, or None if it is an attribute.
+        end: The object and the field that another source owns, such as the ``site`` of that device.
+        details: Both values, the owner and the result. The values of a link are node ids.
+    """
+
+    field: str
+    peer: ObjectRef | None
+    end: End
+    details: FieldConflict
+
+
+def settle_conflicts(
+    context: Context, matches: Matches, objects: Mapping[ObjectId, DesiredObject], problems: Problems
+) -> Settlement:
+    """Decide which values of the objects are written. A new object that loses a link which it needs is skipped."""
+    if not context.claims.shared:  # No other source has a claim.
+        return Settlement(objects, forced={}, lost_links={})
+    settled = {}
+    forced: dict[ObjectId, set[str]] = defaultdict(set)
+    lost_links: dict[LinkKey, set[End]] = defaultdict(set)
+    for item in objects.values():
+        conflicts = _find_conflicts(context, matches, item)
+        for conflict in conflicts:
+            if conflict.details.status == "forced":
+                owned_id, owned_field = conflict.end
+                forced[owned_id].add(owned_field)
+            if conflict.details.is_lost and conflict.peer is not None:
+                lost_links[item.id, conflict.field, matches.get_id(conflict.peer)].add(conflict.end)
+        item = _attach_conflicts(context, matches, item, conflicts)
+        item = _leave_out_blocked_nulls(context, item)
+        settled[item.id] = _leave_out_lost_values(item, conflicts, problems)
+    return Settlement(settled, dict(forced), dict(lost_links))
+
+
+def would_lose(context: Context, matches: Matches, row: Row, node_id: str, name: str) -> bool:
+    """Return whether a row may not write an attribute, or a relationship of cardinality one, to its node."""
+    if name in row.record.values:
+        conflicts = _find_value_conflicts(context, (node_id, name), row.record.values[name])
+    else:
+        conflicts = _find_link_conflicts(context, matches, row.kind, (node_id, name), row.peers[name][0])
+    return any(conflict.details.is_lost for conflict in conflicts)
+
+
+def list_writable(item: DesiredObject, names: Iterable[str]) -> list[str]:
+    """Return some fields of an object, except those that are ``create_only`` if it already exists."""
+    never_written = item.record.entry.create_only_fields if item.node else ()
+    return [name for name in names if name not in never_written]
+
+
+# Finding conflicts
+
+
+def _find_conflicts(context: Context, matches: Matches, item: DesiredObject) -> list[_Conflict]:
+    conflicts = []
+    if item.id in context.claims.shared:
+        for name in list_writable(item, item.values):
+            conflicts += _find_value_conflicts(context, (item.id, name), item.values[name])
+    for name in list_writable(item, item.peers):  # Even if the object is not shared, a peer may be.
+        for peer in item.peers[name]:
+            conflicts += _find_link_conflicts(context, matches, item.row.kind, (item.id, name), peer)
+    return conflicts
+
+
+def _find_value_conflicts(context: Context, end: End, value: Any) -> list[_Conflict]:
+    _, name = end
+    details = _compare_with_owner(context, end, value)
+    return [] if details is None else [_Conflict(name, None, end, details)]
+
+
+def _find_link_conflicts(
+    context: Context, matches: Matches, kind: str, row_end: End, peer: ObjectRef
+) -> list[_Conflict]:
+    """Return the conflicts on the ends of a link. If it loses on one end, what it wins on the other does not count."""
+    object_id, name = row_end
+    pointer = matches.get_pointer(peer)
+    if context.claims.shared.isdisjoint((object_id, pointer.id)):
+        return []
+    conflicts = []
+    for end, points_to in context.find_single_ends(kind, row_end, pointer).items():
+        if details := _compare_with_owner(context, end, points_to):
+            conflicts.append(_Conflict(name, peer, end, details))
+    lost = [conflict for conflict in conflicts if conflict.details.is_lost]
+    return lost or conflicts
+
+
+def _compare_with_owner(context: Context, end: End, value: Any) -> FieldConflict | None:
+    object_id, name = end
+    state = context.claims.get_shared(object_id)
+    if state is None:
+        return None
+    force = context.options.force_conflicts
+    status = state.decide_write(context.source, name, value, context.claims.precedence, force=force).conflict
+    if status is None:
+        return None
+    owner, owner_value = state.owners[name], state.get_value(name)
+    return FieldConflict(field=name, value=value, owner=owner, owner_value=owner_value, status=status)
+
+
+# Reporting them
+
+
+def _attach_conflicts(
+    context: Context, matches: Matches, item: DesiredObject, conflicts: Sequence[_Conflict]
+) -> DesiredObject:
+    """Return an object with its conflicts as a reviewer sees them, with identities instead of node ids."""
+    if not conflicts:
+        return item
+    reported = []
+    for conflict in conflicts:
+        if conflict.peer is None:
+            reported.append(conflict.details)
+            continue
+        owned_id, owned_field = conflict.end
+        update = {"owner_value": context.claims.describe_node(conflict.details.owner_value)}
+        if owned_id == item.id:
+            update["value"] = conflict.peer.to_json()
+        else:  # The conflict is on the peer's end.
+            peer_row = matches.get_row(owned_id)
+            if peer_row is not None and peer_row.peers.get(owned_field):
+                continue  # That row reports it.
+            update["peer"] = ConflictPeer(**conflict.peer.to_json())
+            update["value"] = item.row.ref.to_json()
+        reported.append(conflict.details.model_copy(update=update))
+    return replace(item, conflicts=(*item.conflicts, *reported))
+
+
+# Leaving out what the source may not write
+
+
+def _leave_out_blocked_nulls(context: Context, item: DesiredObject) -> DesiredObject:
+    """Return an object without the nulls that would clear a value or a single peer of another source."""
+    claims = context.claims
+    for name in list_writable(item, item.values):
+        if item.values[name] is None and claims.is_held_by_others(item.id, name):
+            item = _leave_unchanged(item, name)
+    for name in list_writable(item, item.peers):
+        is_null = not item.peers[name] and item.kind.relationships[name].cardinality == "one"
+        if is_null and (claims.is_held_by_others(item.id, name) or claims.get_other_peers(item.id, name)):
+            item = _leave_unchanged(item, name)
+    return item
+
+
+def _leave_out_lost_values(item: DesiredObject, conflicts: Sequence[_Conflict], problems: Problems) -> DesiredObject:
+    lost_peers: dict[str, set[ObjectRef | None]] = defaultdict(set)  # By field. An attribute has the peer None.
+    for conflict in conflicts:
+        if conflict.details.is_lost:
+            lost_peers[conflict.field].add(conflict.peer)
+    for name, peers in lost_peers.items():
+        if name in item.peers and item.kind.relationships[name].cardinality == "many":
+            item = _remove_peers(item, name, peers)
+        elif item.node is None and _is_needed_for_create(item, name):
+            reason = f"it cannot be created without {name}, whose peer another source links elsewhere"
+            problems.skip(item.record, reason)
+        else:
+            item = _leave_unchanged(item, name)
+    return item
+
+
+def _remove_peers(item: DesiredObject, name: str, peers: Collection[ObjectRef | None]) -> DesiredObject:
+    return item.with_field(name, tuple(peer for peer in item.peers[name] if peer not in peers))
+
+
+def _is_needed_for_create(item: DesiredObject, name: str) -> bool:
+    # Nobody owns a field of a new object, so it can lose only a link, on the end of its peer.
+    return name in item.row.ref.identity or not item.kind.relationships[name].optional
+
+
+def _leave_unchanged(item: DesiredObject, name: str) -> DesiredObject:
+    """Return an object whose write does not change a field."""
+    if name in item.row.ref.identity:
+        # A write must carry its identifiers. ``kept_keys`` has already put the node's value into the object's name.
+        return item.with_identifier(name)
+    return item.without(name)

@@ -1,0 +1,146 @@
+"""Kept keys: the names of the objects that a source renames, but may not.
+
+Suppose that the source renames device ``old`` to ``new``, but another source owns its name, or ``on_drift`` or
+``create_only`` keeps it. Any other field would be left out of the write. An operation finds its object and its peers by
+their names, however, so the plan must go on calling the device ``old``, and its interface ``(old, eth0)``.
+
+That takes two steps:
+
+1. :func:`keep_current_names` puts ``old`` into ``row.ref`` and into the references of other rows. The row's own field
+   still says ``new``, which is the value to claim and to find conflicts with.
+2. Once the conflicts are settled, :func:`align_fields_with_name` sets that field to ``old`` as well.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import Any
+
+from ledger.plan.canonical import same_bytes
+from ledger.plan.describe import format_object, is_reference
+from ledger.plan.keys import is_usable
+from producers.errors import InvalidRowError
+from producers.planner.conflicts import would_lose
+from producers.planner.drift import DriftJudge, note_kept
+from producers.planner.extract.records import Node, ObjectRef
+from producers.planner.model import Context, DesiredObject, Matches, Row
+from producers.planner.problems import Problems
+
+
+def keep_current_names(context: Context, matches: Matches, problems: Problems) -> Matches:
+    """Return the matches with each row under the name that its object has after the plan.
+
+    A row gets an error instead if that name is incomplete, or is also that of another row.
+    """
+    kept_identifiers = _find_kept_identifiers(context, matches)
+    if not kept_identifiers:
+        return matches
+    names = _FinalNames(matches, kept_identifiers)
+    final_refs = {row: names.get(row) for row in matches.rows if row.has_valid_identity}
+    uses = Counter(final_refs.values())
+    replacements = {}
+    for row, ref in final_refs.items():
+        if ref == row.ref:
+            continue
+        is_complete = all(is_usable(part) for part in ref.identity.values())
+        if is_complete and uses[ref] == 1:
+            replacements[row.ref] = ref
+        else:
+            error = InvalidRowError(
+                f"{row.label} must keep the key {format_object(ref.kind, ref.identity)}, which another source or a "
+                "person has given it, but that is incomplete or belongs to another row.",
+                next_action="give the object the same key in Infrahub and in all sources",
+            )
+            problems.add_error(row.record, error, "key cannot be kept")
+    return _replace_names(matches, replacements)
+
+
+def align_fields_with_name(item: DesiredObject) -> DesiredObject:
+    """Return an object whose identifiers agree with its name, with a note on each that had to be set back.
+
+    An identifier that has lost a conflict already agrees, and the conflict explains it.
+    """
+    if item.row.ref == item.row.source_ref:
+        return item
+    for name, part in item.row.ref.identity.items():
+        is_other_value = name in item.values and not same_bytes(item.values[name], part)
+        is_other_peer = name in item.peers and is_reference(part) and item.peers[name] != (ObjectRef.from_json(part),)
+        if is_other_value or is_other_peer:
+            item = note_kept(item.with_identifier(name), name)
+    return item
+
+
+def _find_kept_identifiers(context: Context, matches: Matches) -> dict[Row, list[str]]:
+    """Return, for each row that would rename its node, the identifiers that it may not change."""
+    drift = DriftJudge(context, matches)
+    kept: dict[Row, list[str]] = defaultdict(list)
+    for row in matches.rows:
+        node = matches.get_node(row)
+        if node is None or node.ref == row.ref or not row.has_valid_identity:
+            continue
+        for name in row.ref.identity:
+            is_set = name in row.record.values or name in row.peers
+            if not is_set or name in node.many:
+                continue
+            if would_lose(context, matches, row, node.id, name) or drift.keeps_identifier(row, node, name):
+                kept[row].append(name)
+    return dict(kept)
+
+
+class _FinalNames:
+    """The name of each row after the plan. It has the node's value for a kept identifier, and its parents' names."""
+
+    def __init__(self, matches: Matches, kept_identifiers: Mapping[Row, Sequence[str]]) -> None:
+        self._matches = matches
+        self._kept_identifiers = kept_identifiers
+        self._rows = {row.ref: row for row in matches.rows if row.has_valid_identity}
+        self._refs: dict[Row, ObjectRef] = {}
+
+    def get(self, row: Row) -> ObjectRef:
+        """Return the name that a row's object has after the plan."""
+        if row not in self._refs:
+            # ``_build`` calls this method for parents, and a kept parent may be a child in the source. Storing the
+            # source's name first ends that recursion.
+            self._refs[row] = row.ref
+            self._refs[row] = self._build(row)
+        return self._refs[row]
+
+    def _build(self, row: Row) -> ObjectRef:
+        identity = dict(row.ref.identity)
+        if node := self._matches.get_node(row):
+            for name in self._kept_identifiers.get(row, ()):
+                identity[name] = self._get_current_part(node, name)
+        for name, part in identity.items():
+            is_attribute = name in row.record.values
+            if not is_attribute:
+                identity[name] = self._rename_parents(part)
+        return ObjectRef.build(row.kind, identity)
+
+    def _get_current_part(self, node: Node, name: str) -> Any:
+        """Return a node's attribute or single peer, in the form that it has in an identity."""
+        pointer = node.one.get(name)
+        peer = None if pointer is None else self._matches.get_final_ref(pointer.id)
+        return node.values.get(name) if peer is None else peer.to_json()
+
+    def _rename_parents(self, part: Any) -> Any:
+        if isinstance(part, list):
+            return sorted(map(self._rename_parents, part), key=ObjectRef.from_json)
+        row = self._rows.get(ObjectRef.from_json(part)) if is_reference(part) else None
+        return part if row is None else self.get(row).to_json()
+
+
+def _replace_names(matches: Matches, replacements: Mapping[ObjectRef, ObjectRef]) -> Matches:
+    rows = {}
+    for row in matches.rows:
+        peers = {name: tuple(replacements.get(ref, ref) for ref in refs) for name, refs in row.peers.items()}
+        rows[row] = replace(row, ref=replacements.get(row.ref, row.ref), peers=peers)
+    added_nodes = {new: matches.nodes[old] for old, new in replacements.items() if old in matches.nodes}
+    return replace(
+        matches,
+        rows=list(rows.values()),
+        refs=matches.refs | set(replacements.values()),
+        nodes={**matches.nodes, **added_nodes},
+        rows_by_node={node_id: rows.get(row, row) for node_id, row in matches.rows_by_node.items()},
+    )

@@ -1,0 +1,177 @@
+"""Find the objects that a user names with ``--only``.
+
+A *term* is the name of an object, such as ``sw1 / eth0``, its kind and name, such as ``DcimDevice sw1``, or a node id.
+It is looked up among the rows of the source, including the invalid and the filtered ones, and among the nodes.
+
+The result must lead to the object's line in the plan, even if the object has neither a node nor a valid name. Lines are
+therefore recognised by their *line key*, which is the first of these that an object has:
+
+1. its node id,
+2. its place in the source, if it is skipped and its line names it that way,
+3. the id of its create.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from ledger.core.errors import UsageError
+from ledger.core.text import escape_text, shorten_text
+from ledger.plan.canonical import canonical_operation_id
+from ledger.plan.coverage import CoverageLine
+from ledger.plan.describe import format_name, list_spellings
+from producers.planner.coverage import SOURCE_ID, get_source_id
+from producers.planner.extract.records import UNKNOWN_PART, ExcludedRow, SourceRecord
+from producers.planner.model import Context, Matches
+
+_SEPARATOR = " / "
+
+
+@dataclass(frozen=True, slots=True)
+class NamedObject:
+    """An object under one of its names. A node that is being renamed has two.
+
+    Attributes:
+        name: As ``format_name`` gives it. ``UNKNOWN_PART`` stands for a parent whose name cannot be told.
+        node_id: Its node, if it has one.
+        create_id: The id of its create, if it has a row with a name but no node.
+        record: Its row, if the mapping selects one.
+        excluded: Its row, if a filter excludes that. The object then has only a kind and a name besides.
+    """
+
+    kind: str
+    name: str
+    node_id: str | None = None
+    create_id: str | None = None
+    record: SourceRecord | None = None
+    excluded: ExcludedRow | None = None
+
+    @property
+    def line_keys(self) -> list[str]:
+        """The keys that its line can have. Those of a new object depend on whether it is created or skipped."""
+        if self.node_id is not None:
+            return [self.node_id]
+        keys = [] if self.create_id is None else [self.create_id]
+        if self.record is not None:
+            keys.append(_format_place(self.record.entry.index, get_source_id(self.record)))
+        return keys
+
+    @property
+    def id(self) -> str | None:
+        """What tells the object from others of the same name. An excluded row has nothing of the sort."""
+        return next(iter(self.line_keys), None)
+
+
+def get_line_key(line: CoverageLine) -> str:
+    """Return the key of a line. That of a change is its target."""
+    if line.destination_id is not None:
+        return line.destination_id
+    if SOURCE_ID in line.identity:
+        return _format_place(line.entry_index, line.identity[SOURCE_ID])
+    return line.operation_id or canonical_operation_id("create", line.kind, line.identity)
+
+
+def _format_place(entry_index: int | None, source_id: object) -> str:
+    return f"{entry_index}:{source_id}"
+
+
+def find_named_objects(context: Context, matches: Matches, terms: Sequence[str]) -> dict[str, list[NamedObject]]:
+    """Return the objects that each term names. The list is empty if neither side has one.
+
+    Objects of the same kind and name are found together, such as a new one and the one that it replaces.
+
+    Raises:
+        UsageError: A term fits several unrelated objects.
+    """
+    if not terms:
+        return {}
+    by_spelling: dict[str, list[NamedObject]] = defaultdict(list)  # By full name, with or without the kind, and by id.
+    by_last_part: dict[str, list[NamedObject]] = defaultdict(list)
+    for item in iter_objects(context, matches):
+        for spelling in {*list_spellings(item.kind, item.name), item.id}:
+            if spelling is not None:
+                by_spelling[spelling].append(item)
+        by_last_part[_get_last_part(item.name)].append(item)
+
+    found = {}
+    for term in terms:
+        first_word, _, rest = term.partition(" ")
+        has_kind = first_word in context.schema.kinds
+        name = rest if has_kind else term
+        similar = by_last_part[_get_last_part(name)]
+        if has_kind:
+            kinds = context.schema.concrete_kinds(first_word)
+            similar = [item for item in similar if item.kind in kinds]
+        found[term] = _choose_objects(term, by_spelling.get(term) or _match_in_part(name, similar))
+    return found
+
+
+def iter_objects(context: Context, matches: Matches) -> Iterator[NamedObject]:
+    """Yield every object of both sides under each of its names."""
+    yield from _iter_rows(context, matches)
+    for node in context.destination.nodes.values():
+        row = matches.get_row(node.id)
+        if row is None or row.ref != node.ref:  # Otherwise its row has the same name.
+            name = format_name(node.identity or {"id": node.id})
+            yield NamedObject(node.kind, name, node_id=node.id, record=row.record if row else None)
+    yield from _iter_excluded_rows(context, matches)
+
+
+def _iter_rows(context: Context, matches: Matches) -> Iterator[NamedObject]:
+    for row in matches.rows:
+        name = format_name(row.ref.identity)
+        if node := matches.get_node(row):
+            yield NamedObject(row.kind, name, node_id=node.id, record=row.record)
+        else:
+            create_id = canonical_operation_id("create", row.kind, row.ref.identity)
+            yield NamedObject(row.kind, name, create_id=create_id, record=row.record)
+    for record in matches.unidentified:
+        identifiers = context.mapping.kinds[record.kind].identifiers
+        values = {name: record.values[name] for name in identifiers if name in record.values}
+        yield NamedObject(record.kind, UNKNOWN_PART + _SEPARATOR + format_name(values), record=record)
+
+
+def _iter_excluded_rows(context: Context, matches: Matches) -> Iterator[NamedObject]:
+    records = [*matches.unidentified, *(row.record for row in matches.rows)]
+    included = {(record.kind, record.entry.endpoint, record.row_number) for record in records}
+    for excluded in context.sync.excluded_rows.values():
+        entry = excluded.entry
+        if (entry.kind, entry.endpoint, excluded.row_number) not in included:  # Another entry may map the row.
+            yield NamedObject(entry.kind, excluded.name, excluded=excluded)
+
+
+def _get_last_part(name: str) -> str:
+    return name.rpartition(_SEPARATOR)[2]
+
+
+def _match_in_part(name: str, objects: Sequence[NamedObject]) -> list[NamedObject]:
+    """Return the objects whose names end with ``name``, as ``ams / sw1 / eth0`` ends with ``sw1 / eth0``.
+
+    If there are none, return those that may have the name, such as an ``eth0`` whose device is unknown.
+    """
+    ending = _SEPARATOR + name
+    certain = [item for item in objects if (_SEPARATOR + item.name).endswith(ending)]
+    if certain:
+        return certain
+    incomplete = [item for item in objects if item.name.startswith(UNKNOWN_PART + _SEPARATOR)]
+    return [item for item in incomplete if ending.endswith(item.name.removeprefix(UNKNOWN_PART))]
+
+
+def _choose_objects(term: str, objects: Sequence[NamedObject]) -> list[NamedObject]:
+    """Return each object once, or raise ``UsageError`` if they have different kinds or names.
+
+    Rows that a filter has excluded are returned only if no other row fits, because they then explain the term.
+    """
+    mapped = {item.id: item for item in objects if item.excluded is None}
+    choices = sorted({f"{item.kind} {item.name}" for item in mapped.values()})
+    if len(choices) > 1:
+        raise UsageError(
+            f"--only '{escape_text(term)}' fits {len(choices):,} objects.",
+            next_action=f"use one of these instead: {shorten_text(', '.join(map(repr, choices)), 500)}",
+        )
+    if any(item.record for item in mapped.values()):
+        return list(mapped.values())
+    excluded = {(item.kind, item.name, item.excluded.filter): item for item in objects if item.excluded}
+    return [*excluded.values(), *mapped.values()]

@@ -1,0 +1,130 @@
+"""Divide the changes of a pass into the safe plan and the held plan (ADR 0035).
+
+If the create of device sw1 has a hold, it goes into the held plan, and so do its interfaces, which need it. All other
+changes go into the safe plan, which is applied at once. Each plan also records which settings it confirms, and which
+changes of earlier passes it withdraws.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+
+from ledger.plan.manifest import Hold, HoldCause
+from ledger.plan.split import PlanContent, find_dependants, split_plan
+from ledger.proposals import Backlog
+from producers.planner.decisions import Earlier, EarlierChanges, find_withdrawals
+from producers.planner.fingerprints import select_fingerprints
+from producers.planner.proposals import QueueReport
+from producers.planner.request import LedgerState
+from producers.planner.wanted import WantedPlan
+
+Holds = Sequence[tuple[str, Hold]]
+"""Targets, each with a reason for which it waits. A target can have several."""
+
+_PRECEDENCE: Mapping[HoldCause, int] = {
+    "unconfirmed_delete": -2,
+    "mass_delete": -1,
+    "approval_rule": 1,
+    "reassigned_ids": 2,
+}
+"""A change can have several holds, but its line records one: that with the highest number. Other causes count as 0.
+
+Later passes know only the recorded cause. The two that an option can release are lowest, so that they never hide a hold
+which needs a person. ``reassigned_ids`` is highest, because its rejection must be recognised to match the row by key.
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class PlanPart:
+    """One plan of a pass.
+
+    Attributes:
+        holds: Why it must wait. It is safe if it has none.
+        fingerprints: The settings that count as confirmed once it is applied.
+        withdraws: The waiting, rejected and proposed changes that it ends or replaces.
+        duplicate_of: A run that already waits with the same changes, so that this plan need not be committed.
+        backlog: The proposals that are ahead of the pass. Only its first plan has them.
+    """
+
+    content: PlanContent
+    holds: Sequence[Hold] = ()
+    fingerprints: Mapping[str, str] | None = None
+    withdraws: Sequence[Earlier] = ()
+    duplicate_of: str | None = None
+    backlog: Backlog = field(default_factory=Backlog)
+
+
+def divide_changes(
+    wanted: WantedPlan, ready: PlanContent, all_holds: Holds, earlier: EarlierChanges, queue: QueueReport
+) -> list[PlanPart]:
+    """Return the safe plan, the held plan, or both in that order. The first also lists what does not change.
+
+    Args:
+        wanted: All that the source asks for.
+        ready: Those of its changes that this pass commits.
+        all_holds: The holds. Those of other changes than ``ready`` are ignored.
+        earlier: The waiting and rejected changes that this pass may withdraw.
+        queue: What the pass means for the source's proposals.
+    """
+    context, matches = wanted.context, wanted.computed.matches
+    targets = ready.targets
+    holds = [(target, hold) for target, hold in all_holds if target in targets]
+    content = _record_causes(ready, holds)
+    safe_content, held_content = split_at_holds(content, holds)
+    withdrawals = find_withdrawals(wanted, earlier, safe_content, held_content)
+
+    safe = PlanPart(
+        safe_content,
+        fingerprints=select_fingerprints(context, matches, holds=()),
+        withdraws=[*withdrawals.by_first_plan, *queue.withdrawn],
+        backlog=queue.backlog,
+    )
+    if not holds:
+        return [safe]
+
+    reasons = sorted({hold for _, hold in holds}, key=lambda hold: (hold.cause, hold.reason))
+    held = PlanPart(
+        held_content,
+        holds=reasons,
+        fingerprints=select_fingerprints(context, matches, reasons),
+        withdraws=withdrawals.by_held_plan,
+        duplicate_of=withdrawals.duplicate_of,
+    )
+    if _needs_safe_plan(context.ledger, safe, held, closes_proposal=bool(queue.withdrawn)):
+        return [safe, held]
+    # The held plan is the only one, so it also takes what the safe plan would have recorded.
+    return [replace(held, content=content, withdraws=[*safe.withdraws, *held.withdraws], backlog=safe.backlog)]
+
+
+def split_at_holds(content: PlanContent, holds: Holds) -> tuple[PlanContent, PlanContent]:
+    """Return the safe changes, and the held ones with those that need them."""
+    if not holds:
+        return content, PlanContent()
+    targets = {target for target, _ in holds}
+    return split_plan(content, targets.union(find_dependants(content, targets)))
+
+
+def _record_causes(content: PlanContent, holds: Holds) -> PlanContent:
+    """Return a plan in which the line of each change that has holds names the cause of one."""
+    by_precedence = sorted(holds, key=lambda item: _PRECEDENCE.get(item[1].cause, 0))
+    causes = {target: hold.cause for target, hold in by_precedence}  # The last hold of a target counts.
+    coverage = []
+    for line in content.coverage:
+        cause = causes.get(line.target or "")
+        coverage.append(line if cause is None else line.model_copy(update={"hold": cause}))
+    return replace(content, coverage=coverage)
+
+
+def _needs_safe_plan(ledger: LedgerState, safe: PlanPart, held: PlanPart, *, closes_proposal: bool) -> bool:
+    """Return whether the safe plan has changes, or must record something that cannot wait for the held plan."""
+    if safe.content.targets:
+        return True
+    if ledger.lost_run:  # A guard then holds every change, and applying even an empty plan would end that guard.
+        return False
+    if closes_proposal:  # A deferred run takes the proposal's place before the held plan is committed.
+        return True
+    if safe.withdraws and held.duplicate_of:  # A duplicate is not committed, so it would withdraw nothing.
+        return True
+    # New settings are confirmed by an applied plan, and the held one may never be applied.
+    return bool(ledger.fingerprints) and safe.fingerprints != ledger.fingerprints

@@ -1,0 +1,83 @@
+"""Take rejected values out of the updates that also change other fields, so that those keep flowing (ADR 0036).
+
+Suppose that a person has rejected a new serial for device sw1, and the source now changes its description too. Triage
+can only leave out the whole change to an object. This stage of the pipeline therefore removes the serial beforehand.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Sequence
+from dataclasses import replace
+
+from ledger.approvals import HeldChange, list_enforced_rejections
+from producers.planner.dependencies import list_constraints
+from producers.planner.diff import build_operation, list_changed_fields
+from producers.planner.model import Context, DesiredObject, Matches
+from producers.planner.ownership import Resolution
+
+
+def drop_rejected_values(context: Context, resolution: Resolution) -> Resolution:
+    """Return the objects without the rejected values that their other changes can do without.
+
+    The source goes on claiming what it claimed for those fields. An update is left as it is, for ``triage`` to leave
+    out, if it has only rejected values or one that other objects may depend on, such as a new name.
+    """
+    rejections: dict[str, list[HeldChange]] = defaultdict(list)
+    for change in list_enforced_rejections(context.ledger.rejected):
+        if change.operation.action == "update" and change.target in resolution.objects:
+            rejections[change.target].append(change)
+    if not rejections:
+        return resolution
+
+    objects, claimed = dict(resolution.objects), dict(resolution.claimed)
+    for node_id, changes in rejections.items():
+        notes = _find_droppable_values(context, resolution.matches, objects[node_id], changes)
+        for name in notes:
+            objects[node_id] = objects[node_id].without(name)
+            claimed[node_id] = _keep_claim(context, resolution.matches, claimed[node_id], name)
+        objects[node_id] = replace(objects[node_id], rejected=notes)
+    return replace(resolution, objects=objects, claimed=claimed)
+
+
+def _find_droppable_values(
+    context: Context, matches: Matches, item: DesiredObject, rejections: Sequence[HeldChange]
+) -> dict[str, str]:
+    """Return who rejected each value of an object, by field, if its other changes can be written without them."""
+    changed = list_changed_fields(item, matches)
+    update = build_operation(item, changed, context.schema)
+    notes = {}
+    for rejection in rejections:
+        for name in rejection.find_repeated_fields(update, changed):
+            notes[name] = rejection.approval.describe_rejection()
+    has_other_changes = len(notes) < len(changed)
+    return notes if has_other_changes and all(_is_independent(context, item, name) for name in notes) else {}
+
+
+def _is_independent(context: Context, item: DesiredObject, name: str) -> bool:
+    """Return whether a field can keep its value without making another change of the plan invalid."""
+    kind = item.row.kind
+    is_unique = any(name in constraint.fields for constraint in list_constraints(context.schema, kind))
+    has_conflict = any(conflict.field == name for conflict in item.conflicts)
+    if name in item.row.ref.identity or is_unique or has_conflict:
+        return False
+    if name not in item.peers:
+        return True
+    if not context.is_sync:  # The old link could block a delete. A sync skips that delete, but a document is refused.
+        return False
+    peer_kinds = context.schema.concrete_kinds(item.kind.relationships[name].peer)
+    reverse_ends = [context.mapping.get_reverse(kind, name, peer_kind) for peer_kind in peer_kinds]
+    has_single_reverse = any(end is not None and end.cardinality == "one" for end in reverse_ends)
+    return not has_single_reverse  # Another object may be waiting for the old peer's only place.
+
+
+def _keep_claim(context: Context, matches: Matches, item: DesiredObject, name: str) -> DesiredObject:
+    """Return an object with the value that the source has claimed for a field so far."""
+    claim = context.claims.get_own_claim(item.id)
+    if claim is None:
+        return item.without(name)
+    if name not in item.peers:
+        return item.with_field(name, claim.values.get(name))
+    peer_ids = [claim.links[name]] if name in claim.links else claim.peers.get(name, [])
+    refs = [matches.get_final_ref(peer_id) for peer_id in peer_ids]
+    return item.with_field(name, tuple(ref for ref in refs if ref is not None))

@@ -1,0 +1,118 @@
+"""Tell the user what a pass does about each object that ``--only`` names, and why.
+
+This takes the plans of a pass and gives a ``SelectedObject`` for each, such as "update: its row differs in serial" for
+device sw1. Most results are read from the object's line in a plan. The others explain why it has no line.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from ledger.core.text import with_close_match
+from ledger.plan.coverage import CoverageLine
+from ledger.plan.describe import format_object, quote_object
+from ledger.plan.manifest import Hold
+from ledger.plan.report import SelectedObject, SelectedOutcome
+from producers.planner.model import ComputedPlan, Context, Matches
+from producers.planner.named_objects import NamedObject, get_line_key, iter_objects
+from producers.planner.parts import PlanPart
+from producers.planner.selection import Selection
+
+_Verdict = tuple[SelectedOutcome, str]
+"""What happens to an object, and the reason."""
+
+
+def explain_selection(
+    context: Context, computed: ComputedPlan, selection: Selection, parts: Sequence[PlanPart]
+) -> list[SelectedObject]:
+    """Return the result for each named object, given the full plan and the ``parts`` that are saved."""
+    verdicts = _judge_cascades(computed, parts)  # By line key.
+    for part in parts:
+        for line in part.content.coverage:
+            key = get_line_key(line)
+            is_left_waiting = key in selection.left_waiting and line.action == "skip"
+            verdicts[key] = ("held", line.reason or "") if is_left_waiting else _judge_line(line, part.holds)
+
+    results = []
+    for term, objects in selection.named.items():
+        results += [_explain_object(term, item, verdicts) for item in objects]
+        if not objects:
+            results.append(_explain_unknown(context, computed.matches, term))
+    return results + _explain_unmapped_kinds(context, computed)
+
+
+def _explain_unmapped_kinds(context: Context, computed: ComputedPlan) -> list[SelectedObject]:
+    mapped = {entry.kind for entry in context.mapping.entries}
+    mapped.update(line.kind for line in computed.coverage)  # A document needs no entry for what it deletes.
+    results = []
+    for term in context.options.only:
+        if term in context.schema.kinds and mapped.isdisjoint(context.schema.concrete_kinds(term)):
+            reason = "the source does not map this kind"
+            results.append(SelectedObject(term=term, label=term, outcome="unknown", reason=reason))
+    return results
+
+
+def _explain_object(term: str, item: NamedObject, verdicts: Mapping[str, _Verdict]) -> SelectedObject:
+    planned = [verdicts[key] for key in item.line_keys if key in verdicts]
+    verdict: _Verdict
+    if item.excluded is not None:
+        verdict = "filtered", f"its row is excluded by {item.excluded.describe_filter()}"
+    elif planned:
+        verdict = planned[0]
+    elif item.record is not None:
+        verdict = "unchanged", "its row asks for no change"
+    else:
+        verdict = "no_row", "the source has no row for it, and it stays"
+    label = quote_object(item.kind, item.name)
+    if item.record is not None:
+        label += f" ({item.record.location})"
+    outcome, reason = verdict
+    return SelectedObject(term=term, label=label, node_id=item.node_id, outcome=outcome, reason=reason)
+
+
+def _explain_unknown(context: Context, matches: Matches, term: str) -> SelectedObject:
+    has_kind = term.partition(" ")[0] in context.schema.kinds
+    known = {f"{item.kind} {item.name}" if has_kind else item.name for item in iter_objects(context, matches)}
+    suggestion = with_close_match(term, known.union(context.schema.kinds))
+    reason = f"neither the source nor the destination has a mapped object or a kind named {suggestion}"
+    return SelectedObject(term=term, label=term, outcome="unknown", reason=reason)
+
+
+def _judge_cascades(computed: ComputedPlan, parts: Sequence[PlanPart]) -> dict[str, _Verdict]:
+    """Return the verdict on each object that would be deleted along with another, and so has no line, by node id."""
+    outcomes: dict[str, SelectedOutcome] = {}
+    for part in parts:
+        outcomes.update(dict.fromkeys(part.content.targets, "held" if part.holds else "delete"))
+    verdicts: dict[str, _Verdict] = {}
+    for operation in computed.operations:
+        for member in (operation.cascade or ())[1:]:  # The first is the object of the delete itself.
+            reason = f"it is deleted only along with {format_object(operation.kind, operation.identity)}"
+            verdicts[member.id] = outcomes.get(operation.target, "skipped"), reason
+    return verdicts
+
+
+def _judge_line(line: CoverageLine, holds: Sequence[Hold]) -> _Verdict:
+    """Return the verdict on a line of a plan that has these ``holds``."""
+    if line.action == "none":
+        return "unchanged", line.reason or "its row and its node agree"
+    if line.action == "skip":
+        if line.problem or line.blocker:
+            return "problem", line.reason or ""
+        has_conflict = any(conflict.is_lost for conflict in line.conflicts)
+        return ("conflict" if has_conflict else "skipped"), line.reason or ""
+    if line.action == "remove" and line.differences:  # Only a recorded delete lists the observed values.
+        return "no_row", "the source has no row for it, so its delete is recorded but not executed"
+
+    outcome, description = _describe_change(line)
+    if holds:
+        reasons = " and ".join(hold.reason for hold in holds if hold.cause == line.hold)
+        return "held", f"its {outcome} waits, because {reasons or 'it needs another held change'}"
+    return outcome, f"{description}; {line.reason}" if line.reason else description
+
+
+def _describe_change(line: CoverageLine) -> _Verdict:
+    if line.action == "create":
+        return "create", "no node matches its row"
+    if line.action == "update":
+        return "update", f"its row differs in {', '.join(sorted(line.differences))}"
+    return "delete", "the source no longer has it"
