@@ -8,7 +8,8 @@ from tests.support.harness.lab import Inventory, Lab
 
 async def list_drift(lab: Lab) -> list[tuple[str, str | None]]:
     async with lab.pipeline.open_reader() as reader, lab.pipeline.open_ledger() as ledger:
-        [row] = await ledger.list_bindings()
+        row = await ledger.get_binding(lab.pipeline.binding)
+        assert row is not None
         return [(item.name, item.field) for item in await find_drift(ledger, row, reader, None)]
 
 
