@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import uuid
+from pathlib import Path
 from urllib.parse import urlsplit
 
 import asyncpg
@@ -59,7 +60,10 @@ def test_folder_with_other_files_is_not_a_ledger(cli: CommandLine, command: str)
     assert "that this user can read" in cli.expect(1, command, APPLY_LEDGER_DATA_DIR=str(cli.folder))
 
 
-async def test_down_needs_force_while_the_database_is_in_use(cli: CommandLine, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_down_needs_force_while_the_database_is_in_use(
+    cli: CommandLine, private_cli_database: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cli.data_dir = private_cli_database
     monkeypatch.setattr("ledger.app.database._DISCONNECT_GRACE", 0)
     connection = await asyncpg.connect(cli.get_dsns().writer, server_settings={"application_name": "apply-ledger work"})
     try:

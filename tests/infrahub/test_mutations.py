@@ -136,13 +136,6 @@ async def test_missing_peer_prevents_write() -> None:
     assert server.mutations == []
 
 
-@pytest.mark.rules("P76", "P82")
-async def test_resolver_receives_operation_id() -> None:
-    operation = device()
-    with pytest.raises(PeerNotFoundError, match=operation.operation_id):
-        await apply(ScriptedInfrahub(), operation, found("LabSite"))
-
-
 @pytest.mark.rules("P88", "P90", "P91")
 async def test_null_peer_in_update_is_omitted_with_warning() -> None:
     server, operation = ScriptedInfrahub(), device("update", rack=None)

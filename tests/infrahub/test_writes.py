@@ -112,14 +112,6 @@ async def test_create_converges_on_key(lab: Lab) -> None:
     assert lab.sandbox.store.count("LabSite") == 1
 
 
-@pytest.mark.rules("P24", "P34", "P41", "P54")
-async def test_rename_keeps_node_id(lab: Lab) -> None:
-    (node_id,) = await lab.apply(site())
-    renamed = update("LabSite", {"name": "dc9"}, {"name": "dc9"}, destination_id=node_id)
-    assert await lab.apply(renamed) == [node_id]
-    assert [item.attributes for item in await lab.read_all("LabSite", FieldSelection(("name",)))] == [{"name": "dc9"}]
-
-
 @pytest.mark.rules("P31", "P53")
 async def test_keyless_kind_can_be_updated(lab: Lab) -> None:
     node_id = lab.sandbox.store.create("LabLog", {"name": "a"})

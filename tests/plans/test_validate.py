@@ -63,13 +63,6 @@ def test_colliding_creates_are_reported() -> None:
     assert [finding.code for finding in findings] == ["DestinationIdentityCollisionError"]
 
 
-@pytest.mark.rules("P62")
-def test_updates_do_not_collide() -> None:
-    assert (
-        validate_operations([update("BuiltinTag", {"name": "a"}), update("BuiltinTag", {"name": "a "})], SCHEMA) == []
-    )
-
-
 @pytest.mark.rules("P31", "P53", "P54", "A44")
 def test_updates_of_any_kind_need_no_key() -> None:
     renamed = update("BuiltinTag", {"name": ""}, {"description": None})

@@ -17,7 +17,7 @@ from ledger.cli.main import GC_THRESHOLDS
 from ledger.core.binding import DestinationBinding
 from tests.live.infrahub import LiveBranch, LiveInfrahub, get_live_infrahub
 from tests.support.servers.postgres import PostgresServer, get_shared_dsns, get_shared_server
-from tests.support.servers.sessions import close_sessions, keep_sessions, lend_sessions
+from tests.support.servers.sessions import lend_sessions
 
 _MEMORY_FOLDER = "/dev/shm"
 
@@ -95,10 +95,7 @@ def binding() -> DestinationBinding:
 def private_dsns(postgres: PostgresServer) -> Iterator[dict[str, str]]:
     """Yield the DSNs of a new ledger, for tests that tamper with it or list all of its contents."""
     name = postgres.create_ledger()
-    dsns = postgres.get_dsns(name)
-    keep_sessions(dsns.values())
-    yield dsns
-    close_sessions(dsns.values())
+    yield postgres.get_dsns(name)
     postgres.drop_database(name)
 
 

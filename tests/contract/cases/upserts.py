@@ -92,15 +92,6 @@ def _sent_beside_a_name(**sent: Any) -> Scenario:
     return run
 
 
-def _tag_beside(field: str, given: Any) -> Scenario:
-    """Upsert a tag that is also identified by ``field``."""
-
-    def run(t: Session) -> None:
-        t.write("ProbeTagUpsert", {field: given, **values(name=t.name())})
-
-    return run
-
-
 for _label, _text in (("empty", ""), ("no-uuid", "no-uuid"), ("key-as-id", "known-key")):
     _shows = "A text that is no id is answered like a missing one."
     register(Case("upsert", f"id-{_label}", _shows, _sent_beside_a_name(id=_text)))

@@ -29,7 +29,9 @@ from ledger.cli.main import main
 from ledger.store.database import check_server
 from ledger.store.embedded import Dsns, EmbeddedPostgres
 from scripts.paths import ROOT
+from tests.support.servers.postgres import run_in_thread
 from tests.support.servers.sandbox import RunningSandbox
+from tests.support.servers.sessions import close_sessions, keep_sessions
 
 PROGRAM = (sys.executable, "-m", "ledger.cli.main")
 SCHEMA = ROOT / "examples/data/schema-api.json"
@@ -273,16 +275,22 @@ def cli_sandbox() -> Iterator[RunningSandbox]:
 
 @pytest.fixture(scope="session")
 def cli_database() -> Iterator[Path]:
-    """Yield the folder of the embedded database that all command-line tests share."""
-    yield from _hold_database()
+    """Yield the folder of the embedded database that all command-line tests share. Do not stop it."""
+    with _hold_database() as folder:
+        dsns = run_in_thread(EmbeddedPostgres(folder).ensure_running())
+        keep_sessions([dsns.writer])
+        yield folder
+        close_sessions([dsns.writer])
 
 
 @pytest.fixture
 def private_cli_database() -> Iterator[Path]:
     """Yield the folder of an embedded database for one test. A worker's metrics cover every sync in its ledger."""
-    yield from _hold_database()
+    with _hold_database() as folder:
+        yield folder
 
 
+@contextlib.contextmanager
 def _hold_database() -> Iterator[Path]:
     # The server's account must be able to enter every parent folder, which rules out tmp_path under root.
     folder = Path(tempfile.mkdtemp(prefix="apply-ledger-cli-"))

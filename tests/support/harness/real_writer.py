@@ -27,8 +27,6 @@ from tests.support.servers.sandbox import SCHEMA_CACHE, RunningSandbox, build_se
 
 REAL_SCHEMA = ROOT / "examples/data/schema-api.json"
 TOKEN = "sandbox-token"
-SHORT_LEASE = {"lease_ttl": 6.0, "request_timeout": 3.0}
-"""Settings for a test that waits until a request times out or the lease expires."""
 
 
 def build_writer_settings(root: Path, **changes: Any) -> WriterSettings:

@@ -13,7 +13,6 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import Finding
 from ledger.events.catalog import (
     TERMINAL_KINDS,
-    WRITER_DIED,
     ApprovalRequested,
     Body,
     NewEvent,
@@ -237,16 +236,6 @@ class Recorder:
         }
         event = _build_outcome(self.binding, plan, ordinal, f"operation.{outcome}", bodies[outcome], attempt)
         return await self.writer.append(self.lease, [event])
-
-    async def crashed(self, plan: RecordedPlan, ordinal: int, *, n: str | int, keep_command_open: bool) -> AppendResult:
-        """Record a writer crash during an operation, as the next writer would."""
-        unknown = OperationUnknown(error=WRITER_DIED, message="gone", sent=True, next_action="resume")
-        events = [
-            _build_outcome(self.binding, plan, ordinal, "operation.unknown", unknown, 1),
-            self.build_event("run.interrupted", _ENDED, key=n, run_id=plan.run_id),
-        ]
-        closed = [] if keep_command_open else await self._list_commands_to_close("run.interrupted", plan.run_id)
-        return await self.writer.append(self.lease, events, close_commands=closed)
 
     async def ended(self, plan: RecordedPlan, kind: str, *, n: str | int = 0) -> AppendResult:
         """Append a terminal event."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from ledger.plan.model import PlannedOperation
-from tests.support.plans.operations import create, delete, one, update
+from tests.support.plans.operations import create, one, update
 
 _MANUFACTURER, _DEVICE_TYPE, _PORT = "OrganizationManufacturer", "DcimDeviceType", "DcimInterfaceTemplate"
 
@@ -18,11 +18,6 @@ def manufacturer(name: str, **fields: Any) -> PlannedOperation:
 def changed_manufacturer(name: str, destination_id: str, **fields: Any) -> PlannedOperation:
     """Return a manufacturer update."""
     return update(_MANUFACTURER, {"name": name}, {"name": name, **fields}, destination_id=destination_id)
-
-
-def deleted_manufacturer(name: str) -> PlannedOperation:
-    """Return a manufacturer delete."""
-    return delete(_MANUFACTURER, {"name": name})
 
 
 def device_type(maker: str, name: str, **fields: Any) -> PlannedOperation:

@@ -8,7 +8,6 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 
 import httpx
-from moto.server import ThreadedMotoServer
 
 from ledger.plan.remote import ObjectStore
 
@@ -47,6 +46,8 @@ class S3Server:
 @contextmanager
 def s3_server() -> Iterator[S3Server]:
     """Run a server on a free loopback port."""
+    from moto.server import ThreadedMotoServer  # The import takes a second, and every worker collects this module.
+
     server = ThreadedMotoServer(ip_address="127.0.0.1", port=0, verbose=False)
     server.start()
     try:
