@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from datetime import UTC, datetime
+from datetime import datetime
 from io import BytesIO
 from pathlib import Path
 from typing import Any
@@ -185,11 +185,9 @@ def read_run_record(run_dir: Path) -> RunRecord:
         raise RunDirectoryError(f"{path} is not a valid record of a run.", next_action=next_action) from exc
 
 
-def finish_run(run_dir: Path, *, status: str, summary: Mapping[str, Any], finished_at: datetime) -> None:
-    """Complete ``run.json`` after an apply, from the run's projection."""
-    record = read_run_record(run_dir)
-    changes = {"status": status, "summary": dict(summary), "finished_at": finished_at.astimezone(UTC).isoformat()}
-    write_run_record(run_dir, record.model_copy(update=changes))
+def update_run_record(run_dir: Path, **changes: Any) -> None:
+    """Replace some fields of ``run.json``. See :func:`read_run_record` for the errors."""
+    write_run_record(run_dir, read_run_record(run_dir).model_copy(update=changes))
 
 
 def write_rowcounts(sync_directory: Path, snapshots: Iterable[SourceSnapshotRecord]) -> None:

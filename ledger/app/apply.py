@@ -24,7 +24,7 @@ from ledger.infrahub.destination import InfrahubOpener
 from ledger.projections.run import Run, RunSummary
 from ledger.store.errors import FencedError, LeaseHeldError
 from ledger.store.ledger import Ledger
-from producers.run_directory import finish_run, write_rowcounts
+from producers.run_directory import update_run_record, write_rowcounts
 
 POLL_INTERVAL = 0.5
 """Seconds between looks at a run that another process writes. The first looks follow each other sooner."""
@@ -166,7 +166,8 @@ def create_writer(context: Context, dsn: str, destination: DestinationSettings, 
 def update_run_directory(run_dir: Path, run: Run) -> None:
     """Write the result to ``run.json``, and the row counts if the run was applied."""
     summary = RunSummary.model_validate(run).model_dump()
-    finish_run(run_dir, status="open" if run.is_pending else run.state, summary=summary, finished_at=datetime.now(UTC))
+    status = "open" if run.is_pending else run.state
+    update_run_record(run_dir, status=status, summary=summary, finished_at=datetime.now(UTC).isoformat())
     if run.state == "applied":
         manifest = read_manifest(run_dir)
         if manifest.source_snapshot and not manifest.only:

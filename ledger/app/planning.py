@@ -50,7 +50,7 @@ from producers.planner.request import LedgerState, PlanOptions, PlanRequest
 from producers.planner.result import Plan
 from producers.planner.run import reduce_gc_frequency
 from producers.planner.sync import make_plan
-from producers.run_directory import RUN_FILE, STDIN_COPY, read_run_record, write_run_record
+from producers.run_directory import RUN_FILE, STDIN_COPY, read_run_record, update_run_record
 
 
 async def create_plan(context: Context, source: Source, options: PlanOptions = PlanOptions()) -> Plan:
@@ -103,7 +103,7 @@ async def plan_source(
                 state,
                 clock=context.clock,
                 retry_policy=retry_policy,
-                progress=lambda step: report(step.phase, step.done, step.total),
+                progress=report,
                 explain=partial(_explain_incomplete_read, context, binding, state.position),
             )
             plan = await run_planner(context, source, request)
@@ -222,7 +222,7 @@ def _record_document(run_dir: Path, path: Path, stream_content: bytes) -> None:
     if is_stream(path):
         write_durably(run_dir / STDIN_COPY, stream_content)
     location = "-" if is_stream(path) else str(path.resolve())
-    write_run_record(run_dir, read_run_record(run_dir).model_copy(update={"document": location}))
+    update_run_record(run_dir, document=location)
 
 
 def warn_about_max_deletes(context: Context, plan: Plan, max_deletes: int | None) -> None:

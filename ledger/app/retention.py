@@ -1,7 +1,7 @@
 """Removing the run directories and proposal branches that are no longer needed.
 
-A schedule can make a plan every minute, so the directories of plans that were never committed go at once. Those of
-finished runs, and the branches of finished proposals, stay for ``retention_days``.
+A schedule can make a plan every minute, so of the plans that passes did not commit, only the newest stays. The
+directories of finished runs, and the branches of finished proposals, stay for ``retention_days``.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from ledger.plan.files import MANIFEST_FILE
 from ledger.store.errors import StoreError
 from producers.errors import RunDirectoryError
 from producers.planner.result import Plan
-from producers.run_directory import RUN_FILE, read_run_record, write_run_record
+from producers.run_directory import RUN_FILE, read_run_record, update_run_record
 
 _DAY = 86_400
 _RUN_PATTERN = f"{'[0-9]' * 8}T{'[0-9]' * 4}-*"
@@ -33,7 +33,7 @@ _RUN_PATTERN = f"{'[0-9]' * 8}T{'[0-9]' * 4}-*"
 
 def mark_disposable(plan: Plan) -> None:
     """Let a later pass remove a plan's directory, unless somebody commits the plan first."""
-    write_run_record(plan.run_dir, read_run_record(plan.run_dir).model_copy(update={"disposable": True}))
+    update_run_record(plan.run_dir, disposable=True)
 
 
 async def remove_old_runs(context: Context, source: str) -> None:

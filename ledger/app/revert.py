@@ -63,9 +63,7 @@ async def plan_revert(context: Context, run: str, target: Target = Target()) -> 
     configuration = _find_configuration(context, run, target)
     async with read_destination(context.settings, destination) as reader:
         with context.reporter.progress("objects") as report:
-            request = PlanRequest(
-                reader, context.settings.cache_dir, progress=lambda step: report(step.phase, step.done, step.total)
-            )
+            request = PlanRequest(reader, context.settings.cache_dir, progress=report)
             plan = await save_revert_plan(ledger, reverted, request, configuration=configuration)
         for warning in plan.warnings:
             context.reporter.warning(warning)

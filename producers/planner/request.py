@@ -126,7 +126,7 @@ class PlanRequest:
         default_reader: The default branch, if the destination is another one.
         root: The directory that holds the runs of all sources.
         clock: Returns the current time, with a time zone.
-        progress: Called in the event loop's thread.
+        progress: Receives the phase, the number of items done and, if known, the total, in the event loop's thread.
         explain: Adds context to an incomplete read of the destination, such as the run that was writing to it.
         retry_policy: Which of the failed and unstable writes to leave out.
     """
@@ -136,22 +136,13 @@ class PlanRequest:
     options: PlanOptions = field(default_factory=PlanOptions)
     ledger: LedgerState = field(default_factory=LedgerState)
     clock: Callable[[], datetime] = _now
-    progress: Callable[[PlanProgress], None] | None = None
+    progress: Callable[[str, int, int | None], None] | None = None
     explain: Explainer | None = None
     retry_policy: RetryPolicy = field(default_factory=RetryPolicy)
     default_reader: InfrahubReader | None = None
 
 
 # Progress
-
-
-@dataclass(frozen=True, slots=True)
-class PlanProgress:
-    """The current phase of planning, the number of items done and, if known, the total."""
-
-    phase: str
-    done: int
-    total: int | None
 
 
 class _StoppedError(Exception):
@@ -165,7 +156,7 @@ class ProgressReporter:
         callback: Called in the thread of the event loop that created the reporter.
     """
 
-    def __init__(self, callback: Callable[[PlanProgress], None] | None) -> None:
+    def __init__(self, callback: Callable[[str, int, int | None], None] | None) -> None:
         self._callback = callback
         self._loop = asyncio.get_running_loop()
         self._loop_thread = threading.get_ident()
@@ -178,11 +169,10 @@ class ProgressReporter:
         is_milestone = done % _STEP == 0 or done == total
         if self._callback is None or not is_milestone:
             return
-        state = PlanProgress(phase=phase, done=done, total=total)
         if threading.get_ident() == self._loop_thread:
-            self._callback(state)
+            self._callback(phase, done, total)
         else:
-            self._loop.call_soon_threadsafe(self._callback, state)
+            self._loop.call_soon_threadsafe(self._callback, phase, done, total)
 
     def bind_phase(self, name: str) -> Callable[[int, int | None], None]:
         """Return a progress callback for one phase."""

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from ledger.app.drift import find_drift
 from tests.support.harness.lab import Inventory, Lab
 
@@ -18,6 +20,7 @@ def build_inventory(note: str, place: str, tag: str) -> Inventory:
     return {"Campus": {"ams": {}, "fra": {}}, "Tag": {"red": {}, "blue": {}}, "Host": {"sw1": host}}
 
 
+@pytest.mark.slow
 async def test_manual_edit_is_drift_until_the_source_follows_it(lab: Lab) -> None:
     await lab.sync("netbox", build_inventory("old", "ams", "red"))
     assert await list_drift(lab) == []

@@ -16,10 +16,10 @@ from producers.run_directory import (
     DEFAULT_ROOT,
     RunRecord,
     create_run_directory,
-    finish_run,
     get_cache_root,
     lock_sync_directory,
     read_run_record,
+    update_run_record,
     write_run_record,
 )
 
@@ -63,9 +63,9 @@ def test_run_directory_requires_existing_parent(tmp_path: Path) -> None:
 
 
 @pytest.mark.rules("C8")
-def test_finish_run_updates_record(tmp_path: Path) -> None:
+def test_update_of_a_record_keeps_its_other_fields(tmp_path: Path) -> None:
     write_run_record(tmp_path, RunRecord(status="planned", configuration="/c.yml", ledger_position=7))
-    finish_run(tmp_path, status="applied", summary={"applied": 3}, finished_at=NOW)
+    update_run_record(tmp_path, status="applied", summary={"applied": 3}, finished_at=NOW.isoformat())
     record = read_run_record(tmp_path)
     assert (record.status, record.mode, record.summary, record.ledger_position) == (
         "applied",
