@@ -19,9 +19,10 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ErrorGroup, Finding, RefusalError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.catalog import ApprovalRequested, PlanSuperseded
-from ledger.events.commit import Policy
+from ledger.events.commit import PlanCommit, Policy
 from ledger.infrahub.destination import InfrahubOpener
 from ledger.plan.errors import get_refusal_exit_code
+from ledger.store.ledger import Ledger
 from ledger.store.log import UNREGISTERED_ID
 
 
@@ -82,6 +83,7 @@ async def dry_run(
             destination=opened,
             commit=commit,
             policy=policy,
+            approved=await _find_approved_request(ledger, binding_id, commit),
             history=history,
             freshness=FreshnessMonitor(history),
             destination_policy=enforced,
@@ -107,3 +109,11 @@ async def dry_run(
         findings=findings,
         approval_reasons=reasons,
     )
+
+
+async def _find_approved_request(ledger: Ledger, binding_id: int, commit: PlanCommit) -> ApprovalRequested | None:
+    """Return the request for this plan, if it has been committed before and a person has approved it."""
+    approval = await ledger.get_approval(binding_id, commit.run_id)
+    if approval is None or approval.state != "approved" or approval.request.plan_checksum != commit.plan_checksum:
+        return None
+    return approval.request

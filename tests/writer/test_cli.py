@@ -35,6 +35,17 @@ def test_dry_run_reports_what_the_writer_would_and_records_nothing(cli: CommandL
     assert (cli.run("runs", "show", planned["run_id"]).returncode, cli.mutations()) == (1, 0)
 
 
+@pytest.mark.slow
+def test_dry_run_of_an_approved_plan_does_not_expect_another_approval(cli: CommandLine) -> None:
+    cli.source(ROW, {"name": "b"}, {"name": "c"})
+    cli.sync()
+    cli.source(ROW)
+    held = cli.sync("--prune", code=7)["plan"]
+    assert cli.summary(cli.apply(held, "--dry-run"), 0)["approval_reasons"]
+    cli.expect(0, "approve", held["run"], "--reason", "retired", "--no-wait")
+    assert cli.summary(cli.apply(held, "--dry-run"), 0)["approval_reasons"] == []
+
+
 @pytest.mark.rules("H27", "H29")
 def test_replan_commits_only_a_plan_that_equals_a_fresh_one(cli: CommandLine) -> None:
     cli.source(ROW)
