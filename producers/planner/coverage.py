@@ -174,7 +174,7 @@ class _LineBuilder:
         if has_nothing_to_review and not self._needs_full_lines:
             return UnchangedLine(self._templates[record.entry.index], item.row.ref.text, item.id)
         values = {"identity": item.row.ref.identity, "destination_id": item.id, "client_id": record.client_id}
-        if has_nothing_to_review:  # As for most objects, so save the cost of validation.
+        if has_nothing_to_review:  # As for most objects of a document or with --only, so save the cost of validation.
             return self._base_lines[record.entry.index].model_copy(update=values)
         action = "skip" if reason else "none"
         return self._build_line(record.entry, action=action, reason=reason, conflicts=list(item.conflicts), **values)
@@ -200,6 +200,7 @@ class _LineBuilder:
             is_unique = uses[row.record.entry.index, row.ref] == 1  # No two lines of an entry may share an identity.
             identity = row.ref.identity if is_unique else self._build_partial_identity(row.record)
             item = diff.objects.get(matches.get_id(row.ref))
+            # If several rows share a name, the object and its conflicts belong to only one of them.
             conflicts = item.conflicts if item is not None and item.row is row else ()
             yield self._cover_skipped(row.record, identity, matches.get_node(row), conflicts)
 

@@ -71,10 +71,10 @@ async def mark_protected(
 
     own_id = lineage.owner.id if lineage and lineage.owner else None
     protected: dict[str | None, dict[str, list[str]]] = defaultdict(dict)  # Owners by operation id and field.
-    for kind, lines in updates.items():
-        fields = {node_id: sorted(line.differences) for node_id, line in lines.items()}
-        for protection in await reader.read_protections(kind, fields, exclude_owner=own_id):
-            line = lines[protection.node_id]
+    for kind, line_by_node in updates.items():
+        changed_fields = {node_id: sorted(line.differences) for node_id, line in line_by_node.items()}
+        for protection in await reader.read_protections(kind, changed_fields, exclude_owner=own_id):
+            line = line_by_node[protection.node_id]
             if _is_own_value(protection, lineage) or _keeps_peer(line, protection, destination):
                 continue
             owners = protected[line.operation_id].setdefault(protection.field, [])

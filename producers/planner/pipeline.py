@@ -1,4 +1,8 @@
-"""The stages of planning, in order. Syncs, documents and reverts all pass through :func:`compute_plan`."""
+"""The stages of planning, in order. Syncs, documents and reverts all pass through :func:`compute_plan`.
+
+Every stage can add to ``problems``, and reads there which rows the earlier stages have skipped. So their order matters
+even where one does not take the result of another.
+"""
 
 from __future__ import annotations
 
@@ -22,6 +26,7 @@ from producers.planner.ownership import Resolution, resolve_ownership
 from producers.planner.problems import Problems
 from producers.planner.references import resolve_references
 from producers.planner.rejected_values import drop_rejected_values
+from producers.planner.row_ids import replace_stale_row_ids
 from producers.planner.skipped import drop_unreachable_peers
 from producers.planner.taken_keys import block_rows_with_taken_keys
 from producers.planner.templates import check_templated_creates, check_unlisted_copies
@@ -45,7 +50,8 @@ def compute_plan(context: Context, extracted: Sequence[SourceRecord] | Declarati
         check_templated_creates(context, diff.matches, diff.drafts, problems)  # Can their templates be copied yet?
         ordered = order_changes(context, diff, problems)  # In which order, and with which deletes?
         # Only now is it known which rows are skipped. Plan again without the optional links to those, if there are any.
-        # A round starts from the names in the source. In ``diff.matches``, the keys that stay have replaced them.
+        # Each round starts from ``matches``, which has the source's names. ``diff.matches`` has the final names, which
+        # differ where a row may not change the key of its node.
         reduced = drop_unreachable_peers(context, matches, problems)
         if reduced is None:
             break
@@ -57,6 +63,8 @@ def compute_plan(context: Context, extracted: Sequence[SourceRecord] | Declarati
         other_needs = report_undone_edits(context, diff.matches, ordered.drafts, problems)
         check_unlisted_copies(context, ordered.drafts, context.mapping.kinds, problems)
     claims = build_claim_changes(context, resolution, ordered.untouched, problems)
+    if context.is_sync and claims is not None:
+        claims = replace_stale_row_ids(context, diff.matches, claims, problems)
     warnings = [
         *problems.warnings,
         *ordered.warnings,

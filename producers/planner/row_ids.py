@@ -13,8 +13,10 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
-from producers.planner.extract.records import ObjectRef
+from ledger.plan.claims import ClaimChange
+from producers.planner.extract.records import Node, ObjectRef
 from producers.planner.model import Context, Matches, Row
+from producers.planner.problems import Problems
 
 MAX_REISSUED_IDS = 100
 """The number of ids of a kind that are recorded again under a new address. More keep their old issuer."""
@@ -60,6 +62,53 @@ def choose_issuers(context: Context, matches: Matches) -> dict[str, str]:
         if count > MAX_REISSUED_IDS:
             issuers[kind] = issuer
     return issuers
+
+
+# The ids of skipped rows
+
+
+def replace_stale_row_ids(
+    context: Context, matches: Matches, changes: Sequence[ClaimChange], problems: Problems
+) -> list[ClaimChange]:
+    """Return the claim changes of a sync, with the current ids of its skipped rows.
+
+    The claim of a skipped row otherwise stays as it is. If sw1 had the id 17, and is invalid in the pass in which it
+    gets the id 42, a later row with the id 17 would pass as a rename of sw1.
+    """
+    skipped = [row for row in matches.rows if problems.is_skipped(row.record)]
+    if not skipped:
+        return list(changes)
+    uses = Counter(row.source_ref for row in skipped)
+    issuers = choose_issuers(context, matches)
+    by_node = {change.node: change for change in changes}
+    for row in skipped:
+        node = matches.get_node(row)
+        if node is None or not _has_stale_id(context, row, node) or matches.get_row(node.id) is not row:
+            continue
+        # Of several rows with one name, none is known to be the node's, so it gets no id until they are corrected.
+        is_tracked = context.sync.track_renames and uses[row.source_ref] == 1
+        row_id = row.record.row_id if is_tracked else None
+        rows = {} if row_id is None else {row.record.entry.endpoint: row_id}
+        change = by_node.get(node.id) or _restate_claim(context, node)
+        if change.claim is not None:
+            claim = change.claim.model_copy(update={"rows": rows, "issuer": issuers[row.kind] if rows else None})
+            by_node[node.id] = change.model_copy(update={"claim": claim})
+    return list(by_node.values())
+
+
+def _has_stale_id(context: Context, row: Row, node: Node) -> bool:
+    """Return whether a node is claimed under the row's name, but with a row id that does not lead the row to it."""
+    if node.id in context.get_tracked_ids(row.record):
+        return False
+    claim = context.claims.get_own_claim(node.id)
+    return claim is not None and bool(claim.rows) and claim.identity == row.source_ref.identity
+
+
+def _restate_claim(context: Context, node: Node) -> ClaimChange:
+    """Return a change that records the source's claim on a node as it is."""
+    claim, state = context.claims.get_own_claim(node.id), context.claims.get(node.id)
+    contested = state.find_contested(context.source, claim) if state else {}
+    return ClaimChange(kind=node.kind, node=node.id, claim=claim, contested=contested)
 
 
 # Ids that a person has rejected

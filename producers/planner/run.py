@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import structlog
 
@@ -89,6 +89,14 @@ class RunDetails:
     source_location: str | None = None
     filtered_rows: dict[str, int] = field(default_factory=dict)
     source_rows: dict[str, EndpointRows] = field(default_factory=dict)
+
+
+class _Pass(NamedTuple):
+    """The one or two plans of a pass, with its problems and the result for each object that ``--only`` names."""
+
+    parts: Sequence[PlanPart]
+    problems: Sequence[Problem]
+    selected: Sequence[SelectedObject]
 
 
 class Run:
@@ -222,7 +230,8 @@ class Run:
         write_run_record(directory, record)
         return record
 
-    def _write_plans(self, context: Context, computed: ComputedPlan, header: PlanHeader) -> Plan:
+    def _triage(self, context: Context, computed: ComputedPlan, header: PlanHeader) -> _Pass:
+        """Divide a plan into the parts of a pass, or refuse it. This writes nothing, so the run can start again."""
         computed = order_after_templates(context, computed)
         wanted = record_needs(context, computed)
         selection = Selection(context, computed.matches) if header.only else None
@@ -241,6 +250,10 @@ class Run:
         if is_incremental and any(collect_removed(part.content.operations) for part in parts):
             raise FullReadRequiredError("the plan deletes objects")
         selected = [] if selection is None else explain_selection(context, computed, selection, parts)
+        return _Pass(parts, problems, selected)
+
+    def _write_plans(self, context: Context, computed: ComputedPlan, header: PlanHeader) -> Plan:
+        parts, problems, selected = self._triage(context, computed, header)
         self.warnings += computed.warnings
         if computed.problems.needs_second_pass:
             self.warnings.append(_TEMPLATE_WARNING)
@@ -313,7 +326,10 @@ class Run:
         return min(self.cache.expiry, source_expiry)
 
     def _write_sidecars(self, mapping: CompiledMapping) -> None:
-        """Write the cursors and the schema hash. All kinds of a source share the cursor of its change log."""
+        """Write the cursors and the schema hash, which are part of a run directory's format. The planner reads neither.
+
+        All kinds of a source share the cursor of its change log.
+        """
         cursor = self.source_cache.cursor if self.source_cache else None
         kinds = sorted(mapping.kinds)
         sides = {

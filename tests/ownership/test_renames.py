@@ -115,6 +115,25 @@ async def test_row_with_new_id_and_same_key_keeps_its_node(lab: Lab) -> None:
     assert count_changes(await lab.sync("a", numbered("new", first_id=7), config=TRACKED)) == {"update": 1}
 
 
+@pytest.mark.parametrize(
+    ("skipped", "config", "recorded"),
+    [
+        ({"x": {"id": 7, "mtu": "large"}}, TRACKED, {"Host": "7"}),
+        ({"x": {"id": 7, "note": "one"}, "twin": {"id": 8, "name": "x"}}, TRACKED, {}),
+        ({"x": {"id": 1, "mtu": "large"}}, {}, {}),
+    ],
+    ids=["invalid", "duplicate", "untracked"],
+)
+async def test_skipped_row_does_not_keep_its_old_id(
+    lab: Lab, skipped: dict[str, Any], config: dict[str, bool], recorded: dict[str, str]
+) -> None:
+    await lab.sync("a", {"Host": {"x": {"id": 1}}}, config=TRACKED)
+    await lab.sync("a", {"Host": skipped}, config=config, continue_on_error=True)
+    assert (await lab.get_state("x")).claims["a"].rows == recorded
+    run = await lab.plan("a", {"Host": {"x": {"id": 7}, "new": {"id": 1}}}, config=TRACKED)
+    assert count_changes(run) == {"create": 1}
+
+
 @pytest.mark.slow
 async def test_row_that_was_away_is_renamed_when_it_returns(lab: Lab) -> None:
     await lab.sync("a", numbered("x", "y"), config=TRACKED)

@@ -31,7 +31,7 @@ def convert_value(value: Any, field: FieldMapping, *, is_cell: bool) -> Any:
         if not isinstance(value, str):
             return value
     if is_cell:
-        return convert_for_field(value, field)
+        return convert_cell(value, field)
     if not value.strip() and not _can_be_blank(field, value):
         return None
     return value if field.attribute is None else coerce_value(field.attribute, value)
@@ -70,7 +70,7 @@ def _can_be_blank(field: FieldMapping, blank: str) -> bool:
     return attribute is not None and not attribute.regex and not check_value(attribute, blank)
 
 
-def convert_for_field(cell: str, field: FieldMapping) -> Any:
+def convert_cell(cell: str, field: FieldMapping) -> Any:
     """Return a cell as a value of the field. A blank cell is null, or an empty list of peers."""
     text = cell.strip()
     if field.relationship is not None and field.relationship.cardinality == "many":

@@ -26,7 +26,7 @@ from producers.planner.extract.snapshots import SnapshotSet
 
 @dataclass
 class DestinationSide:
-    """The destination's nodes. Once it is loaded, it does not change.
+    """The destination's nodes. Neither it nor they change after :func:`load_destination` has returned it.
 
     Attributes:
         by_id: The nodes by kind and id. A kind that was read has an entry even if it is empty.
@@ -255,7 +255,7 @@ def _identify_nodes(side: DestinationSide, mapping: CompiledMapping) -> None:
     describe = cache(ObjectRef.to_json)  # The children of a parent share one description of it.
     pending = list(side.nodes.values())
     while pending:
-        waiting = [node for node in pending if not _try_identify(node, side, mapping, describe)]
+        waiting = [node for node in pending if not _settle_identity(node, side, mapping, describe)]
         if len(waiting) == len(pending):
             for node in waiting:
                 node.unidentified_reason = "its identity depends on itself"
@@ -266,10 +266,10 @@ def _identify_nodes(side: DestinationSide, mapping: CompiledMapping) -> None:
             side.by_ref.setdefault(node.ref, []).append(node)
 
 
-def _try_identify(
+def _settle_identity(
     node: Node, side: DestinationSide, mapping: CompiledMapping, describe: Callable[[ObjectRef], Any]
 ) -> bool:
-    """Identify a node or mark it unidentified. Return False if it must wait for a peer."""
+    """Give a node its ``ref`` or its ``unidentified_reason``. Return False if it must wait for a peer to get either."""
     names = mapping.get_identifiers(node.kind)
     if not names:
         node.unidentified_reason = "its kind has no key"

@@ -43,16 +43,18 @@ async def load_sides(
         ApplyLedgerError: One side could not be read.
         PlanRefusedError: Neither side could be read. Lists both errors (G11).
     """
-    source_read = reporter.run_in_thread(load_source, source, mapping, snapshots, reporter.bind_phase("reading source"))
-    destination_read = observe(reader, mapping, snapshots, reporter.bind_phase("reading destination"), explain)
+    source_progress = reporter.bind_phase("reading source")
+    destination_progress = reporter.bind_phase("reading destination")
+
+    async def read_source() -> SourceSide:
+        return await reporter.run_in_thread(load_source, source, mapping, snapshots, source_progress)
+
+    async def read_destination() -> DestinationSide:
+        return await observe(reader, mapping, snapshots, destination_progress, explain)
+
     if not concurrent:
-        try:
-            source_side = await source_read
-        except BaseException:  # Close the coroutine, which will never be awaited.
-            destination_read.close()
-            raise
-        return source_side, await destination_read
-    extracted, observed = await asyncio.gather(source_read, destination_read, return_exceptions=True)
+        return await read_source(), await read_destination()
+    extracted, observed = await asyncio.gather(read_source(), read_destination(), return_exceptions=True)
     if isinstance(extracted, BaseException) or isinstance(observed, BaseException):
         raise _combine_errors([error for error in (extracted, observed) if isinstance(error, BaseException)])
     return extracted, observed
@@ -83,7 +85,10 @@ async def observe(
 
 
 def _combine_errors(errors: list[BaseException]) -> BaseException:
-    """Return the exception to raise for one or two failures. An unexpected exception takes precedence."""
+    """Return the exception to raise for one or two failures.
+
+    One that is not for the user takes precedence: a bug, a cancellation, or the request to read again in full.
+    """
     findings: list[Finding] = []
     for error in errors:
         if not isinstance(error, ApplyLedgerError):

@@ -30,14 +30,14 @@ class RowId:
         """The peer's type, if the source gives it."""
         return self.content_type or self.url_type
 
-    def accepts(self, url_type: str | None, endpoint: str) -> bool:
+    def accepts(self, row_url_type: str | None, endpoint: str) -> bool:
         """Return whether a row with this id has the right type too. NetBox numbers each type from 1."""
         is_unique_across_types = not self.text.isdecimal()  # Such as a UUID.
         if self.object_type is None or is_unique_across_types:
             return True
-        if self.url_type and url_type:
-            return self.url_type == url_type
-        row_type = url_type or endpoint
+        if self.url_type and row_url_type:
+            return self.url_type == row_url_type
+        row_type = row_url_type or endpoint
         if self.content_type is None and parse_type_name(row_type) is None:
             return True  # An ordinary relation, into a file whose name need not be a type.
         return is_same_type(self.object_type, row_type)

@@ -83,7 +83,8 @@ class SnapshotSet:
             selection = self._mapping.select_fields(node.kind)
             fields = (*selection.attributes, *selection.one, *selection.many)
             self._destination[node.kind] = self._open(TableWriter, DESTINATION_SIDE, node.kind, fields)
-        for name in self._destination[node.kind].list_misfits(node.values):
+        if misfits := self._destination[node.kind].list_misfits(node.values):
+            name = misfits[0]
             found = f"a value of type {type(node.values[name]).__name__} at the destination, id {node.id}"
             raise build_column_error(node.kind, name, "a value of the attribute's kind, of at most 64 bits", found)
         row: dict[str, Any] = dict(node.values)

@@ -274,8 +274,8 @@ def _note_excluded_row(
 def _guess_name(entry: EntryMapping, row: Mapping[str, Any], identifiers: Sequence[str]) -> str:
     """Return the name of a row that is neither transformed nor resolved, with its parts in the usual order."""
     parents, values = [], []
-    fields = [field for field in entry.fields if field.name in identifiers]
-    for mapped in sorted(fields, key=lambda field: (field.name != "name", field.name)):
+    fields = [mapped for mapped in entry.fields if mapped.name in identifiers]
+    for mapped in sorted(fields, key=lambda item: (item.name != "name", item.name)):
         value = mapped.static
         if not mapped.is_static:
             with suppress(InvalidRowError):
@@ -291,7 +291,7 @@ def _guess_name(entry: EntryMapping, row: Mapping[str, Any], identifiers: Sequen
 def _list_references_to(record: SourceRecord, row: Mapping[str, Any], identifiers: Sequence[str]) -> list[Reference]:
     """Return the references that could mean an excluded row: its id, and its name if that needs no transform."""
     references: list[Reference] = [] if record.row_id is None else [RowId(record.row_id)]
-    paths = {field.name: field.path for field in record.entry.fields if field.path and not field.is_transformed}
+    paths = {item.name: item.path for item in record.entry.fields if item.path and not item.is_transformed}
     with suppress(InvalidRowError):
         parts = [get_path_value(row, paths[name]) if name in paths else None for name in identifiers]
         if all(isinstance(part, str | int) for part in parts):
