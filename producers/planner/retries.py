@@ -21,7 +21,7 @@ from ledger.plan.split import PlanContent, find_dependants
 from ledger.retries import Attempts, FailedWrite, UnstableWrite, build_repeat_key
 from producers.errors import PlanningError
 from producers.planner.model import Context
-from producers.planner.problems import Occurrence
+from producers.planner.problem_report import Occurrence
 from producers.planner.request import PlanRequest
 
 _Item = TypeVar("_Item", PlannedOperation, CoverageLine)

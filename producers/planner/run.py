@@ -34,7 +34,7 @@ from producers.planner.lineage import mark_branch_agnostic, mark_protected
 from producers.planner.model import ComputedPlan, Context
 from producers.planner.needs import record_needs
 from producers.planner.parts import PlanPart
-from producers.planner.problems import list_problems, require_no_conflicts
+from producers.planner.problem_report import list_problems, require_no_conflicts
 from producers.planner.request import PlanRequest, ProgressReporter
 from producers.planner.result import Plan
 from producers.planner.selection import Selection

@@ -33,7 +33,7 @@ from producers.planner.fingerprints import compute_fingerprints, compute_issuer
 from producers.planner.lineage import resolve_lineage
 from producers.planner.model import Context, ReadCascades, SyncContext
 from producers.planner.pipeline import compute_plan
-from producers.planner.problems import require_valid_rows
+from producers.planner.problem_report import require_valid_rows
 from producers.planner.request import LedgerState, PlanRequest
 from producers.planner.result import Plan
 from producers.planner.run import Run, open_run

@@ -25,7 +25,7 @@ from producers.planner.decisions import EarlierChanges, collect_earlier_changes,
 from producers.planner.guards import find_guard_holds
 from producers.planner.model import ComputedPlan, Context
 from producers.planner.parts import Holds, PlanPart, divide_changes, split_at_holds
-from producers.planner.problems import Occurrence, group_occurrences
+from producers.planner.problem_report import Occurrence, group_occurrences
 from producers.planner.proposals import ProposalQueue, find_agnostic_changes
 from producers.planner.request import PlanRequest
 from producers.planner.retries import find_retries, keep_new_row_ids, postpone_retries

@@ -27,7 +27,7 @@ from producers.planner.extract.snapshots import SnapshotSet
 from producers.planner.extract.source import load_source
 from producers.planner.model import ComputedPlan, Context, SyncContext
 from producers.planner.pipeline import compute_plan
-from producers.planner.problems import list_problems
+from producers.planner.problem_report import list_problems
 from producers.planner.request import PlanOptions
 from producers.scaffold.draft import Row, has_data
 from producers.scaffold.tables import Inventory

@@ -1,0 +1,137 @@
+"""The problems of a finished plan as the user sees them: one ``Problem`` per root cause.
+
+If 300 devices refer to sites that do not exist, that is one problem, with three examples and the number of interfaces
+that it holds back. The faults of rows come from ``problems``. Blocked deletes and open conflicts come from the coverage
+report.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+from ledger.core.errors import Finding
+from ledger.plan.coverage import CoverageLine, FieldConflict
+from ledger.plan.describe import format_object
+from ledger.plan.errors import OwnershipConflictError
+from ledger.plan.report import MAX_EXAMPLES, Problem
+from producers.errors import PlanningError, PlanRefusedError
+from producers.planner.model import ComputedPlan
+from producers.planner.problems import RootCause, get_blocked_delete_cause
+
+_CONFLICT_ADVICE = "make the sources agree, give one precedence in the settings, or plan with --force-conflicts"
+_KEY_CONFLICT_ADVICE = (
+    f"if both mean the same object, {_CONFLICT_ADVICE}. If they mean two objects that once had the same key, "
+    "delete this one in Infrahub, and each source creates its own"
+)
+_BLOCKED_DELETE_ADVICE = "remove what blocks the delete in Infrahub, or put the row back into the source"
+
+
+class Occurrence(NamedTuple):
+    """The problem of one object.
+
+    Attributes:
+        key: The ``Problem.key``, which all objects with the same root cause share.
+        label: The name of the object.
+    """
+
+    key: str
+    label: str
+    finding: Finding
+
+
+def list_problems(source: str, computed: ComputedPlan) -> list[Problem]:
+    """Return the problems of a plan of ``source``: first those of rows, then blocked deletes and open conflicts."""
+    occurrences = [
+        *_iter_row_faults(computed),
+        *_iter_blocked_deletes(computed.coverage),
+        *_iter_open_conflicts(source, computed.coverage),
+    ]
+    return group_occurrences(occurrences, computed.problems.count_held_back(), computed.problems.count_unlinked())
+
+
+def require_valid_rows(source: str, computed: ComputedPlan) -> None:
+    """Raise ``PlanRefusedError`` with the problems of all rows, if any row is invalid."""
+    if not computed.findings:
+        return
+    held_back, unlinked = computed.problems.count_held_back(), computed.problems.count_unlinked()
+    raise PlanRefusedError(
+        f"Some rows of {source} cannot be planned.",
+        findings=group_occurrences(_iter_row_faults(computed), held_back, unlinked),
+        next_action="correct the source or the mapping, or plan the rest with --continue-on-error",
+    )
+
+
+def require_no_conflicts(source: str, coverage: Iterable[CoverageLine]) -> None:
+    """Raise ``PlanRefusedError`` if a plan has open conflicts."""
+    if problems := group_occurrences(_iter_open_conflicts(source, coverage)):
+        message = f"The plan of {source} conflicts with other sources."
+        raise PlanRefusedError(message, findings=problems, next_action=_CONFLICT_ADVICE)
+
+
+def _iter_row_faults(computed: ComputedPlan) -> Iterator[Occurrence]:
+    faults = list(computed.problems.iter_faults())
+    if not faults:  # As in most plans, so save indexing the rows.
+        return
+    refs = {row.record: row.ref for row in computed.matches.rows}
+    for record, fault in faults:
+        yield Occurrence(fault.cause.key, record.describe(refs.get(record)), fault.finding)
+
+
+def _iter_blocked_deletes(coverage: Iterable[CoverageLine]) -> Iterator[Occurrence]:
+    for line in coverage:
+        if line.blocker:
+            label = format_object(line.kind, line.identity)
+            message = f"{label} cannot be deleted: {line.blocker}."
+            finding = Finding(code=PlanningError.code, message=message, next_action=_BLOCKED_DELETE_ADVICE)
+            yield Occurrence(get_blocked_delete_cause(line.kind).key, label, finding)
+
+
+def _iter_open_conflicts(source: str, coverage: Iterable[CoverageLine]) -> Iterator[Occurrence]:
+    for line in coverage:
+        for conflict in line.conflicts:
+            if conflict.status == "open":
+                yield _describe_conflict(source, line, conflict)
+
+
+def _describe_conflict(source: str, line: CoverageLine, conflict: FieldConflict) -> Occurrence:
+    kind, identity = conflict.locate(line.kind, line.identity)
+    label = format_object(kind, identity)
+    value, owner_value = conflict.format_values(kind)
+    message = f"{conflict.owner} owns {conflict.field} of {label} with {owner_value}, but {source} has {value}."
+    # Both rows follow their ids to this node for as long as it exists, even if a reused name has brought them together.
+    advice = _KEY_CONFLICT_ADVICE if conflict.field in identity else _CONFLICT_ADVICE
+    finding = Finding(code=OwnershipConflictError.code, message=message, next_action=advice)
+    cause = RootCause(PlanningError.code, kind, f"{conflict.field} owned by {conflict.owner}")
+    return Occurrence(cause.key, label, finding)
+
+
+def group_occurrences(
+    occurrences: Iterable[Occurrence], held_back: Mapping[str, int] = {}, unlinked: Mapping[str, int] = {}
+) -> list[Problem]:
+    """Return one problem for each key. ``held_back`` and ``unlinked`` have the counts of ``Problem`` by key."""
+    groups: dict[str, list[Occurrence]] = defaultdict(list)
+    for occurrence in occurrences:
+        groups[occurrence.key].append(occurrence)
+    grouped = []
+    for key, group in groups.items():
+        labels = list(dict.fromkeys(occurrence.label for occurrence in group))
+        problem = Problem(
+            **dict(group[0].finding),  # The first object's message and advice stand for all.
+            key=key,
+            count=len(labels),
+            examples=labels[:MAX_EXAMPLES],
+            held_back=held_back.get(key, 0),
+            unlinked=unlinked.get(key, 0),
+            occurrences=tuple(_iter_findings(group)),
+        )
+        grouped.append(problem)
+    return grouped
+
+
+def _iter_findings(group: Sequence[Occurrence]) -> Iterator[Finding]:
+    """Yield a finding for each object. One that several objects share, such as a collision, is given their names."""
+    uses = Counter(occurrence.finding for occurrence in group)
+    for _, label, finding in group:
+        yield finding if uses[finding] == 1 else finding.model_copy(update={"message": f"{label}: {finding.message}"})
