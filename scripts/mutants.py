@@ -365,7 +365,7 @@ MUTANTS = (
     Mutant(
         "a release precedes the write that needs it",
         "producers/planner/graph.py",
-        "list(self._dependencies.releases.get(draft, ()))",
+        "list(self._dependencies.awaited_writes.get(draft, ()))",
         "[]",
         "tests/planner/test_later_days.py::test_unique_values_shift_along_a_chain",
     ),

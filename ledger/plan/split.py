@@ -68,11 +68,15 @@ def find_dependants(content: PlanContent, targets: Iterable[str]) -> dict[str, s
 
 def find_needed(content: PlanContent, targets: Iterable[str]) -> set[str]:
     """Return ``targets`` with the changes that they need, directly or not."""
-    needs = content.needs
-    found = set(targets)
+    return find_reachable(content.needs, targets)
+
+
+def find_reachable(edges: Mapping[str, Iterable[str]], start: Iterable[str]) -> set[str]:
+    """Return ``start`` with everything that ``edges`` lead to from there, directly or not."""
+    found = set(start)
     pending = list(found)
     while pending:
-        new = set(needs.get(pending.pop(), ())) - found
+        new = set(edges.get(pending.pop(), ())) - found
         found |= new
         pending += new
     return found
@@ -122,6 +126,7 @@ def _update_cascades(operations: Sequence[PlannedOperation], earlier: PlanConten
     deleted = collect_removed(earlier.operations).keys()
     unlinked: dict[str, set[str]] = defaultdict(set)  # The objects that let go of each node.
     for line in earlier.coverage:
+        # These are the peers that the changed relationships had before the write. One that is deleted does not stay.
         for peer_id in chain.from_iterable(line.peer_ids.values()):
             unlinked[peer_id].add(line.target or "")
 

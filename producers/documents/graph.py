@@ -26,9 +26,9 @@ from ledger.plan.canonical import canonical_json_text
 from ledger.plan.values import normalise_text
 from producers.documents.model import find_default_key
 from producers.planner.declared import DeclaredObject, build_mapping, list_friendly_ids
-from producers.planner.dependencies import list_constraints
 from producers.planner.extract.destination import DestinationSide
 from producers.planner.extract.mapping import NAMESPACE_FIELD, CompiledMapping
+from producers.planner.unique import list_constraints
 
 Fields = Mapping[str, Any]
 """Attribute values and, for relationships, tuples of ids."""

@@ -10,7 +10,7 @@ Stage           Question                                       Helped by
 ``match``       Which node does each row describe?             ``renames``
 ``ownership``   Which of its values may this source write?     ``desired``, ``claim_index``
 ``diff``        Which of those differ from the destination?    ``drift``, ``checks``
-``order``       In which order, and with which deletes?        ``dependencies``, ``deletes``, ``graph``, ``skipped``
+``order``       In which order, and with which deletes?        ``dependencies``, ``prune``, ``graph``, ``skipped``
 ``claims``      What does the source claim afterwards?         ``coverage`` reports on every object
 ``triage``      What is applied now, held, or left out?        ``guards``, ``decisions``, ``retries``, ``selection``
 ``run``         How is the plan saved?                         ``needs``, ``templates``, ``lineage``

@@ -284,5 +284,5 @@ def _compute_kind_tiers(mapping: CompiledMapping) -> dict[str, int]:
     graph: dict[str, list[Edge]] = {kind: [] for kind in mapping.kinds}
     for kind, mapped in mapping.kinds.items():
         for name, peers in mapped.peer_kinds.items():
-            graph[kind] += [Edge(peer, name, hard=False) for peer in peers if peer != kind]
+            graph[kind] += [Edge(peer, name, soft=True) for peer in peers if peer != kind]
     return assign_tiers(graph).tiers

@@ -51,12 +51,12 @@ def _drop_supplied_nulls(item: DesiredObject, schema: DestinationSchema) -> Desi
     suppliers = {name for name in (TEMPLATE_FIELD, PROFILES_FIELD) if item.peers.get(name)}
     if not suppliers:
         return item
-    inherited: tuple[str, ...] = ()
-    if item.node is not None:
-        # A node shows what it has from a profile, but not what it has copied from its template.
+    if item.node is None:
+        inherited: tuple[str, ...] = ()
+        suppliable = schema.find_suppliable_fields(item.kind.kind, suppliers)
+    else:  # A node shows what it has from a profile, but not what it has copied from its template.
         inherited = item.node.inherited
-        suppliers.discard(PROFILES_FIELD)
-    suppliable = schema.find_suppliable_fields(item.kind.kind, suppliers)
+        suppliable = schema.find_suppliable_fields(item.kind.kind, suppliers - {PROFILES_FIELD})
     nulls = [name for name, value in item.values.items() if value is None]
     nulls += [name for name, peers in item.peers.items() if not peers]
     for name in nulls:

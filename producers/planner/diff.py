@@ -1,22 +1,25 @@
 """The diff: compare the desired objects with their nodes, and draft a write for each one that differs.
 
-This takes the resolved objects and gives a :class:`Diff`. diffsync does the comparison. It gets each object under its
-``ObjectId``, so that a rename is an update, and each field as text, so that 1, 1.0 and true differ.
+This takes the resolved objects and gives a :class:`Diff`. If the source has the devices sw1, sw2 and sw3, and the
+destination has sw1, sw2 with another serial number, and sw4, then sw1 is unchanged, sw2 gets an update, sw3 gets a
+create, and sw4 gets a recorded delete.
+
+diffsync compares the fields. It gets each value as text, so that 1, 1.0 and true differ, and each peer by its id, so
+that renaming a site does not change its devices.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence, Set
+from collections.abc import Mapping, Sequence, Set
 from dataclasses import dataclass
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-from diffsync import Adapter, DiffSyncModel
 from diffsync.diff import DiffElement
-from diffsync.enum import DiffSyncActions, DiffSyncFlags
+from diffsync.enum import DiffSyncFlags
 
-from ledger.core.schema import TEMPLATE_FIELD, DestinationSchema
-from ledger.plan.canonical import canonical_json_text, canonical_operation_id
-from ledger.plan.model import DECODED, PlannedOperation, RelationshipReference
+from ledger.core.schema import TEMPLATE_FIELD
+from ledger.plan.canonical import canonical_json_text
+from ledger.plan.model import PlannedOperation
 from producers.errors import PlanningError
 from producers.planner.extract.records import Node, SourceRecord
 from producers.planner.model import (
@@ -28,14 +31,9 @@ from producers.planner.model import (
     encode_node_field,
     encode_peer_ids,
 )
+from producers.planner.operations import build_operation, build_recorded_delete
 from producers.planner.ownership import Resolution
 from producers.planner.problems import Problems
-
-_BATCH_SIZE = 2_000
-"""The number of objects that diffsync compares at a time. It needs about 2 kB for each."""
-
-_EncodedFields = dict[str, str]
-"""The text by which each field of an object is compared."""
 
 
 class RecordedDelete(NamedTuple):
@@ -70,60 +68,64 @@ class Diff:
 def compute_diff(context: Context, resolution: Resolution, problems: Problems) -> Diff:
     """Sort the desired objects into drafts and unchanged ones, and record a delete for each node without a row."""
     matches, objects = resolution.matches, resolution.objects
-    # An id only in ``desired`` is a create, and one only in ``observed`` is a delete. Neither needs its fields.
-    desired: dict[ObjectId, _EncodedFields] = {}
-    observed: dict[ObjectId, _EncodedFields] = {}
-    unchanged = []
     unmatched = set(matches.unmatched)
-    for item in objects.values():
+    drafts, unchanged = [], []
+    for number, item in enumerate(objects.values(), start=1):
+        context.progress("comparing", number, len(objects))
         if item.node is not None:
-            wanted, current = _encode_desired(item, matches), _encode_observed(item, item.node)
-            if wanted == current:  # The usual case. Building diffsync models for it would dominate the planning time.
-                unchanged.append(item)
+            if changed := list_changed_fields(item, matches):
+                drafts.append(_build_draft(context, matches, item, sorted(changed)))
             else:
-                desired[item.id], observed[item.id] = wanted, current
+                unchanged.append(item)
         elif namesake := _find_namesake(context, matches, unmatched, item):
             _report_namesake(item, namesake, _find_new_parent(resolution, item), problems)
-        elif context.sync.flags & DiffSyncFlags.SKIP_UNMATCHED_SRC:  # diffsync would drop the row without a trace.
+        elif context.sync.flags & DiffSyncFlags.SKIP_UNMATCHED_SRC:
             reason = "not at the destination, and diffsync_flags has SKIP_UNMATCHED_SRC"
             problems.skip(item.record, reason, because=_find_new_parent(resolution, item))
         else:
-            desired[item.id] = {}
-    for node in _iter_dropped_nodes(context, matches):
-        observed[node.id] = {}
-
-    drafts, deletes = [], []
-    for element in _compare(context, desired, observed):
-        if element.action == DiffSyncActions.DELETE:
-            deletes.append(_record_delete(context.destination.nodes[element.name]))
-        elif element.action == DiffSyncActions.CREATE:
-            item = objects[element.name]
             drafts.append(_build_draft(context, matches, item, _list_created_fields(item)))
-        else:
-            changed = sorted(element.get_attrs_diffs()["+"])  # The fields that differ, with their desired values.
-            drafts.append(_build_draft(context, matches, objects[element.name], changed))
     drafts.sort(key=lambda draft: (draft.row.kind, draft.desired.id))
-    return Diff(matches, objects, drafts, unchanged, deletes)
+    return Diff(matches, objects, drafts, unchanged, _list_recorded_deletes(context, matches))
 
 
-def _iter_dropped_nodes(context: Context, matches: Matches) -> Iterator[Node]:
-    for node in matches.unmatched:
-        # A recorded delete has only a name to go by, so there is none if that name now means another object.
-        if node.ref not in matches.refs and is_removable(context, matches, node) and not is_ignored(context, node):
-            yield node
+def _build_draft(context: Context, matches: Matches, item: DesiredObject, changed: Sequence[str]) -> Draft:
+    operation = build_operation(item, changed, context.schema)
+    links = {}
+    for reference in operation.relationships or ():
+        links[reference.field] = tuple(map(matches.get_pointer, item.peers[reference.field]))
+    return Draft(item, tuple(changed), operation, links)
 
 
-def is_removable(context: Context, matches: Matches, node: Node) -> bool:
-    """Return whether a node without a row can be a delete: it has a name of its own, and no row refers to it."""
-    has_unique_name = node.ref is not None and len(context.destination.find(node.ref)) == 1
-    return has_unique_name and context.is_in_scope(node) and node.id not in matches.referenced
+# Objects that have a node
 
 
-def is_ignored(context: Context, node: Node) -> bool:
-    """Return whether a node without a row is no concern of this source."""
-    if context.claims.is_used_by_others(node.id):
-        return True
-    return context.sync.ignore_unclaimed and context.claims.get_last_claimant(node.id) != context.source
+def list_changed_fields(item: DesiredObject, matches: Matches) -> list[str]:
+    """Return the fields in which an object differs from its node, or all its fields if it has none."""
+    desired = _encode_desired(item, matches)
+    observed = _encode_observed(item, item.node) if item.node else None
+    if desired == observed:  # The usual case, for which diffsync would dominate the planning time.
+        return []
+    element = DiffElement(item.row.kind, item.id, keys={})
+    element.add_attrs(source=desired, dest=observed)
+    return list(element.get_attrs_diffs()["+"])  # The fields that differ, with their desired values.
+
+
+def _encode_desired(item: DesiredObject, matches: Matches) -> dict[str, str]:
+    fields = {name: canonical_json_text(value) for name, value in item.values.items()}
+    for name, peers in item.peers.items():
+        fields[name] = encode_peer_ids(matches.get_ids(peers))
+    return fields
+
+
+def _encode_observed(item: DesiredObject, node: Node) -> dict[str, str]:
+    fields = {name: encode_node_field(node, name) for name in (*item.values, *item.peers)}
+    for name in node.inherited:
+        if name in item.values and item.values[name] is None:  # A default or a profile's value satisfies a null.
+            fields[name] = canonical_json_text(None)
+    return fields
+
+
+# Objects that are new
 
 
 def _find_namesake(context: Context, matches: Matches, unmatched: Set[Node], item: DesiredObject) -> Node | None:
@@ -132,7 +134,9 @@ def _find_namesake(context: Context, matches: Matches, unmatched: Set[Node], ite
     # node without a row when it cannot choose between namesakes, of the object itself or of a parent.
     for node in context.destination.find(item.row.ref):
         is_renamed = matches.get_row(node.id) is not None  # It belongs to another row, and takes that row's name.
-        loses_name = node in unmatched  # A node whose name a row has is listed there only if the name passes on.
+        # A node with the name of a row counts as unmatched only if it loses that name: it is deleted to make room for
+        # a rename, or its parent is renamed.
+        loses_name = node in unmatched
         if not is_renamed and not loses_name:
             return node
     return None
@@ -161,78 +165,6 @@ def _find_new_parent(resolution: Resolution, item: DesiredObject) -> SourceRecor
     return None
 
 
-# Comparison
-
-
-def list_changed_fields(item: DesiredObject, matches: Matches) -> list[str]:
-    """Return the fields in which one object differs from its node, or all its fields if it has none."""
-    current = _encode_observed(item, item.node) if item.node else {}
-    return [name for name, text in _encode_desired(item, matches).items() if text != current.get(name)]
-
-
-def _encode_desired(item: DesiredObject, matches: Matches) -> _EncodedFields:
-    fields = {name: canonical_json_text(value) for name, value in item.values.items()}
-    for name, peers in item.peers.items():
-        fields[name] = encode_peer_ids(matches.get_ids(peers))
-    return fields
-
-
-def _encode_observed(item: DesiredObject, node: Node) -> _EncodedFields:
-    fields = {name: encode_node_field(node, name) for name in (*item.values, *item.peers)}
-    for name in node.inherited:
-        if name in item.values and item.values[name] is None:  # A default or a profile's value satisfies a null.
-            fields[name] = canonical_json_text(None)
-    return fields
-
-
-class _ComparedObject(DiffSyncModel):
-    """An object of any kind. Its fields vary from row to row, so they cannot be declared on the class."""
-
-    _modelname = "compared_object"
-    _identifiers = ("id",)
-
-    id: str
-    fields: _EncodedFields
-
-    def get_identifiers(self) -> dict[str, Any]:
-        """Return the id, without the cost of dumping the model."""
-        return {"id": self.id}
-
-    def get_attrs(self) -> dict[str, Any]:
-        """Return the fields to compare."""
-        return self.fields
-
-
-class _Side(Adapter):
-    """One side of a comparison. diffsync finds the model by these two attributes."""
-
-    compared_object = _ComparedObject
-    top_level = ["compared_object"]  # noqa: RUF012
-
-
-def _compare(
-    context: Context, desired: Mapping[ObjectId, _EncodedFields], observed: Mapping[ObjectId, _EncodedFields]
-) -> Iterator[DiffElement]:
-    ids = list({**desired, **observed})
-    for start in range(0, len(ids), _BATCH_SIZE):
-        batch = ids[start : start + _BATCH_SIZE]
-        source = _build_side("source", desired, batch)
-        destination = _build_side("destination", observed, batch)
-        yield from source.diff_to(destination, flags=context.sync.flags).get_children()
-        context.progress("comparing", start + len(batch), len(ids))
-
-
-def _build_side(name: str, objects: Mapping[ObjectId, _EncodedFields], batch: Sequence[ObjectId]) -> _Side:
-    side = _Side(name=name)
-    for object_id in batch:
-        if object_id in objects:
-            side.add(_ComparedObject(id=object_id, fields=objects[object_id]))
-    return side
-
-
-# Operations
-
-
 def _list_created_fields(item: DesiredObject) -> list[str]:
     """Return the fields that a create sends."""
     has_template = bool(item.peers.get(TEMPLATE_FIELD))
@@ -249,73 +181,28 @@ def _list_created_fields(item: DesiredObject) -> list[str]:
     return names
 
 
-def _build_draft(context: Context, matches: Matches, item: DesiredObject, changed: Sequence[str]) -> Draft:
-    operation = build_operation(item, changed, context.schema)
-    links = {}
-    for reference in operation.relationships or ():
-        links[reference.field] = tuple(map(matches.get_pointer, item.peers[reference.field]))
-    return Draft(item, tuple(changed), operation, links)
+# Nodes that have no row
 
 
-def build_operation(
-    item: DesiredObject, fields: Collection[str], schema: DestinationSchema, *, step: int | None = None
-) -> PlannedOperation:
-    """Return the write of an object's identity and some of its fields, in a provisional tier of 0.
-
-    With ``step``, it is an update that follows the object's main operation.
-    """
-    kind, identity = item.row.kind, item.row.ref.identity
-    action = "create" if item.node is None and step is None else "update"
-    names = sorted({*identity, *fields})
-    values: dict[str, Any] = {
-        "operation_id": canonical_operation_id(action, kind, identity, step),
-        "action": action,
-        "kind": kind,
-        "identity": identity,
-        "tier": 0,
-        "payload": {name: item.values[name] for name in names if name in item.values},
-    }
-    # The plan format omits absent keys, and refuses null ones.
-    references = [_build_reference(item, name, schema) for name in names if name in item.peers]
-    if references:
-        values["relationships"] = references
-    if step is not None:
-        values["step"] = step
-    if item.node is not None:
-        values["destination_id"] = item.node.id
-    elif step is not None:
-        values["created_by"] = canonical_operation_id("create", kind, identity)
-    return PlannedOperation.model_validate(values, context=DECODED)  # The values are in canonical form already.
+def _list_recorded_deletes(context: Context, matches: Matches) -> list[RecordedDelete]:
+    if not context.records_deletes:
+        return []
+    deletes = []
+    for node in matches.unmatched:
+        # A recorded delete has only a name to go by, so there is none if that name now means another object.
+        if node.ref not in matches.refs and is_removable(context, matches, node) and not is_ignored(context, node):
+            deletes.append(RecordedDelete(node, build_recorded_delete(node)))
+    return deletes
 
 
-def _build_reference(item: DesiredObject, name: str, schema: DestinationSchema) -> RelationshipReference:
-    peers, relationship = sorted(item.peers[name]), item.kind.relationships[name]
-    values: dict[str, Any] = {
-        "field": name,
-        "cardinality": relationship.cardinality,
-        "peers": [peer.identity for peer in peers],
-    }
-    if not peers:
-        values["peer_kind"] = _get_declared_peer_kind(item, name, schema)
-    elif all(peer.kind == peers[0].kind for peer in peers):
-        values["peer_kind"] = peers[0].kind
-    else:
-        values["peer_kind"] = relationship.peer
-        values["peer_kinds"] = [peer.kind for peer in peers]
-    return RelationshipReference.model_validate(values, context=DECODED)
+def is_removable(context: Context, matches: Matches, node: Node) -> bool:
+    """Return whether a node without a row can be a delete: it has a name of its own, and no row refers to it."""
+    has_unique_name = node.ref is not None and len(context.destination.find(node.ref)) == 1
+    return has_unique_name and context.is_in_scope(node) and node.id not in matches.referenced
 
 
-def _get_declared_peer_kind(item: DesiredObject, name: str, schema: DestinationSchema) -> str:
-    """Return a kind that both the mapping and the schema allow, for a reference that has no peer to take it from."""
-    declared = item.record.entry.get_field(name).reference or ""
-    mapped_kinds = schema.concrete_kinds(declared) or (declared,)
-    peer = item.kind.relationships[name].peer
-    allowed_kinds = (peer, *schema.concrete_kinds(peer))
-    return next((kind for kind in mapped_kinds if kind in allowed_kinds), mapped_kinds[0])
-
-
-def _record_delete(node: Node) -> RecordedDelete:
-    identity = node.identity or {}
-    operation_id = canonical_operation_id("delete", node.kind, identity)
-    operation = PlannedOperation(operation_id=operation_id, action="delete", kind=node.kind, identity=identity, tier=0)
-    return RecordedDelete(node, operation)
+def is_ignored(context: Context, node: Node) -> bool:
+    """Return whether a node without a row is no concern of this source."""
+    if context.claims.is_used_by_others(node.id):
+        return True
+    return context.sync.ignore_unclaimed and context.claims.get_last_claimant(node.id) != context.source

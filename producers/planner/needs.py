@@ -1,7 +1,10 @@
 """What each change needs: the other changes without which it would fail, or do something that nobody asked for.
 
-The plan records this, so that it can be divided later (``ledger.plan.split``). Most needs are the edges by which the
-operations were ordered. This module adds those that have no order, and those of claims.
+A new interface needs the create of its device. The plan records this, so that it can be divided later
+(``ledger.plan.split``): if the device is held, so is the interface. Most needs are the edges by which the operations
+were ordered. This module adds those that have no order, and those of claims.
+
+A change is named by its *target*: the node id or, for a new object, the operation id of its create.
 """
 
 from __future__ import annotations
@@ -9,11 +12,12 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from typing import Any
+from typing import Any, NamedTuple, TypeVar
 
 from ledger.infrahub.cascades import DeleteGraph
 from ledger.plan.canonical import identity_bytes
 from ledger.plan.claims import Claim, ClaimChange
+from ledger.plan.coverage import CoverageLine
 from ledger.plan.describe import is_reference
 from ledger.plan.model import PlannedOperation, collect_removed
 from ledger.plan.split import PlanContent
@@ -22,6 +26,15 @@ from producers.planner.diff import Diff
 from producers.planner.extract.records import Node
 from producers.planner.model import ComputedPlan, Context, Draft, Need
 from producers.planner.problems import Problems
+
+_Item = TypeVar("_Item", CoverageLine, ClaimChange)
+
+
+class _Relink(NamedTuple):
+    """That the change ``writer`` adds or removes a link to ``peer``. Both are targets."""
+
+    writer: str
+    peer: str
 
 
 def list_referrer_needs(graph: DeleteGraph, deletes: Iterable[PlannedOperation]) -> list[Need]:
@@ -54,34 +67,37 @@ def list_first_delete_needs(context: Context, diff: Diff, deleted: Sequence[Node
 def record_needs(context: Context, computed: ComputedPlan) -> PlanContent:
     """Return the content of a plan, with the needs of each change on its coverage line or else on its claim."""
     content = PlanContent(computed.operations, computed.coverage, computed.claims)
-    relinked = _find_relinked_pairs(computed.drafts)
+    relinks = _find_relinks(computed.drafts)
     # If both ends write one link, either write alone would make the other's change too.
-    both_ends = [Need(target, peer) for target, peer in relinked if (peer, target) in relinked]
-    claim_needs = [*_iter_link_needs(context, content, relinked), *_iter_rename_needs(content)]
+    both_ends = [Need(writer, peer) for writer, peer in relinks if _Relink(writer=peer, peer=writer) in relinks]
+    claim_needs = [*_iter_link_needs(context, content, relinks), *_iter_rename_needs(content)]
     needs = _group_by_target(content, [*computed.needs, *both_ends, *claim_needs])
 
-    coverage = []
-    for line in content.coverage:  # Each line takes its needs out, so that only the rest are left for the claims.
-        line_needs = needs.pop(line.target, None) if line.target else None
-        coverage.append(line.model_copy(update={"needs": line_needs}) if line_needs else line)
+    coverage = [_with_needs(line, needs.get(line.target or "")) for line in content.coverage]
     if content.claims is None:
         return replace(content, coverage=coverage)
-    claims = []
-    for claim in content.claims:
-        claims.append(claim.model_copy(update={"needs": needs[claim.node]}) if claim.node in needs else claim)
+    covered = {line.target for line in coverage}
+    claims = [claim if claim.node in covered else _with_needs(claim, needs.get(claim.node)) for claim in content.claims]
     return replace(content, coverage=coverage, claims=claims)
+
+
+def _with_needs(item: _Item, needs: list[str] | None) -> _Item:
+    return item.model_copy(update={"needs": needs}) if needs else item
 
 
 def _group_by_target(content: PlanContent, needs: Iterable[Need]) -> dict[str, list[str]]:
     """Return the sorted needs of each change. Needs of objects that the plan does not change are dropped."""
     targets = content.targets
-    # A ``Need`` may name a change by one of its operations, or by a member of its cascade. These give its target.
-    aliases = {operation.operation_id: operation.target for operation in content.operations}
-    grouped: dict[str, set[str]] = defaultdict(set)
+    # The members of a cascade have no operation of their own. Their claims are released by the delete of their root.
+    roots = {}
     for operation in content.operations:
-        for member in (operation.cascade or ())[1:]:
-            aliases[member.id] = operation.target
-            grouped[member.id].add(operation.target)  # The member's claim is released when its root is deleted.
+        for member in operation.cascade or ():
+            if member.id != operation.target:
+                roots[member.id] = operation.target
+    # A ``Need`` may name a change by one of its operations, or by a member of its cascade. These give its target.
+    aliases = {operation.operation_id: operation.target for operation in content.operations} | roots
+
+    grouped: dict[str, set[str]] = defaultdict(set, {member: {root} for member, root in roots.items()})
     for need in needs:
         dependant = aliases.get(need.dependant, need.dependant)
         needed = aliases.get(need.needed, need.needed)
@@ -90,20 +106,19 @@ def _group_by_target(content: PlanContent, needs: Iterable[Need]) -> dict[str, l
     return {target: sorted(needed) for target, needed in grouped.items()}
 
 
-def _find_relinked_pairs(drafts: Sequence[Draft]) -> set[tuple[str, str]]:
-    """Return a pair ``(target, peer)`` for each peer that a write gains or loses. A new peer is named by its create."""
+def _find_relinks(drafts: Sequence[Draft]) -> set[_Relink]:
     targets = {draft.desired.id: draft.operation.target for draft in drafts}
-    pairs = set()
+    relinks = set()
     for draft in drafts:
         for name in draft.list_changed_links():
             before = {pointer.id for pointer in draft.node.get_pointers(name)} if draft.node else set()
             after = {pointer.id for pointer in draft.links[name]}
             for peer_id in before ^ after:
-                pairs.add((draft.operation.target, targets.get(peer_id, peer_id)))
-    return pairs
+                relinks.add(_Relink(writer=draft.operation.target, peer=targets.get(peer_id, peer_id)))
+    return relinks
 
 
-def _iter_link_needs(context: Context, content: PlanContent, relinked: set[tuple[str, str]]) -> Iterator[Need]:
+def _iter_link_needs(context: Context, content: PlanContent, relinks: set[_Relink]) -> Iterator[Need]:
     """Yield that a claim on a link needs the change which makes or removes that link.
 
     That may be the change to the peer. If a site's row lists a device, the site's update writes the link, but it is
@@ -115,13 +130,13 @@ def _iter_link_needs(context: Context, content: PlanContent, relinked: set[tuple
         claimed_peers = change.claim.list_peers() if change.claim else []
         yield from (Need(change.node, peer) for peer in claimed_peers if peer in created)
         for peer in _list_changed_peers(change, context.claims.get_own_claim(change.node)):
-            is_written_by_peer = (peer, change.node) in relinked
-            is_written_by_itself = (change.node, peer) in relinked
+            is_written_by_peer = _Relink(writer=peer, peer=change.node) in relinks
+            is_written_by_itself = _Relink(writer=change.node, peer=peer) in relinks
             is_lost_with_peer = peer in removed and not is_written_by_itself  # Only the peer's delete ends the link.
             if is_written_by_peer or is_lost_with_peer:
-                yield Need(change.node, peer)
+                yield Need(dependant=change.node, needed=peer)
             if is_written_by_peer and change.contested:  # The peer may write the link only once it is taken over.
-                yield Need(peer, change.node)
+                yield Need(dependant=peer, needed=change.node)
 
 
 def _list_changed_peers(change: ClaimChange, previous: Claim | None) -> set[str]:

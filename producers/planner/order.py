@@ -1,9 +1,10 @@
 """Ordering: decide which changes can be made together, and give each operation its tier.
 
-This takes the diff and gives :class:`OrderedChanges`. Leaving one change out has consequences. A skipped create fails
-the rows that refer to it, a skipped update can block a delete, and a blocked delete fails the write that needs its key.
-The stage therefore repeats until nothing more is left out. That ends, because a skipped row never comes back.
-Each repeat also skips a further row: ``Problems.add_error`` and ``block`` make a row skipped, just as ``skip`` does.
+This takes the diff and gives :class:`OrderedChanges`. Leaving one change out has consequences. If the row of a new site
+is skipped, a device cannot move there. That device then blocks the delete of its old site, and so another site cannot
+take the old one's name. The stage therefore repeats until nothing more is left out.
+
+A row is *skipped* once ``Problems`` has been given an error, a block or a reason to skip it. That is never taken back.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from dataclasses import dataclass
 from ledger.plan.model import PlannedOperation
 from producers.errors import InvalidRowError
 from producers.planner.checks import check_collisions, warn_about_lookalikes
-from producers.planner.deletes import DeletePlan, Prune, plan_prune, prepare_prune
+from producers.planner.deletes import DeletePlan
 from producers.planner.dependencies import Dependencies, find_dependencies
 from producers.planner.diff import Diff, RecordedDelete
 from producers.planner.extract.records import ObjectRef
@@ -23,7 +24,10 @@ from producers.planner.graph import Ordering, order_operations
 from producers.planner.model import Context, Draft, Matches, Need, Row
 from producers.planner.needs import list_referrer_needs
 from producers.planner.problems import Problems, get_blocked_delete_cause
+from producers.planner.prune import Prune, plan_prune, prepare_prune
 from producers.planner.skipped import explain_unreachable, find_skipped_nodes, is_unreachable
+from producers.planner.template_order import skip_circular_creates
+from producers.planner.templates import skip_incomplete_copies
 
 _RowField = tuple[Row, str]
 """A row and the name of one of its fields."""
@@ -54,35 +58,41 @@ class OrderedChanges:
 def order_changes(context: Context, diff: Diff, problems: Problems) -> OrderedChanges:
     """Return the operations in tiers, and skip the rows that no order of writes can serve."""
     context.progress("ordering operations", 0, len(diff.drafts))
-    prune = prepare_prune(context, diff, problems)  # The candidates for deletion, and their cascades.
-    # What the source may delete is executed or blocked. The other deletes are only recorded.
+    prune = prepare_prune(context, diff, problems)
+    # The deletes of the candidates are executed or blocked. The others are only recorded.
     recorded = [delete for delete in diff.deletes if delete.node.id not in prune.candidates]
 
-    tentative_deletes = plan_prune(context, diff, prune, problems)  # Rows that are skipped below can block some.
-    # Unlike the final ``pruned.removed``, ``removed`` has a displaced node even if its delete is blocked. The write
-    # that takes its key then waits for that delete, and ``_skip_writes_after_blocked_deletes`` skips it. Otherwise
-    # it would be a collision, which is an error that refuses the plan.
-    removed = tentative_deletes.removed.keys() | (diff.matches.displaced & prune.candidates)
-    key_index = check_collisions(context, diff.matches, diff.drafts, removed, problems)
-    # These are found once, for all drafts. If a write or a delete is left out later, so is whatever waits for it.
-    dependencies = find_dependencies(context, diff, removed, problems)
-    ordering, pruned = _order_until_stable(context, diff, prune, dependencies, recorded, problems)
+    # All drafts are checked once. If a write or a delete is left out later, so is whatever waits for it.
+    assumed_gone = _find_assumed_gone(context, diff, prune, problems)
+    key_index = check_collisions(context, diff.matches, diff.drafts, assumed_gone, problems)
+    dependencies = find_dependencies(context, diff, assumed_gone, problems)
+    ordering, executed = _skip_until_ordered(context, diff, prune, dependencies, recorded, problems)
 
     # A node that a skipped row may describe is not missing from the source, so its delete is not even recorded.
     untouched = find_skipped_nodes(context, diff.matches, problems)
-    unrecorded = {delete.operation.operation_id for delete in recorded if delete.node.id in untouched}
+    omitted_ids = {delete.operation.operation_id for delete in recorded if delete.node.id in untouched}
     return OrderedChanges(
-        operations=[operation for operation in ordering.operations if operation.operation_id not in unrecorded],
+        operations=[operation for operation in ordering.operations if operation.operation_id not in omitted_ids],
         drafts=diff.list_planned_drafts(problems),
         recorded=[delete for delete in recorded if delete.node.id not in untouched],
-        pruned=pruned,
-        needs=[*ordering.needs, *list_referrer_needs(prune.graph, pruned.operations)],
+        pruned=executed,
+        needs=[*ordering.needs, *list_referrer_needs(prune.graph, executed.operations)],
         untouched=untouched,
         warnings=warn_about_lookalikes(key_index, diff.drafts, problems),
     )
 
 
-def _order_until_stable(
+def _find_assumed_gone(context: Context, diff: Diff, prune: Prune, problems: Problems) -> set[str]:
+    """Return the nodes whose keys, unique values and peers a write may take, provided that it waits for their deletes.
+
+    A node whose key a renamed row takes is included even if its delete is blocked. The rename is then skipped together
+    with that delete. Otherwise it would be a collision, which is an error that refuses the plan.
+    """
+    deletes = plan_prune(context, diff, prune, problems)
+    return deletes.removed.keys() | (diff.matches.displaced & prune.candidates)
+
+
+def _skip_until_ordered(
     context: Context,
     diff: Diff,
     prune: Prune,
@@ -90,18 +100,27 @@ def _order_until_stable(
     recorded: Sequence[RecordedDelete],
     problems: Problems,
 ) -> tuple[Ordering, DeletePlan]:
-    """Skip rows until the remaining changes have an order, and return that with the executed deletes."""
+    """Skip rows until the remaining changes have an order, and return that with the executed deletes.
+
+    This ends, because it starts over only after it has skipped one of the remaining drafts.
+    """
+    matches = diff.matches
     while True:
-        _skip_dependants(context, diff.matches, dependencies, problems)
-        pruned = plan_prune(context, diff, prune, problems)  # A row that is skipped no longer unlinks anything.
+        _skip_dependants(context, matches, dependencies, problems)
         drafts = diff.list_planned_drafts(problems)
-        if _skip_writes_after_blocked_deletes(drafts, dependencies, pruned, problems):
+        if skip_incomplete_copies(context, matches, drafts, problems):
             continue
-        ordering = order_operations(context, diff.matches, drafts, dependencies, recorded, pruned)
-        if not ordering.cycles:
-            return ordering, pruned
-        for cycle in ordering.cycles:
-            _report_cycle(cycle, dependencies, problems)
+        executed = plan_prune(context, diff, prune, problems)  # A row that is skipped no longer unlinks anything.
+        if _skip_writes_after_blocked_deletes(drafts, dependencies, executed, problems):
+            continue
+        ordering = order_operations(context, matches, drafts, dependencies, recorded, executed)
+        if ordering.cycles:
+            for cycle in ordering.cycles:
+                _skip_cycle(cycle, dependencies, problems)
+            continue
+        if skip_circular_creates(context, matches, drafts, ordering, problems):
+            continue
+        return ordering, executed
 
 
 def _skip_dependants(context: Context, matches: Matches, dependencies: Dependencies, problems: Problems) -> None:
@@ -111,8 +130,8 @@ def _skip_dependants(context: Context, matches: Matches, dependencies: Dependenc
         return
     referrers = _index_referrers(matches)
     waiting: dict[Row, list[_RowField]] = defaultdict(list)  # By the row that must release something for them.
-    for draft, releases in dependencies.releases.items():
-        for name, releaser in releases:
+    for draft, awaited in dependencies.awaited_writes.items():
+        for name, releaser in awaited:
             waiting[releaser.row].append((draft.row, name))
     while pending:
         skipped = pending.pop()
@@ -138,13 +157,13 @@ def _index_referrers(matches: Matches) -> dict[ObjectRef, list[_RowField]]:
 
 
 def _skip_writes_after_blocked_deletes(
-    drafts: Sequence[Draft], dependencies: Dependencies, pruned: DeletePlan, problems: Problems
+    drafts: Sequence[Draft], dependencies: Dependencies, executed: DeletePlan, problems: Problems
 ) -> bool:
     """Skip the writes that wait for a delete which the plan does not make, and return whether there were any."""
     has_skipped = False
     for draft in drafts:
         for node, name in dependencies.awaited_deletes.get(draft, {}).items():
-            if node.id not in pruned.removed:
+            if node.id not in executed.removed:
                 reason = _explain_missing_release(name, node.label)
                 problems.skip(draft.record, reason, because=get_blocked_delete_cause(node.kind))
                 has_skipped = True
@@ -155,8 +174,8 @@ def _explain_missing_release(name: str, holder: str) -> str:
     return f"{name} must first be released by {holder}, which is left out"
 
 
-def _report_cycle(cycle: Sequence[Draft], dependencies: Dependencies, problems: Problems) -> None:
-    """Leave out the rows of writes that wait for each other. Every branch must, or the caller's loop never ends."""
+def _skip_cycle(cycle: Sequence[Draft], dependencies: Dependencies, problems: Problems) -> None:
+    """Skip the rows of writes that wait for each other, each with an error that says what to do."""
     path = " -> ".join(draft.row.label for draft in [*cycle, cycle[0]])
     has_only_creates = all(draft.node is None for draft in cycle)
     doubts_row_ids = any(hold.cause == "reassigned_ids" for hold in problems.holds.values())
@@ -176,7 +195,7 @@ def _report_cycle(cycle: Sequence[Draft], dependencies: Dependencies, problems: 
             # ``add_error`` would refuse the plan, so that nobody could reject the renames that probably cause this.
             problems.block(draft.record, error, "swap")
         else:
-            names = sorted({name for name, other in dependencies.releases.get(draft, ()) if other in cycle})
+            names = sorted({name for name, other in dependencies.awaited_writes.get(draft, ()) if other in cycle})
             swapped = f"its {' and '.join(names)}" if names else "a unique value or a peer"
             error = InvalidRowError(
                 f"{draft.row.label} swaps {swapped} with another object, and neither can be left empty: {path}.",

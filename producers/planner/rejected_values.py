@@ -11,8 +11,9 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from ledger.approvals import HeldChange, list_enforced_rejections
-from producers.planner.dependencies import list_constraints
-from producers.planner.diff import build_operation, list_changed_fields
+from producers.planner.unique import list_constraints
+from producers.planner.operations import build_operation
+from producers.planner.diff import list_changed_fields
 from producers.planner.model import Context, DesiredObject, Matches
 from producers.planner.ownership import Resolution
 

@@ -39,7 +39,8 @@ from producers.planner.request import PlanRequest, ProgressReporter
 from producers.planner.result import Plan
 from producers.planner.selection import Selection
 from producers.planner.selection_report import explain_selection
-from producers.planner.templates import order_after_templates
+from producers.planner.template_order import order_after_templates
+from producers.planner.templates import note_copied_components
 from producers.planner.triage import triage_changes
 from producers.run_directory import (
     SHORTCUT_FILE,
@@ -232,6 +233,7 @@ class Run:
 
     def _triage(self, context: Context, computed: ComputedPlan, header: PlanHeader) -> _Pass:
         """Divide a plan into the parts of a pass, or refuse it. This writes nothing, so the run can start again."""
+        computed = note_copied_components(context, computed)
         computed = order_after_templates(context, computed)
         wanted = record_needs(context, computed)
         selection = Selection(context, computed.matches) if header.only else None

@@ -4,14 +4,13 @@ A vertex without dependencies is in tier 0, and any other is one tier after the 
 Cycles are broken deterministically, by the weakest means that works:
 
 1. Drop the *soft* edges of the cycle, which are only preferences.
-2. *Defer* an optional field, which removes its edges. The caller must write that field later.
+2. *Defer* a field that allows it, which removes its edges. The caller must write that field later.
 3. Report the cycle.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field
 from graphlib import CycleError, TopologicalSorter
 
@@ -23,14 +22,14 @@ class Edge:
     Attributes:
         target: The vertex that must come first.
         field: The field that needs it. Deferring a field removes all of its edges.
-        hard: False for a soft edge, which is only a preference.
-        optional: Whether the field can be deferred.
+        soft: Whether the order is only a preference.
+        deferrable: Whether the field can be deferred.
     """
 
     target: str
     field: str = ""
-    hard: bool = True
-    optional: bool = False
+    soft: bool = False
+    deferrable: bool = False
 
 
 Graph = dict[str, list[Edge]]
@@ -39,7 +38,10 @@ Graph = dict[str, list[Edge]]
 
 @dataclass(slots=True)
 class Tiers:
-    """The tier of each vertex, its deferred fields, and the cycles that could not be broken."""
+    """The tier of each vertex, its deferred fields, and the cycles that could not be broken.
+
+    In a cycle, each vertex depends on the next, and the last depends on the first.
+    """
 
     tiers: dict[str, int] = field(default_factory=dict)
     deferred: dict[str, set[str]] = field(default_factory=dict)
@@ -56,45 +58,39 @@ def assign_tiers(edges: Mapping[str, Sequence[Edge]], deferred: Mapping[str, Col
     for vertex, names in (deferred or {}).items():
         for name in names:
             _defer(graph, vertex, name, result)
-    with suppress(CycleError):  # Most graphs have no cycle.
+    try:
         result.tiers = _compute_depths(graph)
-        return result
-    components = _find_cyclic_components(graph, _list_targets(graph))
-    while components:
-        for component in components:
-            if not _drop_soft_edges(graph, component):
-                _break_cycles(graph, component, result)
-        # Removing edges creates no cycles, so only these components need another pass.
-        components = _find_cyclic_components(graph, [vertex for item in components for vertex in sorted(item)])
-    result.tiers = _compute_depths(graph)
+    except CycleError:
+        _break_all_cycles(graph, result)
+        result.tiers = _compute_depths(graph)
     return result
 
 
 def follow_positions(
-    graph: Graph, tiers: Mapping[str, int], positions: Mapping[str, int], count: int
+    graph: Graph, tiers: Mapping[str, int], positions: Mapping[str, int], position_count: int
 ) -> dict[str, int]:
-    """Return tiers that equal the given positions, except that tiers are inserted where hard edges need them.
+    """Return tiers that equal the given positions, except that tiers are inserted where edges need them.
 
     If a and b have position 0, c has position 1, and b depends on a, then the tiers of a, b and c are 0, 1 and 2.
 
     Args:
-        graph: A graph whose hard edges have no cycle.
+        graph: A graph that has no cycle, except through soft edges. Those are ignored.
         tiers: The result of :func:`assign_tiers` for it.
         positions: The earliest position of each vertex. Vertices without one come last.
-        count: The number of positions.
+        position_count: The number of positions.
     """
     levels: dict[str, tuple[int, int]] = {}  # A position, and the number of tiers inserted after it.
     for vertex in sorted(graph, key=tiers.__getitem__):
-        level = (positions.get(vertex, count), 0)
+        level = (positions.get(vertex, position_count), 0)
         for edge in graph[vertex]:
-            if edge.hard and edge.target in graph:
+            if not edge.soft and edge.target in graph:
                 position, inserted = levels[edge.target]
                 level = max(level, (position, inserted + 1))
         levels[vertex] = level
     # A position keeps its tier even if it has no vertex.
-    ordered = sorted({*levels.values(), *((position, 0) for position in range(count))})
-    ranks = {level: rank for rank, level in enumerate(ordered)}
-    return {vertex: ranks[level] for vertex, level in levels.items()}
+    ordered = sorted({*levels.values(), *((position, 0) for position in range(position_count))})
+    tier_of_level = {level: tier for tier, level in enumerate(ordered)}
+    return {vertex: tier_of_level[level] for vertex, level in levels.items()}
 
 
 def _compute_depths(graph: Graph) -> dict[str, int]:
@@ -105,6 +101,17 @@ def _compute_depths(graph: Graph) -> dict[str, int]:
     for vertex in (*TopologicalSorter(targets).static_order(), *graph):
         depths[vertex] = max((depths[edge.target] + 1 for edge in graph[vertex]), default=0)
     return depths
+
+
+def _break_all_cycles(graph: Graph, result: Tiers) -> None:
+    """Remove edges from a graph until it has no cycle, and add the deferred fields and the cycles to ``result``."""
+    components = _find_cyclic_components(graph, _list_targets(graph))
+    while components:
+        for component in components:
+            if not _drop_soft_edges(graph, component):
+                _break_cycles(graph, component, result)
+        # Removing edges creates no cycles, so only these components need another pass.
+        components = _find_cyclic_components(graph, [vertex for item in components for vertex in sorted(item)])
 
 
 def _list_targets(graph: Graph) -> list[str]:
@@ -127,24 +134,27 @@ def _drop_soft_edges(graph: Graph, component: frozenset[str]) -> bool:
     """Remove the soft edges inside a component, and return whether there were any."""
     has_dropped = False
     for vertex in component:
-        kept = [edge for edge in graph[vertex] if edge.hard or edge.target not in component]
+        kept = [edge for edge in graph[vertex] if not edge.soft or edge.target not in component]
         has_dropped = has_dropped or len(kept) != len(graph[vertex])
         graph[vertex] = kept
     return has_dropped
 
 
 def _break_cycles(graph: Graph, component: frozenset[str], result: Tiers) -> None:
-    """Defer every optional field that closes a cycle in a component. Remove at least one edge in any case."""
+    """Remove at least one edge from a component, by deferring fields or else by reporting a cycle."""
     cycles = list(_iter_cycles(graph, component))
-    deferred = [(cycle[-1], closing_edge.field) for cycle, closing_edge in cycles if closing_edge.optional]
-    if not deferred:  # Any optional field along the first cycle will do.
-        cycle, closing_edge = cycles[0]
-        deferred = _find_optional_fields(graph, cycle)[:1]
-        if not deferred:  # Report the cycle, and cut it so that the search for others can go on.
-            result.cycles.append(tuple(cycle))
-            graph[cycle[-1]] = [edge for edge in graph[cycle[-1]] if edge != closing_edge]
-    for vertex, name in deferred:
+    closing_fields = [(cycle[-1], closing_edge.field) for cycle, closing_edge in cycles if closing_edge.deferrable]
+    if closing_fields:
+        for vertex, name in closing_fields:
+            _defer(graph, vertex, name, result)
+        return
+    cycle, closing_edge = cycles[0]
+    if other_fields := _list_deferrable_fields(graph, cycle):
+        vertex, name = other_fields[0]
         _defer(graph, vertex, name, result)
+    else:  # Report the cycle, and cut it so that the search for others can go on.
+        result.cycles.append(tuple(cycle))
+        graph[cycle[-1]] = [edge for edge in graph[cycle[-1]] if edge != closing_edge]
 
 
 def _defer(graph: Graph, vertex: str, name: str, result: Tiers) -> None:
@@ -152,12 +162,12 @@ def _defer(graph: Graph, vertex: str, name: str, result: Tiers) -> None:
     graph[vertex] = [edge for edge in graph[vertex] if edge.field != name]
 
 
-def _find_optional_fields(graph: Graph, cycle: Sequence[str]) -> list[tuple[str, str]]:
+def _list_deferrable_fields(graph: Graph, cycle: Sequence[str]) -> list[tuple[str, str]]:
     """Return the vertices and fields along a cycle that can be deferred, in order."""
     fields = []
     for vertex, successor in zip(cycle, [*cycle[1:], cycle[0]], strict=True):
         edges = [edge for edge in graph[vertex] if edge.target == successor]
-        if all(edge.optional for edge in edges):  # A mandatory edge beside them would keep the cycle closed.
+        if all(edge.deferrable for edge in edges):  # Any other edge beside them would keep the cycle closed.
             fields += [(vertex, edge.field) for edge in edges]
     return sorted(fields)
 

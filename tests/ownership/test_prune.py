@@ -39,6 +39,8 @@ LINKS = {
     "Cable": [relationship("cards", "LabCard", "cable", optional=False, **MANY)],
     "Pair": [relationship("slots", "LabSlot", "pair", on_delete="cascade", **MANY)],
     "Slot": [relationship("pair", "LabPair", "pair"), relationship("backup", "LabPair", "backup", optional=False)],
+    "Stack": [relationship("units", "LabUnit", "stack", optional=False, **MANY)],
+    "Unit": [relationship("stack", "LabStack", "stack", optional=False)],
     "Folder": [
         relationship("above", "LabFolder", "folder", direction="outbound"),
         relationship("below", "LabFolder", "folder", direction="inbound", on_delete="cascade", **MANY),
@@ -281,6 +283,14 @@ async def test_child_that_its_parent_lists_is_pruned(lab: Lab) -> None:
     await load(lab, HOST | {"Host": {"h": {"cards": ["c"]}}})
     run = await prune(lab, {"Host": {"h": {"cards": ["d"]}}, "Card": {"d": {"host": "h"}}})
     assert (run.deletes_count, lab.get_peers("h", "cards")) == (1, {"d"})
+
+
+async def test_deleted_peer_of_a_link_that_both_ends_require_is_explained(lab: Lab) -> None:
+    lab.pipeline.add("LabUnit", name="u", stack=lab.pipeline.add("LabStack", name="s"))
+    lab.pipeline.add("LabUnit", name="v", stack=lab.find("s").id)
+    await load(lab, {"Stack": {"s": {"units": ["u", "v"]}}, "Unit": {"u": {}, "v": {}}})
+    with pytest.raises(PlanRefusedError, match="'v' can be neither deleted nor unlinked first"):
+        await prune(lab, {"Stack": {"s": {"units": ["u"]}}, "Unit": {"u": {}}}, prune_adopted=True)
 
 
 @pytest.mark.parametrize("options", [{"ownership": None}, {"config": {"diffsync_flags": ["SKIP_UNMATCHED_DST"]}}])

@@ -15,8 +15,8 @@ from producers.planner.result import Plan
 from tests.support.harness.cli import TOKEN, CommandLine
 from tests.support.harness.documents import DocumentLab, Operation, reconcile, upsert
 from tests.support.harness.lab import BY_NAME, NAME
-from tests.support.harness.pipeline import Pipeline
-from tests.support.plans.planning import entry, mapped
+from tests.support.harness.pipeline import Pipeline, operations
+from tests.support.plans.planning import Rows, entry, mapped, write_config
 from tests.support.plans.sandbox_schema import attribute, kind, relationship
 from tests.support.servers.sandbox import RunningSandbox
 
@@ -49,7 +49,7 @@ HOST_LINKS = [relationship("object_template", "TemplateLabHost", "template"), re
 TEMPLATE = kind(
     "Host",
     [attribute("template_name", optional=False, unique=True), attribute("note")],
-    components("Port", "Fan", prefix="Template"),
+    [*components("Port", "Fan", prefix="Template"), relationship("gateway", "LabHost", "gateway")],
     hfid=["template_name__value"],
 )
 NODES = [
@@ -154,6 +154,36 @@ async def test_object_is_not_created_from_a_template_with_an_invalid_row(lab: Do
     rows = {"hosts": hosts, "ports": [{"name": "e3", "host": "t", "note": "bad"}]}
     run = await lab.pipeline.plan(rows, [HOSTS, TEMPLATE_PORTS], continue_on_error=True)
     assert (run.counts["create"], run.findings[0].held_back) == (1, 1)
+
+
+async def test_object_is_not_created_from_a_template_whose_write_is_impossible(lab: DocumentLab) -> None:
+    fields = [mapped("template_name", "name"), mapped("ports", reference="TemplateLabPort")]
+    mapping = [HOSTS, entry("TemplateLabHost", "templates", ["template_name"], *fields)]
+    rows: Rows = {"hosts": [{"name": "h", "template": "t"}], "templates": [{"name": "t", "ports": []}]}
+    run = await lab.pipeline.plan(rows, mapping, continue_on_error=True)
+    assert (run.counts["create"], run.findings[0].held_back) == (0, 1)
+
+
+@pytest.mark.parametrize("name", ["t", "new"])
+async def test_template_that_needs_its_own_object_is_a_problem(lab: DocumentLab, name: str) -> None:
+    fields = [mapped("template_name", "name"), mapped("gateway", reference="LabHost")]
+    mapping = [HOSTS, entry("TemplateLabHost", "templates", ["template_name"], *fields)]
+    rows = {"hosts": [{"name": "h", "template": name}], "templates": [{"name": name, "gateway": "h"}]}
+    run = await lab.pipeline.plan(rows, mapping, continue_on_error=True)
+    (problem,) = run.findings
+    assert "must be created after a change to its template, but that change needs it" in problem.message
+    assert all("create LabHost" not in tier for tier in list_tiers(run))
+
+
+async def test_create_keeps_its_template_in_spite_of_the_order_of_kinds(lab: DocumentLab) -> None:
+    mapping = [HOSTS, entry("TemplateLabHost", "templates", ["template_name"], mapped("template_name", "name"))]
+    rows = {"hosts": [{"name": "h", "template": "new"}], "templates": [{"name": "new"}]}
+    loaded = write_config(lab.pipeline.folder, rows, mapping, order=["LabHost", "TemplateLabHost"])
+    writes = [item for item in operations(await lab.pipeline.plan_loaded(loaded)) if item.action != "delete"]
+    assert [(item.kind, sorted(item.field_values)) for item in writes] == [
+        ("TemplateLabHost", ["template_name"]),
+        ("LabHost", ["name", "object_template"]),
+    ]
 
 
 async def test_document_refers_to_components_of_a_template(lab: DocumentLab) -> None:

@@ -13,11 +13,11 @@ def _hard(target: str, field: str = "parent") -> Edge:
 
 
 def _optional(target: str, field: str = "friend") -> Edge:
-    return Edge(target=target, field=field, optional=True)
+    return Edge(target=target, field=field, deferrable=True)
 
 
 def _soft(target: str, field: str = "order") -> Edge:
-    return Edge(target=target, field=field, hard=False)
+    return Edge(target=target, field=field, soft=True)
 
 
 def test_tier_is_longest_dependency_path() -> None:
@@ -75,8 +75,8 @@ _EDGES = st.builds(
     Edge,
     target=st.sampled_from(_NODES),
     field=st.sampled_from(["p", "q"]),
-    hard=st.booleans(),
-    optional=st.booleans(),
+    soft=st.booleans(),
+    deferrable=st.booleans(),
 )
 
 
@@ -87,10 +87,11 @@ def test_kept_hard_edges_point_to_lower_tiers(nodes: dict[str, list[Edge]]) -> N
     on_cycle = {node for cycle in result.cycles for node in cycle}
     for node, edges in nodes.items():
         for edge in edges:
-            if edge.hard and edge.field not in result.deferred.get(node, ()) and not {node, edge.target} & on_cycle:
+            is_kept = not edge.soft and edge.field not in result.deferred.get(node, ())
+            if is_kept and not {node, edge.target} & on_cycle:
                 assert result.tiers[node] > result.tiers[edge.target]
     for node, fields in result.deferred.items():
-        assert all(any(edge.field == name and edge.optional for edge in nodes[node]) for name in fields)
+        assert all(any(edge.field == name and edge.deferrable for edge in nodes[node]) for name in fields)
 
 
 @given(st.fixed_dictionaries({node: st.lists(_EDGES, max_size=4) for node in _NODES}), st.permutations(_NODES))

@@ -1,0 +1,157 @@
+"""The links that a plan adds and removes, and what that does to their other ends.
+
+A link has two *ends*. If port p has an address, they are the port's ``addresses`` and the address's ``port``. A write
+sets its *own end*, and Infrahub changes the *peer's end* to match.
+
+Suppose that the source now lists the address under port q instead of p. That makes two :class:`LinkChange` objects: p
+removes the address, and q adds it. Both change the address's ``port``, which has room for only one link, and a
+:class:`LimitedEnd` brings them together. This module only describes them. ``dependencies`` applies Infrahub's rules.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence, Set
+from dataclasses import dataclass
+
+from ledger.core.schema import Relationship
+from producers.planner.diff import Diff
+from producers.planner.model import Context, Draft, End, ObjectId
+
+
+@dataclass(frozen=True, slots=True)
+class LinkChange:
+    """A peer that a draft adds to or removes from one of its relationships.
+
+    Attributes:
+        own_end: The relationship that the draft writes, such as the ``addresses`` of a port.
+        peer_end: Its reverse, such as the ``port`` of the address ``peer_id``.
+    """
+
+    draft: Draft
+    own_end: Relationship
+    peer_id: ObjectId
+    peer_end: Relationship
+    is_added: bool
+
+    @property
+    def object_id(self) -> ObjectId:
+        """The object that the draft writes."""
+        return self.draft.desired.id
+
+    @property
+    def peer_end_id(self) -> End:
+        """The peer and the name of its end."""
+        return self.peer_id, self.peer_end.name
+
+
+@dataclass(frozen=True, slots=True)
+class LimitedEnd:
+    """An end that has room for a limited number of links, and that the writes of other objects change.
+
+    Attributes:
+        object_id, relationship: The end, such as an address and its ``port``.
+        holders: The objects that are linked to it now, such as port p.
+        final_holders: Those that are linked to it after the plan, such as port q.
+        additions, removals: The changes by which other objects link to it or let go of it, by those objects.
+        is_mapped: Whether the address's own row gives a value for this end.
+        has_own_write: Whether that row also leads to a write, which replaces the old links with the new ones at once.
+    """
+
+    object_id: ObjectId
+    relationship: Relationship
+    holders: Set[ObjectId]
+    final_holders: Set[ObjectId]
+    additions: Mapping[ObjectId, LinkChange]
+    removals: Mapping[ObjectId, LinkChange]
+    is_mapped: bool
+    has_own_write: bool
+
+    @property
+    def capacity(self) -> int:
+        """The number of links that it has room for."""
+        return 1 if self.relationship.cardinality == "one" else self.relationship.max_count
+
+
+def has_limit(end: Relationship) -> bool:
+    """Return whether an end has room for only a limited number of links."""
+    return end.cardinality == "one" or end.max_count > 0
+
+
+def is_required_by_peer(own_end: Relationship, peer_end: Relationship | None) -> bool:
+    """Return whether only the peer requires a link, as an interface requires the device that lists it."""
+    return own_end.optional and peer_end is not None and not peer_end.optional
+
+
+def list_link_changes(context: Context, draft: Draft, name: str) -> list[LinkChange]:
+    """Return the peers that a changed relationship gains or loses. Peers without an end of their own are omitted."""
+    own_end = draft.desired.kind.relationships[name]
+    current = draft.node.get_pointers(name) if draft.node else ()
+    kinds_before = {pointer.id: pointer.kind for pointer in current if pointer.id in context.destination.nodes}
+    kinds_after = {pointer.id: pointer.kind for pointer in draft.links[name]}
+    changes = []
+    for peer_id in sorted(kinds_before.keys() ^ kinds_after.keys()):
+        is_added = peer_id in kinds_after
+        peer_kind = kinds_after[peer_id] if is_added else kinds_before[peer_id]
+        peer_end = context.mapping.get_reverse(draft.row.kind, name, peer_kind)
+        if peer_end is not None:
+            changes.append(LinkChange(draft, own_end, peer_id, peer_end, is_added))
+    return changes
+
+
+def find_wanted_links(diff: Diff, changes: Iterable[LinkChange]) -> dict[End, set[ObjectId]]:
+    """Return the objects that the peers' own rows give for their ends. An end that no row maps is omitted."""
+    wanted = {}
+    for peer_id, name in {change.peer_end_id for change in changes}:
+        peer = diff.objects.get(peer_id)
+        if peer is not None and name in peer.peers:
+            wanted[peer_id, name] = set(diff.matches.get_ids(peer.peers[name]))
+    return wanted
+
+
+def iter_limited_ends(
+    context: Context,
+    diff: Diff,
+    changes: Sequence[LinkChange],
+    wanted_links: Mapping[End, Set[ObjectId]],
+    deleted_ids: Set[str],
+) -> Iterator[LimitedEnd]:
+    """Group some changes by the peer's end, if that has a limit. ``wanted_links`` is from :func:`find_wanted_links`."""
+    groups: dict[End, list[LinkChange]] = defaultdict(list)
+    for change in changes:
+        if has_limit(change.peer_end):
+            groups[change.peer_end_id].append(change)
+    if not groups:  # Save the pass over the whole destination.
+        return
+
+    holders = _find_holders(context, groups)
+    written_ids = {draft.desired.id for draft in diff.drafts}
+    for end_id, group in groups.items():
+        additions = {change.object_id: change for change in group if change.is_added}
+        removals = {change.object_id: change for change in group if not change.is_added}
+        staying = {holder for holder in holders[end_id] if holder not in removals and holder not in deleted_ids}
+        is_mapped = end_id in wanted_links
+        yield LimitedEnd(
+            object_id=group[0].peer_id,
+            relationship=group[0].peer_end,
+            holders=holders[end_id],
+            final_holders=wanted_links[end_id] if is_mapped else staying.union(additions),
+            additions=additions,
+            removals=removals,
+            is_mapped=is_mapped,
+            has_own_write=is_mapped and group[0].peer_id in written_ids,
+        )
+
+
+def _find_holders(context: Context, ends: Collection[End]) -> dict[End, set[ObjectId]]:
+    """Return the current peers of each end, from whichever side of the link was read."""
+    nodes = context.destination.nodes
+    holders: dict[End, set[ObjectId]] = {end: set() for end in ends}
+    for node in nodes.values():
+        for name, pointer in node.iter_links():
+            if (node.id, name) in holders and pointer.id in nodes:
+                holders[node.id, name].add(pointer.id)
+            reverse = context.mapping.get_reverse(node.kind, name, pointer.kind)
+            if reverse is not None and (pointer.id, reverse.name) in holders:
+                holders[pointer.id, reverse.name].add(node.id)
+    return holders

@@ -1,0 +1,81 @@
+"""The operations of a plan, in the plan's format.
+
+:func:`build_operation` takes a desired object and the fields to write. For the device sw1 with a new serial number and
+a new site, it gives an update whose ``payload`` has the name and the serial number, and whose ``relationships`` name
+the site by its identity. Every operation starts in tier 0, and ``graph`` gives it its final tier.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Any
+
+from ledger.core.schema import DestinationSchema
+from ledger.plan.canonical import canonical_operation_id
+from ledger.plan.model import DECODED, PlannedOperation, RelationshipReference
+from producers.planner.extract.records import Node
+from producers.planner.model import DesiredObject
+
+
+def build_operation(
+    item: DesiredObject, fields: Collection[str], schema: DestinationSchema, *, step: int | None = None
+) -> PlannedOperation:
+    """Return the write of an object's identity and some of its fields.
+
+    With ``step``, it is an extra update beside the object's main operation. See ``steps``.
+    """
+    kind, identity = item.row.kind, item.row.ref.identity
+    action = "create" if item.node is None and step is None else "update"
+    names = sorted({*identity, *fields})
+    values: dict[str, Any] = {
+        "operation_id": canonical_operation_id(action, kind, identity, step),
+        "action": action,
+        "kind": kind,
+        "identity": identity,
+        "tier": 0,
+        "payload": {name: item.values[name] for name in names if name in item.values},
+    }
+    # The plan format omits absent keys, and refuses null ones.
+    references = [_build_reference(item, name, schema) for name in names if name in item.peers]
+    if references:
+        values["relationships"] = references
+    if step is not None:
+        values["step"] = step
+    if item.node is not None:
+        values["destination_id"] = item.node.id
+    elif step is not None:
+        values["created_by"] = canonical_operation_id("create", kind, identity)
+    return PlannedOperation.model_validate(values, context=DECODED)  # The values are in canonical form already.
+
+
+def _build_reference(item: DesiredObject, name: str, schema: DestinationSchema) -> RelationshipReference:
+    peers, relationship = sorted(item.peers[name]), item.kind.relationships[name]
+    values: dict[str, Any] = {
+        "field": name,
+        "cardinality": relationship.cardinality,
+        "peers": [peer.identity for peer in peers],
+    }
+    if not peers:
+        values["peer_kind"] = _get_declared_peer_kind(item, name, schema)
+    elif all(peer.kind == peers[0].kind for peer in peers):
+        values["peer_kind"] = peers[0].kind
+    else:
+        values["peer_kind"] = relationship.peer
+        values["peer_kinds"] = [peer.kind for peer in peers]
+    return RelationshipReference.model_validate(values, context=DECODED)
+
+
+def _get_declared_peer_kind(item: DesiredObject, name: str, schema: DestinationSchema) -> str:
+    """Return a kind that both the mapping and the schema allow, for a reference that has no peer to take it from."""
+    declared = item.record.entry.get_field(name).reference or ""
+    mapped_kinds = schema.concrete_kinds(declared) or (declared,)
+    peer = item.kind.relationships[name].peer
+    allowed_kinds = (peer, *schema.concrete_kinds(peer))
+    return next((kind for kind in mapped_kinds if kind in allowed_kinds), mapped_kinds[0])
+
+
+def build_recorded_delete(node: Node) -> PlannedOperation:
+    """Return the note that a node has no row. It has no cascade, so the writer never executes it."""
+    identity = node.identity or {}
+    operation_id = canonical_operation_id("delete", node.kind, identity)
+    return PlannedOperation(operation_id=operation_id, action="delete", kind=node.kind, identity=identity, tier=0)

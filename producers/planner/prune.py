@@ -1,0 +1,187 @@
+"""Which nodes a sync deletes (ADR 0030). ``deletes`` then finds their order, and what blocks them.
+
+A node is *dropped* if this source was the last to map it, and no row describes it or refers to it any more. Suppose
+that the source has dropped the devices sw1 and sw2, and that a new device takes the unique serial number of sw2:
+
+* With ``--prune``, both are candidates for deletion.
+* Without it, only sw2 is, because a write *replaces* it: the write takes its key, a unique value or a peer. A guard
+  holds such a delete for a person.
+
+:func:`prepare_prune` chooses the candidates, and reads what their deletes would affect. :func:`plan_prune` turns them
+into deletes. It can be called again when more rows have been skipped, which can only take deletes away.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Set
+from dataclasses import dataclass
+
+from ledger.infrahub.cascades import DeleteGraph, Link
+from ledger.infrahub.nodes import PeerPointer
+from ledger.plan.manifest import Hold
+from producers.planner.deletes import DeletePlan, plan_deletes
+from producers.planner.dependencies import find_dependencies
+from producers.planner.diff import Diff, is_removable
+from producers.planner.model import Context, ReadCascades
+from producers.planner.problems import Problems
+from producers.planner.skipped import find_skipped_nodes
+
+_ADOPTED = Hold(cause="unconfirmed_delete", reason="it replaces objects that this ledger did not create")
+
+
+@dataclass(frozen=True, slots=True)
+class Prune:
+    """What a sync wants to delete. Nodes are given by id.
+
+    Attributes:
+        graph: The candidates with their cascades and links, as they were read.
+        candidates: The nodes to delete, unless something blocks that.
+        awaited_by_renames: The candidates whose key a renamed row takes.
+        dropped: All nodes that the source has dropped. A cascade may include one that is not a candidate itself.
+    """
+
+    graph: DeleteGraph
+    candidates: Set[str] = frozenset()
+    awaited_by_renames: Set[str] = frozenset()
+    dropped: Set[str] = frozenset()
+
+
+def prepare_prune(context: Context, diff: Diff, problems: Problems) -> Prune:
+    """Choose the nodes to delete, and read their cascades. Hold the deletes that replace adopted nodes."""
+    nothing = Prune(DeleteGraph(context.schema))
+    read_cascades = context.sync.read_cascades  # Documents and reverts have none, and plan their deletes themselves.
+    may_delete = context.options.prune_mode or bool(diff.drafts)  # Without a write, nothing is replaced.
+    if read_cascades is None or not context.records_deletes or not may_delete:
+        return nothing
+    without_row = {node.id for node in diff.matches.unmatched if is_removable(context, diff.matches, node)}
+    if not without_row:
+        return nothing
+
+    skipped = find_skipped_nodes(context, diff.matches, problems)  # A bad row is no evidence that its object is gone.
+    dropped = {node_id for node_id in without_row - skipped if _is_own(context, node_id)}
+    replaced = _find_replaced(context, read_cascades, diff, dropped, problems)
+    candidates = set(replaced)
+    if context.options.prune_mode:
+        candidates.update(node_id for node_id in dropped if not _needs_prune_adopted(context, node_id))
+    if not candidates:
+        return nothing
+
+    for node_id in replaced:
+        if _needs_prune_adopted(context, node_id):  # Even --prune is no consent to deleting it.
+            problems.hold_delete(node_id, _ADOPTED)
+    return Prune(
+        graph=_read_graph(context, read_cascades, candidates),
+        candidates=candidates,
+        awaited_by_renames=replaced & diff.matches.displaced,
+        dropped=dropped,
+    )
+
+
+def plan_prune(context: Context, diff: Diff, prune: Prune, problems: Problems) -> DeletePlan:
+    """Return the executed and the blocked deletes, given the rows that are skipped by now."""
+    if not prune.candidates:
+        return DeletePlan()
+    skipped = find_skipped_nodes(context, diff.matches, problems)
+
+    def explain_kept(node_id: str) -> str | None:
+        if not _is_own(context, node_id):
+            return f"does not belong to {context.source}"
+        node = context.destination.nodes.get(node_id)
+        is_mapped = node is not None and node.kind in context.mapping.kinds
+        if node_id in skipped or (is_mapped and node_id not in prune.dropped):
+            return "may still be in the source"
+        if _needs_prune_adopted(context, node_id) and node_id not in prune.candidates:
+            return "was adopted (see --prune-adopted)"
+        return None
+
+    # A node that a skipped row may describe is not to be deleted. But if a rename waits for its key, it is still tried,
+    # so that the plan reports the delete as blocked and thereby explains why that rename is left out.
+    roots = (prune.candidates - skipped) | prune.awaited_by_renames
+    return plan_deletes(context, prune.graph, roots, explain_kept, diff.list_planned_drafts(problems))
+
+
+def _is_own(context: Context, node_id: str) -> bool:
+    """Return whether this source was the last to map a node."""
+    claims = context.claims
+    return not claims.list_other_claimants(node_id) and claims.get_last_claimant(node_id) == context.source
+
+
+def _needs_prune_adopted(context: Context, node_id: str) -> bool:
+    """Return whether a node existed before any source mapped it, and ``--prune-adopted`` was not given."""
+    state = context.claims.get(node_id)
+    return state is not None and state.created_by is None and not context.options.prune_adopted
+
+
+# Replaced nodes
+
+
+def _find_replaced(
+    context: Context, read_cascades: ReadCascades, diff: Diff, dropped: Set[str], problems: Problems
+) -> set[str]:
+    """Return the nodes that must make room for a write, with the dropped nodes that must go along with them."""
+    drafts = diff.list_planned_drafts(problems)
+    in_the_way: set[str] = set()
+    # Matching has marked a node as displaced if a renamed row wants its key. It goes only if that rename is planned.
+    for draft in drafts:
+        namesakes = context.destination.find(draft.row.ref)
+        in_the_way.update(node.id for node in namesakes if node.id in diff.matches.displaced)
+    if dropped and drafts:
+        # Suppose that all dropped nodes go, and see which of them a write waits for. Errors are reported later.
+        dependencies = find_dependencies(context, diff, dropped, Problems())
+        for draft in drafts:
+            in_the_way.update(node.id for node in dependencies.awaited_deletes.get(draft, ()))
+    return in_the_way | _find_attached(context, read_cascades, in_the_way & dropped, dropped)
+
+
+def _find_attached(context: Context, read_cascades: ReadCascades, node_ids: Set[str], dropped: Set[str]) -> set[str]:
+    """Return the other dropped nodes that are in the cascades of some nodes or refer to them, directly or not."""
+    found = set(node_ids)
+    unread = set(node_ids)
+    while unread:
+        graph = _read_graph(context, read_cascades, unread)
+        referrers = {link.holder.id for link in graph.find_references(graph.objects)}
+        unread = referrers.union(graph.objects).intersection(dropped) - found
+        found |= unread
+    return found - node_ids
+
+
+# Cascades
+
+
+def _read_graph(context: Context, read_cascades: ReadCascades, node_ids: Set[str]) -> DeleteGraph:
+    """Read some nodes with their cascades, and without the references that go with them."""
+    nodes = context.destination.nodes
+    graph = read_cascades([PeerPointer(nodes[node_id].kind, node_id) for node_id in node_ids])
+    for link in graph.find_references(graph.objects):
+        # An interface refers to its cable. If the cable's row has listed its interfaces, they do not block its delete.
+        if _is_mapped_only_on_peer(context, graph, link) and _is_made_by_this_source(context, link):
+            graph.remove_links([link])
+    return graph
+
+
+def _is_mapped_only_on_peer(context: Context, graph: DeleteGraph, link: Link) -> bool:
+    """Return whether a link is optional for its holder, and the mapping sets it only from the other end."""
+    end = graph.get_relationship(link)
+    reverse = context.schema.find_reverse(end, link.peer.kind)
+    is_required = not end.optional or bool(end.min_count)
+    if reverse is None or is_required:
+        return False
+    return _is_mapped(context, link.peer.kind, reverse.name) and not _is_mapped(context, link.holder.kind, end.name)
+
+
+def _is_mapped(context: Context, kind: str, name: str) -> bool:
+    mapped = context.mapping.kinds.get(kind)
+    return mapped is not None and name in mapped.fields
+
+
+def _is_made_by_this_source(context: Context, link: Link) -> bool:
+    """Return whether this source alone claims a link or, if none does, whether it has probably claimed it before."""
+    sources: set[str] = set()  # Those that claim the link, on either end.
+    for holder, name, peer in link.list_ends(context.schema):
+        if state := context.claims.get(holder.id):
+            sources.update(state.list_linking_sources(name, peer.id))
+    if sources:
+        return sources == {context.source}
+    # A pass without --prune has released the claims of the dropped cable, so an unclaimed link can be its own too. Only
+    # an interface that no source has ever mapped was surely linked by hand.
+    return context.claims.get(link.holder.id) is not None

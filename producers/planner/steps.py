@@ -1,0 +1,158 @@
+"""Extra operations that break a cycle of writes. This module builds them, and ``graph`` puts them in order.
+
+A *draft* is the planned create or update of one object. If drafts wait for each other, one of them is *split*: its main
+operation leaves out a field, and a later *step* writes that *deferred* field. For example, a new device has a primary
+address, which is on a new interface, which is on that device. Only the primary address is optional::
+
+    1. Create the device, without the address.
+    2. Create the interface.
+    3. Create the address.
+    4. Step: set the device's primary address.
+
+If another write waits for the field's old value, the main operation already gives that up. For example, devices a and b
+swap their unique serial numbers::
+
+    1. Set a's serial to null.
+    2. Set b's serial to 1.
+    3. Step: set a's serial to 2.
+
+A key cannot be null. If a and b swap their names, a *temporary rename* comes before a's main operation instead::
+
+    1. Temporary rename: rename a to "b-1f3c9e02".
+    2. Rename b to "a".
+    3. Rename a to "b".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence, Set
+from dataclasses import dataclass, replace
+from typing import NamedTuple
+
+from ledger.core.schema import TEMPLATE_FIELD
+from ledger.plan.model import PlannedOperation
+from ledger.plan.values import check_value
+from producers.planner.dependencies import Dependencies
+from producers.planner.extract.records import ObjectRef
+from producers.planner.links import list_link_changes
+from producers.planner.model import Context, Draft
+from producers.planner.operations import build_operation
+from producers.planner.tiers import Edge, assign_tiers
+from producers.planner.unique import UniqueValue
+
+# Deferred fields
+
+
+@dataclass(frozen=True, slots=True)
+class Split:
+    """A draft as two operations. ``main`` keeps the draft's id, and ``step`` writes the ``deferred`` fields.
+
+    Attributes:
+        null_values: The unique values that the object has in between, because deferred attributes are null.
+        keeps_old_links: Whether a deferred relationship keeps its old peers until the step.
+    """
+
+    deferred: Set[str]
+    main: PlannedOperation
+    step: PlannedOperation
+    null_values: Sequence[UniqueValue]
+    keeps_old_links: bool
+
+
+def can_defer(context: Context, dependencies: Dependencies, draft: Draft, name: str) -> bool:
+    """Return whether Infrahub accepts the state that :func:`split_draft` leaves until a step writes a field."""
+    if name in context.mapping.kinds[draft.row.kind].identifiers:
+        return False
+    if name in draft.desired.values:
+        return dependencies.unique_values.can_be_null(draft, name)
+    if dependencies.unique_values.is_constrained(draft.row.kind, name):
+        return False  # The state in between could collide, and only attributes are checked for that.
+
+    relationship = draft.desired.kind.relationships[name]
+    if draft.node is None:  # A new object has no peers in between. Only its create copies a template.
+        return relationship.optional and name != TEMPLATE_FIELD
+    if not _must_unlink_early(dependencies, draft, name):  # It stays as it is.
+        return True
+    # In between, it has only the peers that stay. Those must be enough, and no other peer may require the link.
+    minimum = max(relationship.min_count, 0 if relationship.optional else 1)
+    has_enough_peers = len(draft.list_staying_peers(name)) >= minimum
+    return has_enough_peers and all(change.peer_end.optional for change in list_link_changes(context, draft, name))
+
+
+def split_draft(context: Context, dependencies: Dependencies, draft: Draft, deferred: Set[str]) -> Split:
+    """Split a draft into its main operation and a step. :func:`can_defer` must hold for the ``deferred`` fields."""
+    interim = draft.desired  # The object between the two operations.
+    nulled = []
+    omitted = []
+    for name in deferred:
+        if name in draft.desired.values:  # An attribute releases its unique value by becoming null.
+            interim = interim.with_field(name, None)
+            nulled.append(name)
+        elif _must_unlink_early(dependencies, draft, name):
+            interim = interim.with_field(name, draft.list_staying_peers(name))
+        else:
+            omitted.append(name)
+    main_fields = [name for name in draft.changed if name not in omitted]
+    return Split(
+        deferred=deferred,
+        main=build_operation(interim, main_fields, context.schema),
+        step=build_operation(draft.desired, deferred, context.schema, step=1),
+        null_values=dependencies.unique_values.list_null_values(draft, nulled),
+        keeps_old_links=bool(omitted),
+    )
+
+
+def _must_unlink_early(dependencies: Dependencies, draft: Draft, name: str) -> bool:
+    """Return whether something waits for an update to let go of the old peers of a relationship."""
+    return draft.node is not None and (draft.desired.id, name) in dependencies.awaited_fields
+
+
+# Keys that are swapped
+
+
+class TemporaryRename(NamedTuple):
+    """An ``operation`` that moves the object of ``draft`` out of the way, so that ``successor`` can take its key."""
+
+    draft: Draft
+    operation: PlannedOperation
+    successor: Draft
+
+
+def find_temporary_renames(
+    context: Context, dependencies: Dependencies, drafts: Sequence[Draft]
+) -> list[TemporaryRename]:
+    """Return a temporary rename for each cycle of drafts that take each other's keys, if the schema allows one.
+
+    An object that is in several cycles may appear several times, with the same operation.
+    """
+    waiting = {draft.operation_id: draft for draft in drafts if draft in dependencies.awaited_writes}
+    key_graph = {vertex: list_key_edges(context, dependencies, draft) for vertex, draft in waiting.items()}
+    renames = []
+    for cycle in assign_tiers(key_graph).cycles:
+        first, last = waiting[cycle[0]], waiting[cycle[-1]]  # Each waits for the next, and the last for the first.
+        operation = _build_temporary_rename(context, first)
+        if operation is not None:
+            renames.append(TemporaryRename(first, operation, successor=last))
+    return renames
+
+
+def list_key_edges(context: Context, dependencies: Dependencies, draft: Draft) -> list[Edge]:
+    """Return an edge to each write that must release a part of a draft's new key."""
+    identifiers = context.mapping.kinds[draft.row.kind].identifiers
+    awaited = dependencies.awaited_writes.get(draft, ())
+    return [Edge(releaser.operation_id, name) for name, releaser in awaited if name in identifiers]
+
+
+def _build_temporary_rename(context: Context, draft: Draft) -> PlannedOperation | None:
+    """Return a write that adds the end of the node's id to a text in its new key, or None if the schema allows none."""
+    item, ref = draft.desired, draft.row.ref
+    changed_attributes = item.values.keys() & set(draft.changed)
+    for name in sorted(changed_attributes & ref.identity.keys()):
+        attribute = item.kind.attributes[name]
+        temporary = f"{item.values[name]}-{item.id[-8:]}"
+        if attribute.kind == "Text" and not list(check_value(attribute, temporary)):
+            row = replace(draft.row, ref=ObjectRef.build(ref.kind, {**ref.identity, name: temporary}))
+            renamed = replace(item.with_field(name, temporary), row=row)
+            # The plan format marks every extra operation as step 1. The temporary name gives this one its own id.
+            return build_operation(renamed, (), context.schema, step=1)
+    return None
