@@ -11,11 +11,11 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from ledger.approvals import HeldChange, list_enforced_rejections
-from producers.planner.unique import list_constraints
-from producers.planner.operations import build_operation
 from producers.planner.diff import list_changed_fields
 from producers.planner.model import Context, DesiredObject, Matches
+from producers.planner.operations import build_operation
 from producers.planner.ownership import Resolution
+from producers.planner.unique import list_constraints
 
 
 def drop_rejected_values(context: Context, resolution: Resolution) -> Resolution:

@@ -142,11 +142,11 @@ def _find_moved_changes(
 ) -> set[str]:
     """Return the creates that are too early, and the changes that must move by as much to keep their order."""
     moved = {need.dependant for need in unmet}
-    # The deletes at the end of the plan stay last, unless they are part of a change to a template or come before one.
+    # The executed deletes at the end of the plan stay last, unless they change a template or precede such a change.
     last_write = max(operation.tier for operation in operations if operation.action != "delete")
     awaited = find_needed(content, {need.needed for need in unmet})
     for operation in operations:
         is_for_template = context.schema.is_template(operation.kind) or operation.target in awaited
-        if operation.tier > last_write and not is_for_template:
+        if operation.is_executed_delete and operation.tier > last_write and not is_for_template:
             moved.add(operation.target)
     return moved.union(find_dependants(content, moved))

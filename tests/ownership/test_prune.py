@@ -39,8 +39,7 @@ LINKS = {
     "Cable": [relationship("cards", "LabCard", "cable", optional=False, **MANY)],
     "Pair": [relationship("slots", "LabSlot", "pair", on_delete="cascade", **MANY)],
     "Slot": [relationship("pair", "LabPair", "pair"), relationship("backup", "LabPair", "backup", optional=False)],
-    "Stack": [relationship("units", "LabUnit", "stack", optional=False, **MANY)],
-    "Unit": [relationship("stack", "LabStack", "stack", optional=False)],
+    "Stack": [relationship("units", "LabLink", "stack", optional=False, **MANY)],
     "Folder": [
         relationship("above", "LabFolder", "folder", direction="outbound"),
         relationship("below", "LabFolder", "folder", direction="inbound", on_delete="cascade", **MANY),
@@ -53,8 +52,11 @@ NODES = [
     kind("Asset", [NAME, attribute("serial", unique=True)], hfid=BY_NAME, constraints=[BY_NAME, ["serial__value"]]),
     kind("Lease", [NAME], [relationship("asset", "LabAsset", "asset", optional=False)], hfid=BY_NAME),
     *(kind(name, ATTRIBUTES, hfid=BY_NAME, generics=["LabLink"]) for name in ("Single", "Bundle")),
+    kind(
+        "Unit", [NAME], [relationship("stack", "LabStack", "stack", optional=False)], hfid=BY_NAME, generics=["LabLink"]
+    ),
 ]
-LINK = kind("Link", [NAME], constraints=[BY_NAME]) | {"used_by": ["LabSingle", "LabBundle"]}
+LINK = kind("Link", [NAME], constraints=[BY_NAME]) | {"used_by": ["LabSingle", "LabBundle", "LabUnit"]}
 HOST: Inventory = {"Host": {"h": {}}, "Card": {"c": {"host": "h"}}}
 
 
@@ -286,11 +288,12 @@ async def test_child_that_its_parent_lists_is_pruned(lab: Lab) -> None:
 
 
 async def test_deleted_peer_of_a_link_that_both_ends_require_is_explained(lab: Lab) -> None:
-    lab.pipeline.add("LabUnit", name="u", stack=lab.pipeline.add("LabStack", name="s"))
-    lab.pipeline.add("LabUnit", name="v", stack=lab.find("s").id)
-    await load(lab, {"Stack": {"s": {"units": ["u", "v"]}}, "Unit": {"u": {}, "v": {}}})
+    stack = lab.pipeline.add("LabStack", name="s", units=[lab.pipeline.add("LabSingle", name="first")])
+    lab.edit("s", units=[lab.pipeline.add("LabUnit", name=name, stack=stack) for name in "uv"])
+    await load(lab, {"Unit": {"u": {}, "v": {}}})
+    options: dict[str, Any] = {"prune_adopted": True, "settings": {"units": {"reference": "LabUnit"}}}
     with pytest.raises(PlanRefusedError, match="'v' can be neither deleted nor unlinked first"):
-        await prune(lab, {"Stack": {"s": {"units": ["u"]}}, "Unit": {"u": {}}}, prune_adopted=True)
+        await prune(lab, {"Stack": {"s": {"units": ["u"]}}, "Unit": {"u": {}}}, **options)
 
 
 @pytest.mark.parametrize("options", [{"ownership": None}, {"config": {"diffsync_flags": ["SKIP_UNMATCHED_DST"]}}])

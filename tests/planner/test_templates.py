@@ -11,6 +11,7 @@ import pytest
 
 from ledger.events.catalog import ApprovalRules
 from ledger.plan import read_saved_plan
+from ledger.plan.coverage import compare_coverage
 from producers.planner.result import Plan
 from tests.support.harness.cli import TOKEN, CommandLine
 from tests.support.harness.documents import DocumentLab, Operation, reconcile, upsert
@@ -136,6 +137,18 @@ async def test_row_follows_the_rows_of_its_template(lab: DocumentLab) -> None:
     rows = {"hosts": [{"name": "h", "template": "other"}], "ports": [{"name": "e1", "host": "other", "note": "ok"}]}
     tiers = list_tiers(await lab.pipeline.plan(rows, [HOSTS, TEMPLATE_PORTS]))
     assert ("create TemplateLabPort" in tiers[0], "create LabHost" in tiers[0]) == (True, False)
+
+
+async def test_plan_with_a_delayed_create_and_recorded_deletes_is_valid(lab: DocumentLab) -> None:
+    lab.pipeline.add("LabPort", name="p", host=lab.pipeline.add("LabHost", name="old"))
+    host_ports = entry("LabPort", "host_ports", ["host", "name"], mapped("name"), mapped("host", reference="LabHost"))
+    rows: Rows = {
+        "hosts": [{"name": "h", "template": "other"}],
+        "ports": [{"name": "e1", "host": "other", "note": "ok"}],
+        "host_ports": [],
+    }
+    run = await lab.pipeline.plan(rows, [HOSTS, TEMPLATE_PORTS, host_ports])
+    assert compare_coverage(read_saved_plan(run.run_dir).coverage or (), operations(run)) == []
 
 
 async def test_row_follows_the_prune_of_a_component_template(lab: DocumentLab) -> None:
