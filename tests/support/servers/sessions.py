@@ -28,6 +28,8 @@ _MAX_IDLE = 2
 
 _idle: dict[str, dict[str, list[Any]]] = {}
 """The pools and connections that nobody has borrowed, by DSN and by options."""
+_opened: list[Any] = []
+"""Every session. One whose borrower was cancelled would otherwise be collected, with a warning in another test."""
 _lock = threading.Lock()
 _loop: asyncio.AbstractEventLoop
 _open_pool = PooledSession.open
@@ -45,7 +47,7 @@ def lend_sessions() -> Iterator[None]:
         mock.patch.object(writer, "open_connection", _borrow_one),
     ):
         yield
-    close_sessions(list(_idle))
+    _close(_opened)
     _loop.call_soon_threadsafe(_loop.stop)
     thread.join()
     _loop.close()
@@ -63,8 +65,18 @@ def close_sessions(dsns: Iterable[str]) -> None:
         with _lock:
             by_options = _idle.pop(dsn)
         for sessions in by_options.values():
-            for session in sessions:
-                asyncio.run_coroutine_threadsafe(session.close(), _loop).result()
+            _close(sessions)
+
+
+def _close(sessions: list[Any]) -> None:
+    for session in sessions:
+        asyncio.run_coroutine_threadsafe(session.close(), _loop).result()
+
+
+async def _open(opener: Callable[..., Awaitable[T]], dsn: str, options: dict[str, Any]) -> T:
+    session = await opener(dsn, **options)
+    _opened.append(session)
+    return session
 
 
 async def _borrow_pool(dsn: str, **options: Any) -> PooledSession:
@@ -72,7 +84,7 @@ async def _borrow_pool(dsn: str, **options: Any) -> PooledSession:
         return await _open_pool(dsn, **options)
     pool = _take(dsn, options)
     if pool is None:
-        return _BorrowedPool(await _run_in_background(_open_pool(dsn, **options)), dsn, options)
+        return _BorrowedPool(await _run_in_background(_open(_open_pool, dsn, options)), dsn, options)
 
     borrowed = _BorrowedPool(pool, dsn, options)
     check = partial(database.check_server, allow_unsafe_fsync=options["allow_unsafe_fsync"])
@@ -89,7 +101,7 @@ async def _borrow_one(dsn: str, **options: Any) -> Any:
         return await open_connection(dsn, **options)
     connection = _take(dsn, options)
     if connection is None or connection.is_closed():
-        connection = await _run_in_background(open_connection(dsn, **options))
+        connection = await _run_in_background(_open(open_connection, dsn, options))
     return _BorrowedConnection(connection, dsn, options)
 
 
