@@ -309,8 +309,8 @@ MUTANTS = (
     Mutant(
         "A revert does not overwrite a later edit",
         "producers/revert/inverse.py",
-        "holder or not self._has(node, name, written)",
-        "holder",
+        "claimant or context.is_edited(node, name)",
+        "claimant",
         "tests/revert/test_revert.py::test_later_edits_are_conflicts_and_the_rest_is_restored",
     ),
     Mutant(

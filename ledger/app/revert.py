@@ -26,7 +26,7 @@ from ledger.store.log import BindingRow
 from producers.planner.request import LedgerState, PlanOptions, PlanRequest
 from producers.planner.result import Plan
 from producers.planner.run import open_run
-from producers.revert.changes import StoredRun
+from producers.revert.model import StoredRun
 from producers.revert.ownership import OwnershipHistory
 from producers.revert.planning import make_revert_plan
 

@@ -2,7 +2,8 @@
 
 ``reader`` turns files into values that know their lines, ``object_files`` converts those of ``infrahubctl``, and
 ``parser`` checks them against the schema. ``compiler`` then applies the operations to a ``graph`` of the destination,
-and ``planning`` plans the result. ``snapshot`` goes the other way, from a destination to a document.
+with the help of ``resolver``, ``matching``, ``scopes`` and ``copies``. ``planning`` checks ``tenants``, and plans the
+result. ``snapshot`` goes the other way, from a destination to a document.
 
 This operation makes sure that there is a device sw1 in the site ams::
 

@@ -1,31 +1,26 @@
 """The destination as the operations of a document leave it, one after the other.
 
-That includes the components which Infrahub will copy from a template, so that a document can refer to them (ADR 0038).
-Such a *copy* is planned like an entry that gives only its key and its mandatory fields. Its create is an upsert, which
-finds the object that Infrahub has just made.
+If an operation puts the device sw1 in the site ams, the next one finds sw1 by that site, and finds it among the site's
+devices, although nothing has been written. Searches use indexes, so that a document may have many thousand entries.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Hashable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from functools import cache
 from itertools import product
 from typing import Any
 
 from ledger.core.schema import (
     BOOLEAN_KINDS,
-    TEMPLATE_FIELD,
-    TEMPLATE_PREFIX,
-    DestinationSchema,
     KeyPath,
     Kind,
     Relationship,
 )
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.values import normalise_text
-from producers.documents.model import find_default_key
-from producers.planner.declared import DeclaredObject, build_mapping, list_friendly_ids
+from producers.planner.declared import DeclaredObject, list_friendly_ids
 from producers.planner.extract.destination import DestinationSide
 from producers.planner.extract.mapping import NAMESPACE_FIELD, CompiledMapping
 from producers.planner.unique import list_constraints
@@ -54,6 +49,9 @@ class Graph:
         self.default_namespace = () if namespace is None else (namespace.id,)  # As the value of a relationship.
         self._observed_fields = {name: set(mapped.fields) for name, mapped in mapping.kinds.items()}
         self._implied: dict[tuple[str, str], Any] = {}  # By object id and field.
+        # The earlier peers of an implied end of cardinality one, oldest first. The end shows only its latest peer, but
+        # the plan keeps the other links until the document drops them.
+        self._displaced: dict[tuple[str, str], tuple[str, ...]] = {}
         # By kind and field names. An index is built by its first search, and kept up to date from then on.
         self._indexes: dict[str, dict[tuple[str, ...], _Index]] = defaultdict(dict)
         self._ids_by_kind: dict[str, list[str]] = defaultdict(list)
@@ -79,6 +77,10 @@ class Graph:
         if node is None:
             return ()
         return tuple(pointer.id for pointer in node.get_pointers(name) if pointer.id in self.nodes)
+
+    def list_peer_kinds(self, kind: str, name: str) -> tuple[str, ...]:
+        """Return the node kinds that a relationship allows."""
+        return self.list_kinds(self.schema.kinds[kind].relationships[name].peer)
 
     def is_observed(self, kind: str, name: str) -> bool:
         """Return whether a field of a kind was read from the destination."""
@@ -138,12 +140,16 @@ class Graph:
         With ``override``, a link also replaces what was declared about it at its other end.
         """
         relationships = self.get_kind(object_id).relationships
-        old_peers = {name: self.get(object_id, name) for name in fields if name in relationships}
-        self._write(object_id, fields, is_declared=True)
+        old_peers = {name: self._list_linked(object_id, name) for name in fields if name in relationships}
+        self._declare(object_id, fields)
         for name, before in old_peers.items():
             after = set(fields[name])
             for peer in after.symmetric_difference(before):
                 self._update_reverse(object_id, relationships[name], peer, is_linked=peer in after, override=override)
+
+    def _list_linked(self, object_id: str, name: str) -> tuple[str, ...]:
+        """Return the peers of a relationship, including those that a later link has displaced."""
+        return (*self._displaced.get((object_id, name), ()), *self.get(object_id, name))
 
     def _update_reverse(
         self, object_id: str, link: Relationship, peer: str, *, is_linked: bool, override: bool
@@ -153,30 +159,48 @@ class Graph:
         reverse = self.schema.find_reverse(link, peer_kind)
         if reverse is None or not self.is_observed(peer_kind, reverse.name):
             return
-        ids = [other for other in self.get(peer, reverse.name) if other != object_id]
+        ids = [other for other in self._list_linked(peer, reverse.name) if other != object_id]
         if is_linked:
             ids.append(object_id)
-        is_declared = peer in self.declared and reverse.name in self.declared[peer].peers
-        if not is_declared:  # No other peer is displaced, so even a single end can have both an old and a new one.
-            self._write(peer, {reverse.name: tuple(ids)}, is_declared=False)
+
+        if peer not in self.declared or reverse.name not in self.declared[peer].peers:
+            self._imply(peer, reverse, tuple(ids))
             return
         # Two declared peers at an end that takes one are a contradiction. Leave it for the planner to report.
-        is_contradiction = len(ids) > 1 and reverse.cardinality != "many"
+        is_contradiction = len(ids) > 1 and reverse.cardinality == "one"
         if override and not is_contradiction:
-            self._write(peer, {reverse.name: tuple(ids)}, is_declared=True)
+            self._declare(peer, {reverse.name: tuple(ids)})
 
-    def _write(self, object_id: str, fields: Fields, *, is_declared: bool) -> None:
-        """Set declared or implied fields of an object, and move it to its new place in each index."""
-        kind = self.get_kind(object_id)
-        indexes = self._indexes[kind.kind]
-        old_keys = {names: self._build_key(object_id, names) for names in indexes}
+    def _declare(self, object_id: str, fields: Fields) -> None:
+        item = self.declared[object_id]
+        attributes = self.schema.kinds[item.kind].attributes
+        old_keys = self._list_index_keys(object_id)
         for name, value in fields.items():
-            if not is_declared:
-                self._implied[object_id, name] = value
-            elif name in kind.attributes:
-                self.declared[object_id].values[name] = value
+            if name in attributes:
+                item.values[name] = value
             else:
-                self.declared[object_id].peers[name] = value
+                item.peers[name] = value
+                self._displaced.pop((object_id, name), None)
+        self._reindex(object_id, old_keys)
+
+    def _imply(self, object_id: str, end: Relationship, peer_ids: tuple[str, ...]) -> None:
+        """Set the peers that an undeclared end has through the other ends of its links, oldest first."""
+        old_keys = self._list_index_keys(object_id)
+        if end.cardinality == "one" and len(peer_ids) > 1:
+            self._displaced[object_id, end.name] = peer_ids[:-1]
+            self._implied[object_id, end.name] = peer_ids[-1:]
+        else:
+            self._displaced.pop((object_id, end.name), None)
+            self._implied[object_id, end.name] = peer_ids
+        self._reindex(object_id, old_keys)
+
+    def _list_index_keys(self, object_id: str) -> dict[tuple[str, ...], tuple[Hashable, ...]]:
+        """Return an object's key in each index of its kind, by the fields of that index."""
+        return {names: self._build_key(object_id, names) for names in self._indexes[self.get_kind(object_id).kind]}
+
+    def _reindex(self, object_id: str, old_keys: Mapping[tuple[str, ...], tuple[Hashable, ...]]) -> None:
+        """Move a changed object from its old place in each index to its new one."""
+        indexes = self._indexes[self.get_kind(object_id).kind]
         for names, old_key in old_keys.items():
             new_key = self._build_key(object_id, names)
             if new_key != old_key:
@@ -200,12 +224,15 @@ class Graph:
     ) -> dict[str, set[Any]] | None:
         """Return the values that each field of a key can have, or None if the number of parts does not fit."""
         candidates: dict[str, set[Any]] = {}
-        if len(key) != len(parts):  # Try again without the namespace, which then is the default one.
-            key = [path for path in key if path.field != NAMESPACE_FIELD]
+        without_namespace = [path for path in key if path.field != NAMESPACE_FIELD]
+        if len(parts) == len(key):
+            paths = key
+        elif len(parts) == len(without_namespace):
+            paths = without_namespace
             candidates[NAMESPACE_FIELD] = {self.default_namespace}
-        if len(key) != len(parts):
+        else:
             return None
-        for path, text in zip(key, parts, strict=True):
+        for path, text in zip(paths, parts, strict=True):
             values = self._parse_part(kind, path, text)
             # Two parts can describe the same peer, which must then fit both.
             candidates[path.field] = candidates.get(path.field, values) & values
@@ -217,7 +244,7 @@ class Graph:
         if path.relationship is None:
             return {_parse_text(kind, name, text)}
         values: set[Any] = set()
-        for peer_kind in self.list_kinds(kind.relationships[path.relationship].peer):
+        for peer_kind in self.list_peer_kinds(kind.kind, path.relationship):
             wanted = _parse_text(self.schema.kinds[peer_kind], name, text)
             values.update((peer,) for peer in self.find([peer_kind], {name: wanted}))
         return values
@@ -242,109 +269,3 @@ def _parse_text(kind: Kind, name: str, text: str) -> str:
     if attribute.kind in BOOLEAN_KINDS:
         return text.lower()
     return normalise_text(attribute, text) or text
-
-
-# Copies of templates
-
-
-def add_template_fields(schema: DestinationSchema, fields: dict[str, set[str]]) -> None:
-    """Add the fields from which the copies are known to ``fields``, which has the fields to read by kind.
-
-    They are added only for the kinds of components that the document has, or that it can refer to.
-    """
-    component_kinds = schema.find_component_kinds(kind for kind, names in fields.items() if TEMPLATE_FIELD in names)
-    if not component_kinds:
-        return
-    for kind in component_kinds.intersection(build_mapping(schema, fields).kinds):
-        for name in (kind, TEMPLATE_PREFIX + kind):
-            fields.setdefault(name, set()).update(_list_copied_fields(schema, schema.kinds[kind]))
-
-
-def _list_copied_fields(schema: DestinationSchema, kind: Kind) -> set[str]:
-    """Return the fields without which the create of a component would be invalid, as far as its template has them."""
-    names = set(find_default_key(kind))
-    names.update(name for name, item in kind.relationships.items() if not item.optional)
-    names.update(name for name, item in kind.attributes.items() if not item.optional and not item.is_secret)
-    template = schema.kinds[TEMPLATE_PREFIX + kind.kind]
-    return names.intersection([*template.attributes, *template.relationships])
-
-
-class TemplateCopies:
-    """Adds copies to a graph, once a reference needs them.
-
-    The compiler calls :meth:`watch` for each object with a template, and :meth:`add_copies` if a reference finds
-    nothing. Copying every template at once would be slow, and most documents refer to no copy.
-
-    Attributes:
-        implicit: The copies that no entry describes, by id.
-    """
-
-    def __init__(self, graph: Graph) -> None:
-        self.implicit: dict[str, DeclaredObject] = {}
-        self._graph = graph
-        self._pending: dict[str, set[str]] = {}  # The ids of the new objects whose copies are missing, by kind.
-
-    def watch(self, object_id: str) -> None:
-        """Remember an object that has been given a template. Infrahub copies that only if the object is new."""
-        if object_id not in self._graph.nodes:
-            self._pending.setdefault(self._graph.get_kind(object_id).kind, set()).add(object_id)
-
-    def mark_declared(self, object_id: str) -> None:
-        """Note that an entry describes an object. If it is a copy, it is then planned and claimed like any other."""
-        self.implicit.pop(object_id, None)
-
-    def add_copies(self, kinds: Collection[str]) -> bool:
-        """Add the copies of the objects that can have components of some kinds, and return whether any can."""
-        graph = self._graph
-        parent_kinds = [kind for kind in self._pending if graph.schema.find_component_kinds([kind]) & set(kinds)]
-        for kind in parent_kinds:
-            for object_id in sorted(self._pending.pop(kind)):
-                for template_id in graph.get(object_id, TEMPLATE_FIELD):
-                    self._copy_components(object_id, template_id)
-        return bool(parent_kinds)
-
-    def list_needed(self) -> list[DeclaredObject]:
-        """Return the graph's declared objects, without the implicit copies that nothing refers to."""
-        declared = self._graph.declared
-        unused = set(self.implicit)  # A copy is used if an entry, or another used copy, has it as a peer.
-        pending = [item for item in declared.values() if item.id not in unused]
-        while pending and unused:
-            referrer = pending.pop()
-            for peer_ids in referrer.peers.values():
-                used = unused.intersection(peer_ids)
-                unused -= used
-                pending += [declared[peer_id] for peer_id in used]
-        return [item for item in declared.values() if item.id not in unused]
-
-    def _copy_components(self, parent_id: str, template_id: str) -> None:
-        graph = self._graph
-        for link in graph.schema.list_component_links(graph.get_kind(parent_id).kind):
-            if link.name in graph.declared[parent_id].peers:  # These peers replace those of the template.
-                continue
-            for kind in graph.list_kinds(link.peer):
-                parent_link = graph.schema.find_reverse(link, kind)
-                if parent_link is None or not graph.is_observed(TEMPLATE_PREFIX + kind, parent_link.name):
-                    continue
-                for original in graph.find([TEMPLATE_PREFIX + kind], {parent_link.name: (template_id,)}):
-                    copy_ids = self._find_or_add_copy(graph.schema.kinds[kind], original, parent_link.name, parent_id)
-                    for copy_id in copy_ids:  # A component can have components of its own.
-                        self._copy_components(copy_id, original)
-
-    def _find_or_add_copy(self, kind: Kind, original: str, parent_field: str, parent_id: str) -> Iterable[str]:
-        """Return the ids of the new objects that stand for the copy of the component template ``original``.
-
-        The copy is added only if it has a key that no object has yet. A node with that key is not new, so is left out.
-        """
-        graph = self._graph
-        fields = {name: graph.get(original, name) for name in sorted(_list_copied_fields(graph.schema, kind))}
-        fields[parent_field] = (parent_id,)
-        key = {name: fields.get(name, ()) for name in find_default_key(kind)}
-        if not key:  # Nothing can refer to it.
-            return []
-        if existing := graph.find([kind.kind], key):
-            return [object_id for object_id in existing if object_id not in graph.nodes]
-        copy = DeclaredObject(kind.kind, f"{parent_id}/{original}", f"template of {graph.declared[parent_id].origin}")
-        graph.add(copy, implied={})  # Its create writes all its fields, so they are declared.
-        graph.update(copy.id, fields)
-        self.implicit[copy.id] = copy
-        return [copy.id]

@@ -179,6 +179,10 @@ class Operation:
     target: Reference | None = None
     entries: list[Entry] = field(default_factory=list)
 
+    def locate(self, entry: Entry | None = None) -> str:
+        """Return the place of the operation or of one of its entries, such as ``site.yml:12, operation 3``."""
+        return f"{(entry or self).location}, operation {self.number}"
+
     def get_match_key(self, kind: Kind) -> tuple[str, ...]:
         """Return the fields on which entries of a kind are matched, or nothing if they are matched by value.
 

@@ -1,6 +1,13 @@
 """Snapshots: the objects of a destination as a document of upserts.
 
-A snapshot depends only on content. Client ids are derived from match keys, and node ids never appear.
+The device sw1 in the site ams becomes one line, here shortened::
+
+    {"@type": "upsert", "object": "DcimDevice", "matchOn": ["name"],
+     "value": {"DcimDevice-sw1-3f2a9c01de": {"name": "sw1", "site": "#LocationSite-ams-77b0e1c4aa"}}}
+
+A snapshot depends only on content. Client ids are derived from match keys, and node ids never appear. If sites are not
+among the *chosen* kinds, the device refers to ams by its human-friendly id. A peer that has none gets an entry with
+only its match key.
 """
 
 from __future__ import annotations
@@ -9,8 +16,9 @@ import hashlib
 import json
 import re
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass
+from graphlib import TopologicalSorter
 from typing import Any, NamedTuple
 
 from ledger.core.schema import PROFILES_FIELD, TEMPLATE_FIELD, DestinationSchema, Kind, Relationship
@@ -33,20 +41,6 @@ class Snapshot:
     not_restorable: tuple[str, ...]
 
 
-class _Name(NamedTuple):
-    """The name of an entry. Names sort so that the peers in a match key come before it.
-
-    Attributes:
-        depth: The length of the longest chain of entries that its match key refers to.
-        client_id: The kind, the slug and a hash of the key, such as ``DcimInterface-sw1-eth0-3f2a9c01de``.
-        slug: The readable part of the client id. It starts with the slugs of the peers in the key.
-    """
-
-    depth: int
-    client_id: str
-    slug: str
-
-
 async def take_snapshot(reader: InfrahubReader, kinds: Collection[str] = ()) -> Snapshot:
     """Read some kinds or generics, by default all but those that belong to Infrahub itself.
 
@@ -54,11 +48,53 @@ async def take_snapshot(reader: InfrahubReader, kinds: Collection[str] = ()) -> 
         IncompleteExtractionError: Objects were created or deleted during the read.
     """
     schema = await reader.schema()
-    names = kinds or [name for name in schema.kinds if schema.node(name) and not _SERVER_KIND.match(name)]
-    counts = await reader.counts(sorted({kind for name in names for kind in schema.concrete_kinds(name)}))
-    builder = _Builder(schema, {kind for kind, count in counts.items() if count})
-    await builder.read(reader)
-    return builder.build()
+    wanted = kinds or [name for name in schema.kinds if schema.node(name) and not _SERVER_KIND.match(name)]
+    counts = await reader.counts(sorted({kind for name in wanted for kind in schema.concrete_kinds(name)}))
+    tables = await _read_tables(reader, schema, chosen={kind for kind, count in counts.items() if count})
+
+    keys = _choose_keys(tables)
+    entries = _collect_entries(tables, keys)
+    names = _name_entries(tables, entries)
+    lines = sorted((names[node_id], _render(tables, names, entry)) for node_id, entry in entries.items())
+    one_line_per_name = dict(lines)  # Objects with the same name cannot be told apart.
+    return Snapshot("".join(one_line_per_name.values()), tuple(_list_losses(tables, names.values())))
+
+
+# Reading
+
+
+class _Table(NamedTuple):
+    """The objects of one kind by node id, and the ``fields`` that their entries can have."""
+
+    kind: Kind
+    is_chosen: bool
+    fields: Sequence[str]
+    nodes: Mapping[str, ObservedObject]
+
+
+_Tables = Mapping[str, _Table]
+"""By kind."""
+
+
+async def _read_tables(reader: InfrahubReader, schema: DestinationSchema, chosen: Set[str]) -> _Tables:
+    """Read the chosen kinds and, of every kind that they lead to, as much as is needed to refer to its objects."""
+    # The attributes that human-friendly ids take from peers, as in site__name__value.
+    paths = (path for kind in schema.kinds.values() for path in kind.human_friendly_id)
+    peer_attributes = {path.attribute for path in paths if path.relationship and path.attribute}
+
+    tables = {}
+    pending = set(chosen)
+    while pending:
+        kind = schema.kinds[pending.pop()]
+        is_chosen = kind.kind in chosen
+        key = find_default_key(kind)
+        fields = key if key and not is_chosen else _list_fields(schema, kind)
+        needed = {*fields, *(path.field for path in kind.human_friendly_id)}
+        selection = _select_fields(kind, needed, peer_attributes)
+        nodes = {node.id: node async for node in reader.read(kind.kind, selection)}
+        tables[kind.kind] = _Table(kind, is_chosen, fields, nodes)
+        pending |= _list_peer_kinds(nodes.values(), needed) - tables.keys()
+    return tables
 
 
 def _list_fields(schema: DestinationSchema, kind: Kind) -> list[str]:
@@ -91,13 +127,81 @@ def _rank(kind: Kind, end: Relationship) -> tuple[bool, ...]:
     return is_writable, is_required, is_recognised_by_peers, end.cardinality == "one", end.kind == "Attribute"
 
 
-def _iter_peers(nodes: Iterable[ObservedObject], fields: Collection[str]) -> Iterator[PeerPointer]:
-    for node in nodes:
-        for name in fields:
-            yield from node.many.get(name, ())
-            peer = node.one.get(name)
-            if peer is not None:
-                yield peer
+def _select_fields(kind: Kind, needed: Set[str], peer_attributes: Set[str]) -> FieldSelection:
+    wanted = needed | peer_attributes
+    attributes = [name for name, item in kind.attributes.items() if name in wanted and not item.is_secret]
+    links = [link for name, link in kind.relationships.items() if name in needed or name == TEMPLATE_FIELD]
+    return FieldSelection(
+        attributes=attributes,
+        one=[link.name for link in links if link.cardinality == "one"],
+        many=[link.name for link in links if link.cardinality == "many"],
+        origins=attributes,
+    )
+
+
+def _iter_peers(node: ObservedObject, fields: Iterable[str]) -> Iterator[PeerPointer]:
+    """Yield the peers in those of the fields that are relationships."""
+    for name in fields:
+        yield from node.many.get(name, ())
+        peer = node.one.get(name)
+        if peer is not None:
+            yield peer
+
+
+def _list_peer_kinds(nodes: Iterable[ObservedObject], fields: Collection[str]) -> set[str]:
+    return {peer.kind for node in nodes for peer in _iter_peers(node, fields)}
+
+
+def _get_node(tables: _Tables, pointer: PeerPointer) -> ObservedObject:
+    if node := tables[pointer.kind].nodes.get(pointer.id):
+        return node
+    raise IncompleteExtractionError(
+        f"The {pointer.kind} objects changed while the snapshot was being taken.",
+        next_action="try again when the destination is idle",
+    )
+
+
+# Match keys
+
+
+def _choose_keys(tables: _Tables) -> dict[str, Sequence[str]]:
+    """Return the fields of each object's ``matchOn``, by node id. An object without any is matched by value.
+
+    They are the key of its kind. If that does not identify the object, its peers are added, and then its attributes.
+    """
+    # The kinds that the keys of each kind refer to. A peer in a key must come earlier in the document, so these must
+    # not form a cycle. The keys of one kind therefore limit those of the next, and the order of kinds is fixed.
+    key_peers = {}
+    for name, table in tables.items():
+        key_peers[name] = _list_peer_kinds(table.nodes.values(), find_default_key(table.kind))
+
+    keys: dict[str, Sequence[str]] = {}
+    for name, table in sorted(tables.items()):
+        default_key = find_default_key(table.kind)
+        identified = _find_identified(table, default_key)
+        keys.update(dict.fromkeys(identified, default_key))
+        ambiguous = table.nodes.keys() - identified
+        if not ambiguous:
+            continue
+
+        others = [field for field in table.fields if field not in (*default_key, PROFILES_FIELD)]
+        links = [field for field in others if _can_join_key(table, field, key_peers)]
+        key_peers[name] |= _list_peer_kinds(table.nodes.values(), links)
+        with_peers = [*default_key, *links]
+        with_attributes = [*with_peers, *(field for field in others if field in table.kind.attributes)]
+        identified_by_peers = _find_identified(table, with_peers)
+        for node_id in ambiguous:
+            keys[node_id] = with_peers if node_id in identified_by_peers else with_attributes
+    return keys
+
+
+def _find_identified(table: _Table, key: Sequence[str]) -> set[str]:
+    """Return the ids of the objects that a key tells apart from all others of their kind."""
+    if not key:
+        return set()
+    encoded = {node.id: _encode_key(node, key) for node in table.nodes.values()}
+    counts = Counter(encoded.values())
+    return {node_id for node_id, text in encoded.items() if counts[text] == 1}
 
 
 def _encode_key(node: ObservedObject, key: Sequence[str]) -> str:
@@ -106,177 +210,152 @@ def _encode_key(node: ObservedObject, key: Sequence[str]) -> str:
         if name in node.attributes:
             values.append(node.attributes[name])
         else:
-            values.append(sorted(peer.id for peer in _iter_peers([node], [name])))
+            values.append(sorted(peer.id for peer in _iter_peers(node, [name])))
     return json.dumps(values, sort_keys=True)
 
 
-class _Builder:
-    """The objects of the chosen kinds, and as much of their peers as is needed to refer to them."""
+def _can_join_key(table: _Table, field: str, key_peers: Mapping[str, Set[str]]) -> bool:
+    """Return whether a field has peers, and no chain of keys leads from their kinds back to the table's."""
+    reached = _list_peer_kinds(table.nodes.values(), [field])
+    pending = list(reached)
+    while pending:
+        further = key_peers[pending.pop()] - reached
+        reached.update(further)
+        pending += further
+    return bool(reached) and table.kind.kind not in reached
 
-    def __init__(self, schema: DestinationSchema, chosen: set[str]) -> None:
-        self._schema = schema
-        self._chosen = chosen
-        # The attributes that human-friendly ids take from peers, as in site__name__value.
-        paths = (path for kind in schema.kinds.values() for path in kind.human_friendly_id)
-        self._peer_attributes = {path.attribute for path in paths if path.relationship}
-        # By kind.
-        self._nodes: dict[str, dict[str, ObservedObject]] = {}
-        self._fields: dict[str, list[str]] = {}  # The fields that an entry can have.
-        self._key_peers: dict[str, set[str]] = {}  # The kinds that its match keys refer to.
-        # By node id.
-        self._keys: dict[str, Sequence[str]] = {}  # The fields of its ``matchOn``. Without any, it is matched by value.
-        self._names: dict[str, _Name] = {}
-        # The objects that get a line in the document.
-        self._entries: list[ObservedObject] = []
 
-    async def read(self, reader: InfrahubReader) -> None:
-        """Read the chosen kinds, and then the keys of every kind that they lead to."""
-        pending = set(self._chosen)
-        while pending:
-            kind = self._schema.kinds[pending.pop()]
-            key = find_default_key(kind)
-            needs_only_key = bool(key) and kind.kind not in self._chosen
-            self._fields[kind.kind] = list(key) if needs_only_key else _list_fields(self._schema, kind)
-            names = {*self._fields[kind.kind], *(path.field for path in kind.human_friendly_id)}
-            nodes = {node.id: node async for node in reader.read(kind.kind, self._select_fields(kind, names))}
-            self._nodes[kind.kind] = nodes
-            self._key_peers[kind.kind] = {peer.kind for peer in _iter_peers(nodes.values(), key)}
-            pending |= {peer.kind for peer in _iter_peers(nodes.values(), names)} - self._nodes.keys()
+# Entries
 
-    def build(self) -> Snapshot:
-        """Return the snapshot of what :meth:`read` has read."""
-        for kind in sorted(self._nodes):  # The keys of one kind limit those of the next, so the order is fixed.
-            self._choose_keys(self._schema.kinds[kind])
-        for kind in self._chosen:
-            for node in self._nodes[kind].values():
-                self._add_entry(node)
-        # Rendering can append peers to the entries, and this loop then reaches them too.
-        lines = sorted((self._names[node.id], self._render(node)) for node in self._entries)
 
-        losses = [loss for kind in sorted(self._chosen) for loss in self._find_losses(self._schema.kinds[kind])]
-        for name, count in Counter(name for name, _ in lines).items():
-            if count > 1:
-                losses.append(f"{count - 1:,} of the {count:,} indistinguishable objects #{name.client_id}")
-        one_line_per_name = dict(lines)
-        return Snapshot("".join(one_line_per_name.values()), tuple(losses))
+class _Entry(NamedTuple):
+    """An object that gets a line in the document, with the fields of its ``matchOn`` and its further ``fields``."""
 
-    def _select_fields(self, kind: Kind, names: set[str]) -> FieldSelection:
-        wanted = names | self._peer_attributes
-        attributes = [name for name, item in kind.attributes.items() if name in wanted and not item.is_secret]
-        links = [link for name, link in kind.relationships.items() if name in names or name == TEMPLATE_FIELD]
-        return FieldSelection(
-            attributes=attributes,
-            one=[link.name for link in links if link.cardinality == "one"],
-            many=[link.name for link in links if link.cardinality == "many"],
-            origins=attributes,
-        )
+    node: ObservedObject
+    key: Sequence[str]
+    fields: Sequence[str]
 
-    def _choose_keys(self, kind: Kind) -> None:
-        """Match each object on the kind's key. If that does not identify it, add its peers and then its values."""
-        nodes = self._nodes[kind.kind].values()
-        default_key = find_default_key(kind)
-        ambiguous = self._assign_key(nodes, nodes, default_key)
-        if not ambiguous:
-            return
 
-        others = [name for name in self._fields[kind.kind] if name not in (*default_key, PROFILES_FIELD)]
-        key_with_peers = list(default_key)
-        for name in others:
-            peer_kinds = {peer.kind for peer in _iter_peers(nodes, [name])}
-            would_form_cycle = kind.kind in self._find_key_dependencies(peer_kinds)
-            if peer_kinds and not would_form_cycle:
-                self._key_peers[kind.kind] |= peer_kinds
-                key_with_peers.append(name)
-        ambiguous = self._assign_key(ambiguous, nodes, key_with_peers)
+def _collect_entries(tables: _Tables, keys: Mapping[str, Sequence[str]]) -> dict[str, _Entry]:
+    """Return the objects of the chosen kinds, and the peers that only a client id can refer to, by node id."""
+    pending: list[ObservedObject] = []
+    for table in tables.values():
+        if table.is_chosen:
+            pending += table.nodes.values()
 
-        key_with_values = [*key_with_peers, *(name for name in others if name in kind.attributes)]
-        for node in ambiguous:
-            self._keys[node.id] = key_with_values
+    entries = {}
+    while pending:
+        node = pending.pop()
+        if node.id in entries:
+            continue
+        table = tables[node.kind]
+        entry = _Entry(node, keys[node.id], table.fields if table.is_chosen else ())
+        entries[node.id] = entry
+        for pointer in _iter_peers(node, {*entry.key, *entry.fields}):
+            peer = _get_node(tables, pointer)
+            if not tables[peer.kind].is_chosen and not _find_friendly_id(tables, peer):
+                pending.append(peer)
+    return entries
 
-    def _assign_key(
-        self, pending: Collection[ObservedObject], nodes: Iterable[ObservedObject], key: Sequence[str]
-    ) -> list[ObservedObject]:
-        """Give a key to the pending objects that it tells apart from all other nodes, and return the rest."""
-        if key and pending:
-            counts = Counter(_encode_key(node, key) for node in nodes)
-            self._keys |= {node.id: key for node in pending if counts[_encode_key(node, key)] == 1}
-        return [node for node in pending if node.id not in self._keys]
 
-    def _find_key_dependencies(self, kinds: set[str]) -> set[str]:
-        """Return some kinds and all that their match keys refer to, directly or not."""
-        reached = kinds.union(*(self._key_peers[kind] for kind in kinds))
-        return kinds if reached == kinds else self._find_key_dependencies(reached)
-
-    def _add_entry(self, node: ObservedObject) -> _Name:
-        """Give an object an entry, unless it has one, and return its name: the kind, a slug and a hash of its key."""
-        if node.id in self._names:
-            return self._names[node.id]
-        key = self._keys[node.id]
-        values = [self._get_value(node, name) for name in key]  # This gives the peers in the key their entries.
-        digest = hashlib.sha256(json.dumps(values, sort_keys=True).encode()).hexdigest()[:10]
-
-        peers = sorted(self._names[peer.id] for peer in _iter_peers([node], key) if peer.id in self._names)
-        texts = [peer.slug for peer in peers] + [str(node.attributes.get(name) or "") for name in key]
-        words = re.findall(r"[a-z0-9]+", " ".join(texts).lower())
-        slug = "-".join(words)[-_MAX_SLUG_LENGTH:].strip("-")
-
-        client_id = "-".join(part for part in (node.kind, slug, digest) if part)
-        depth = peers[-1].depth + 1 if peers else 0
-        self._names[node.id] = _Name(depth, client_id, slug)
-        self._entries.append(node)
-        return self._names[node.id]
-
-    def _render(self, node: ObservedObject) -> str:
-        key = self._keys[node.id]
-        fields = self._fields[node.kind] if node.kind in self._chosen else ()
-        value = {self._names[node.id].client_id: {name: self._get_value(node, name) for name in (*key, *fields)}}
-        operation = {"@type": "upsert", "object": node.kind, "matchOn": key or "*", "value": value}
-        return json.dumps(operation, sort_keys=True, separators=(",", ":"), ensure_ascii=False) + "\n"
-
-    def _get_value(self, node: ObservedObject, name: str) -> Any:
-        """Return a field as the document has it. Null lets a default or a profile apply again."""
-        if name in node.attributes:
-            is_null = name in node.inherited and name not in self._keys[node.id]  # A key needs the actual value.
-            return None if is_null else node.attributes[name]
-        references = sorted(map(self._build_reference, _iter_peers([node], [name])), key=str)
-        return references if name in node.many else next(iter(references), None)
-
-    def _build_reference(self, pointer: PeerPointer) -> Any:
-        """Refer to a peer. One of another kind that has no human-friendly id gets an entry with only its key."""
-        node = self._get_node(pointer)
-        if node.kind not in self._chosen:
-            parts = self._find_friendly_id(node)
-            if parts:
-                return {"hfid": parts, "kind": node.kind}
-        return f"#{self._add_entry(node).client_id}"
-
-    def _find_friendly_id(self, node: ObservedObject) -> list[str]:
-        """Return the parts of an object's human-friendly id, or nothing if one is missing."""
-        parts = []
-        for path in self._schema.kinds[node.kind].human_friendly_id:
-            holder = node
-            if path.relationship:
-                peer = node.one.get(path.field)
-                if peer is None:
-                    return []
-                holder = self._get_node(peer)
-            value = holder.attributes.get(path.attribute or "")
-            if value is None:
+def _find_friendly_id(tables: _Tables, node: ObservedObject) -> list[str]:
+    """Return the parts of an object's human-friendly id, or nothing if one is missing."""
+    parts = []
+    for path in tables[node.kind].kind.human_friendly_id:
+        holder = node
+        if path.relationship:
+            peer = node.one.get(path.field)
+            if peer is None:
                 return []
-            parts.append(str(value))
-        return parts
+            holder = _get_node(tables, peer)
+        value = holder.attributes.get(path.attribute or "")
+        if value is None:
+            return []
+        parts.append(str(value))
+    return parts
 
-    def _get_node(self, pointer: PeerPointer) -> ObservedObject:
-        if node := self._nodes[pointer.kind].get(pointer.id):
-            return node
-        raise IncompleteExtractionError(
-            f"The {pointer.kind} objects changed while the snapshot was being taken.",
-            next_action="try again when the destination is idle",
-        )
 
-    def _find_losses(self, kind: Kind) -> Iterator[str]:
-        for name, item in sorted(kind.attributes.items()):
+# Client ids
+
+
+class _Name(NamedTuple):
+    """The name of an entry. Names sort so that the peers in a match key come before it.
+
+    Attributes:
+        depth: The length of the longest chain of entries that its match key refers to.
+        client_id: The kind, the slug and a hash of the key, such as ``DcimInterface-sw1-eth0-3f2a9c01de``.
+        slug: The readable part of the client id. It starts with the slugs of the peers in the key.
+    """
+
+    depth: int
+    client_id: str
+    slug: str
+
+
+def _name_entries(tables: _Tables, entries: Mapping[str, _Entry]) -> dict[str, _Name]:
+    """Return the name of each entry by node id. It depends on the names of the entries in its key."""
+    key_entries = {}
+    for node_id, entry in entries.items():
+        key_entries[node_id] = [peer.id for peer in _iter_peers(entry.node, entry.key) if peer.id in entries]
+
+    names: dict[str, _Name] = {}
+    for node_id in TopologicalSorter(key_entries).static_order():
+        entry = entries[node_id]
+        key_values = [_render_field(tables, names, entry, field) for field in entry.key]
+        names[node_id] = _build_name(entry, key_values, sorted(names[peer_id] for peer_id in key_entries[node_id]))
+    return names
+
+
+def _build_name(entry: _Entry, key_values: list[Any], peers: Sequence[_Name]) -> _Name:
+    digest = hashlib.sha256(json.dumps(key_values, sort_keys=True).encode()).hexdigest()[:10]
+    texts = [peer.slug for peer in peers] + [str(entry.node.attributes.get(field) or "") for field in entry.key]
+    words = re.findall(r"[a-z0-9]+", " ".join(texts).lower())
+    slug = "-".join(words)[-_MAX_SLUG_LENGTH:].strip("-")
+    client_id = "-".join(part for part in (entry.node.kind, slug, digest) if part)
+    depth = max((peer.depth + 1 for peer in peers), default=0)
+    return _Name(depth, client_id, slug)
+
+
+# Text
+
+
+def _render(tables: _Tables, names: Mapping[str, _Name], entry: _Entry) -> str:
+    body = {field: _render_field(tables, names, entry, field) for field in (*entry.key, *entry.fields)}
+    value = {names[entry.node.id].client_id: body}
+    operation = {"@type": "upsert", "object": entry.node.kind, "matchOn": entry.key or "*", "value": value}
+    return json.dumps(operation, sort_keys=True, separators=(",", ":"), ensure_ascii=False) + "\n"
+
+
+def _render_field(tables: _Tables, names: Mapping[str, _Name], entry: _Entry, field: str) -> Any:
+    """Return a field as the document has it. ``names`` must include each of its peers that has an entry."""
+    node = entry.node
+    if field in node.attributes:
+        # Null lets a default or a profile apply again, but a key needs the actual value.
+        is_null = field in node.inherited and field not in entry.key
+        return None if is_null else node.attributes[field]
+
+    references: list[Any] = []
+    for peer in _iter_peers(node, [field]):
+        if peer.id in names:
+            references.append(f"#{names[peer.id].client_id}")
+        else:
+            references.append({"hfid": _find_friendly_id(tables, _get_node(tables, peer)), "kind": peer.kind})
+    references.sort(key=str)
+    return references if field in node.many else next(iter(references), None)
+
+
+def _list_losses(tables: _Tables, names: Iterable[_Name]) -> list[str]:
+    """Return a description of everything that the snapshot cannot restore."""
+    losses = []
+    for kind, table in sorted(tables.items()):
+        if not table.is_chosen:
+            continue
+        for field, item in sorted(table.kind.attributes.items()):
             if item.is_secret or item.kind == "NumberPool":
-                yield f"{kind.kind}.{name} ({'a password' if item.is_secret else 'allocated from a pool'})"
-        if any(_iter_peers(self._nodes[kind.kind].values(), [TEMPLATE_FIELD])):
-            yield f"{kind.kind}.{TEMPLATE_FIELD} (the link only; values and components are included)"
+                losses.append(f"{kind}.{field} ({'a password' if item.is_secret else 'allocated from a pool'})")
+        if _list_peer_kinds(table.nodes.values(), [TEMPLATE_FIELD]):
+            losses.append(f"{kind}.{TEMPLATE_FIELD} (the link only; values and components are included)")
+    for name, count in sorted(Counter(names).items()):
+        if count > 1:
+            losses.append(f"{count - 1:,} of the {count:,} indistinguishable objects #{name.client_id}")
+    return losses

@@ -2,6 +2,9 @@
 
 Their nodes are known, so they need no matching. What they lack is a mapping and identities. This module derives both
 from the schema, and gives the ``Matches`` with which the pipeline continues as for a sync.
+
+A plan names an object by its key, such as the name of a device or the device and name of an interface. An object whose
+key is missing or ambiguous, such as a cable, is named by its node id or, if it is new, by a placeholder.
 """
 
 from __future__ import annotations
@@ -9,7 +12,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, NamedTuple
 
 from ledger.core.schema import DestinationSchema, Kind
 from ledger.plan.keys import Key, is_usable
@@ -117,60 +120,80 @@ def _map_kind(schema: DestinationSchema, index: int, name: str, names: set[str])
 
 def match_declared_objects(context: Context, declaration: Declaration) -> Matches:
     """Return one row for each declared object, in the same order, matched with the node that has its id."""
-    namer = _Namer(context, declaration.objects)
-    rows = {item.id: _build_row(context, item, number, namer) for number, item in enumerate(declaration.objects, 1)}
-    # Building those rows has named their peers. One that is named by its id gets a row too, so that all stages know
-    # it by that name. The row is not planned.
     nodes = context.destination.nodes
-    peer_rows = {
-        node_id: _build_row(context, DeclaredObject(nodes[node_id].kind, node_id, origin=""), 0, namer)
-        for node_id in namer.peers_named_by_id
-    }
+    names = _Namer(context, declaration.objects).name_all()
+    rows = {item.id: _build_row(context, item, number, names) for number, item in enumerate(declaration.objects, 1)}
+    peer_rows = {node_id: _build_peer_row(context, names.refs[node_id]) for node_id in names.peers_named_by_id}
     rows_by_node = {object_id: row for object_id, row in (rows | peer_rows).items() if object_id in nodes}
     return Matches(
         destination=context.destination,
         rows=list(rows.values()),
-        refs=namer.taken,
+        refs=names.taken,
         nodes={row.ref: nodes[node_id] for node_id, row in rows_by_node.items()},
         rows_by_node=rows_by_node,
     )
 
 
-def _build_row(context: Context, item: DeclaredObject, number: int, namer: _Namer) -> Row:
-    ref = namer.get_ref(item.id)
+class _Names(NamedTuple):
+    """The names that a plan uses.
+
+    Attributes:
+        refs: The name of each declared object and of each of its peers, by id.
+        taken: Those names, except the ones that undeclared peers already have at the destination.
+        peers_named_by_id: The nodes that are not declared, and cannot be named by their key.
+    """
+
+    refs: Mapping[str, ObjectRef]
+    taken: set[ObjectRef]
+    peers_named_by_id: Sequence[str]
+
+
+def _build_row(context: Context, item: DeclaredObject, number: int, names: _Names) -> Row:
+    ref = names.refs[item.id]
     values = dict(item.values)
     for name, part in ref.identity.items():
         if name in values and values[name] is None:  # An identity needs an actual value, so null means the default.
             values[name] = part
     entry = context.mapping.kinds[item.kind].entries[0]
     record = SourceRecord(entry, number, values=values, origin=item.origin, client_id=item.client_id)
-    peers = {name: tuple(map(namer.get_ref, ids)) for name, ids in item.peers.items()}
+    peers = {name: tuple(names.refs[peer_id] for peer_id in ids) for name, ids in item.peers.items()}
     return Row(record, ref=ref, source_ref=ref, peers=peers, invalid_fields=item.invalid_fields)
 
 
-class _Namer:
-    """Names declared objects and their peers: by their key after the plan if that is usable, and otherwise by id.
+def _build_peer_row(context: Context, ref: ObjectRef) -> Row:
+    """Return a row that is never planned. It only makes all stages know a peer by the name ``ref``."""
+    record = SourceRecord(context.mapping.kinds[ref.kind].entries[0], 0, values={}, origin="")
+    return Row(record, ref=ref, source_ref=ref, peers={}, invalid_fields=frozenset())
 
-    Attributes:
-        taken: The names that have been given out, except to peers that keep their current one.
-        peers_named_by_id: The nodes that are not declared, and cannot be named by their key.
-    """
+
+class _Namer:
+    """Names declared objects and their peers: by their key after the plan if that is usable, and otherwise by id."""
 
     def __init__(self, context: Context, objects: Sequence[DeclaredObject]) -> None:
-        self.taken: set[ObjectRef] = set()
-        self.peers_named_by_id: list[str] = []
         self._context = context
         self._nodes = context.destination.nodes
         self._objects = {item.id: item for item in objects}
+        # The parts of the result, which ``_Names`` describes.
         self._refs: dict[str, ObjectRef] = {}
+        self._taken: set[ObjectRef] = set()
+        self._peers_named_by_id: list[str] = []
 
-    def get_ref(self, object_id: str, children: tuple[str, ...] = ()) -> ObjectRef:
-        """Return the name of an object.
+    def name_all(self) -> _Names:
+        """Return the names. If two objects have the same key, the one that is mentioned first gets it."""
+        for item in self._objects.values():
+            self._assign_name(item.id)
+            for peer_ids in item.peers.values():
+                for peer_id in peer_ids:
+                    self._assign_name(peer_id)
+        return _Names(self._refs, self._taken, self._peers_named_by_id)
 
-        A key can contain a parent's name, so this recurses. ``children`` is the path so far, which reveals a cycle.
+    def _assign_name(self, object_id: str, path: tuple[str, ...] = ()) -> ObjectRef:
+        """Give an object a name unless it has one, and return the name.
+
+        A key can contain a parent's name, so this recurses. ``path`` has the objects that wait for this name.
         """
         if object_id not in self._refs:
-            key = self._build_key(object_id, children)
+            key = self._build_key(object_id, (*path, object_id))
             item = self._objects.get(object_id)
             self._refs[object_id] = self._name_peer(object_id, key) if item is None else self._name_declared(item, key)
         return self._refs[object_id]
@@ -179,7 +202,7 @@ class _Namer:
         node = self._nodes[node_id]
         if key is not None and self._context.destination.find(key) == [node]:
             return key
-        self.peers_named_by_id.append(node_id)
+        self._peers_named_by_id.append(node_id)
         return self._take(ObjectRef.build(node.kind, {NODE_ID: node_id}))
 
     def _name_declared(self, item: DeclaredObject, key: ObjectRef | None) -> ObjectRef:
@@ -192,10 +215,10 @@ class _Namer:
         return self._take(ObjectRef.build(item.kind, identity))
 
     def _take(self, ref: ObjectRef) -> ObjectRef:
-        self.taken.add(ref)
+        self._taken.add(ref)
         return ref
 
-    def _build_key(self, object_id: str, children: tuple[str, ...]) -> ObjectRef | None:
+    def _build_key(self, object_id: str, path: tuple[str, ...]) -> ObjectRef | None:
         """Return an object's key after the plan, or None if it is incomplete or another object has taken it."""
         kind_name = (self._objects.get(object_id) or self._nodes[object_id]).kind
         mapped = self._context.mapping.kinds[kind_name]
@@ -204,11 +227,11 @@ class _Namer:
             if name in mapped.kind.attributes:
                 identity[name] = self._get_key_value(mapped.kind, object_id, name)
             else:
-                identity[name] = self._get_key_peer(mapped.kind, object_id, name, children)
+                identity[name] = self._name_key_peer(mapped.kind, object_id, name, path)
         if not identity or None in identity.values():
             return None
         key = ObjectRef.build(kind_name, identity)
-        return None if key in self.taken else key
+        return None if key in self._taken else key
 
     def _get_key_value(self, kind: Kind, object_id: str, name: str) -> Any:
         """Return the value of an attribute after the plan, or None if it cannot be part of a key."""
@@ -222,7 +245,7 @@ class _Namer:
             value = kind.attributes[name].default
         return value if is_usable(value) and not isinstance(value, list | dict) else None
 
-    def _get_key_peer(self, kind: Kind, object_id: str, name: str, children: tuple[str, ...]) -> Any:
+    def _name_key_peer(self, kind: Kind, object_id: str, name: str, path: tuple[str, ...]) -> Any:
         """Return the name of a relationship's peer after the plan, or None if it cannot be part of a key."""
         item, node = self._objects.get(object_id), self._nodes.get(object_id)
         peer_ids: Sequence[str] = ()
@@ -232,7 +255,6 @@ class _Namer:
             peer_ids = [pointer.id for pointer in node.get_pointers(name) if pointer.id in self._nodes]
         if not peer_ids or kind.relationships[name].cardinality == "many":
             return None
-        path = (*children, object_id)
         if peer_ids[0] in path or len(path) > _MAX_KEY_DEPTH:
             return None
-        return self.get_ref(peer_ids[0], path).to_json()
+        return self._assign_name(peer_ids[0], path).to_json()

@@ -1,301 +1,232 @@
-"""The state that undoes a run: a three-way merge of what it found, what it left and what the destination has now.
+"""The writes that undo a run: a three-way merge of what it found, what it left and what the destination has now.
 
-The holder of a *link* is the object that has the field. The holder of a *claim* is a source, here always another than
-the run's. A link is *frozen* if the revert must leave it as it is now.
+Suppose that a run changed the description of sw1 from "a" to "b", and moved it from the site lon to ams. If somebody
+has since set the description to "c", the revert moves sw1 back to lon, and reports the description as a conflict.
+
+A *claimant* is another source whose claim keeps the revert from changing a field. A link is *frozen* if the revert must
+leave it as it is now, at both of its ends. ``model`` defines the other terms for links.
 """
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
-from typing import Any
+from collections.abc import Iterable, Sequence, Set
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
 
-from ledger.core.schema import POOL_SUFFIX, PROFILES_FIELD, TEMPLATE_FIELD, TEMPLATE_PREFIX, DestinationSchema
-from ledger.infrahub.cascades import Link, iter_links
+from ledger.infrahub.cascades import Link
 from ledger.infrahub.nodes import PeerPointer, is_readable
-from ledger.plan.canonical import same_bytes
-from ledger.plan.coverage import FieldConflict
-from ledger.plan.model import NODE_ID, RemovedObject
-from ledger.plan.values import normal_form
 from producers.planner.declared import DeclaredObject
-from producers.planner.extract.mapping import NAMESPACE_FIELD
-from producers.planner.extract.records import Node
-from producers.revert.changes import ChangedLinks, RunChanges
-from producers.revert.ownership import OwnershipHistory
+from producers.revert.model import ChangedRelationship, Conflict, Note, RevertContext, build_conflict, list_ends
 
 
-class Inverse:
-    """Builds the objects that a revert writes, and the conflicts that it leaves out.
+class Inverse(NamedTuple):
+    """The objects that a revert writes, and what it leaves out. An object that it creates again has its old id."""
 
-    Call :meth:`restore_values` and then :meth:`restore_links`. Both add what cannot be restored to ``changes.notes``.
+    objects: list[DeclaredObject]
+    conflicts: list[Conflict]
+    notes: list[Note]
 
-    Attributes:
-        nodes: What the destination has now, by node id. A node that is missing has been deleted.
-        templates: The object templates that the run used, with their components.
-        objects: The result: the values and peers to write.
-        conflicts: The result: the fields that have changed since the run, or that another source holds.
-    """
 
-    def __init__(
-        self,
-        changes: RunChanges,
-        links: ChangedLinks,
-        history: OwnershipHistory,
-        schema: DestinationSchema,
-        nodes: Mapping[str, Node],
-        templates: Sequence[RemovedObject],
-    ) -> None:
-        self.changes = changes
-        self.links = links
-        self.history = history
-        self.nodes = nodes
-        self.templates = templates
-        self.objects: dict[PeerPointer, DeclaredObject] = {}
-        self.conflicts: dict[PeerPointer, list[FieldConflict]] = defaultdict(list)
-        self._schema = schema
+@dataclass(slots=True)
+class _Restored:
+    """The result of one step: the fields to write, by node and name, and what is left out."""
 
-    def get_identity(self, node: PeerPointer) -> dict[str, Any]:
-        """Return the key that a node has or had, or else its id."""
-        identity = self.nodes[node.id].identity if node.id in self.nodes else self.changes.names.get(node)
-        return identity or {NODE_ID: node.id}
+    fields: dict[PeerPointer, dict[str, Any]] = field(default_factory=dict)
+    conflicts: list[Conflict] = field(default_factory=list)
+    notes: list[Note] = field(default_factory=list)
 
-    # Objects that the run created
 
-    def find_edits(self, item: RemovedObject) -> list[str]:
-        """Return the fields of an object that differ from how the run created it, and record them as conflicts."""
-        node = PeerPointer(item.kind, item.id)
-        edits = {name: item.values[name] for name in self._list_added_values(item)}
-        for name, written in self.changes.written[node].items():
-            if not self._has(node, name, written):
-                edits[name] = self.nodes[item.id].values[name]
-        edits |= dict.fromkeys(item.secrets, "set")  # No run writes a password.
+def compute_inverse(context: RevertContext, kept: Iterable[PeerPointer]) -> Inverse:
+    """Return the writes that undo a run. ``kept`` has the objects that it created and that cannot be deleted."""
+    recreated = _restore_deleted_objects(context)
+    updated = _restore_values(context)
+    linked = _restore_links(context, recreated.fields.keys(), kept)
 
-        current = set(iter_links(item))
-        for link in [*self._list_gained_links(node, current), *self._list_lost_links(node, current)]:
-            if self.links.is_reference(link):
-                peers = [other.peer for other in current if other.field == link.field]
-                edits[link.field] = self._describe_peers(link, peers)
+    values = recreated.fields | updated.fields
+    objects = []
+    for node in sorted({*values, *linked.fields}):
+        origin = f"revert of node {node.id}"
+        objects.append(DeclaredObject(node.kind, node.id, origin, values.get(node, {}), linked.fields.get(node, {})))
+    return Inverse(objects, updated.conflicts + linked.conflicts, recreated.notes + updated.notes + linked.notes)
 
-        for name in sorted(edits):
-            self._add_conflict(node, name, None, edits[name])
-        return sorted(edits)
 
-    def is_copy(self, node_id: str, created: Mapping[str, RemovedObject]) -> bool:
-        """Return whether Infrahub made one of the ``created`` objects from a template, and it is unchanged."""
-        item = created[node_id]
-        templates = self._list_templates(item.kind)
-        if not templates or node_id in self.history.now.objects or self._list_added_values(item):
-            return False
-        copied_ids: set[str] = set()
-        for template in templates:
-            for link in iter_links(template):
-                copied_ids.update((link.holder.id, link.peer.id))
-        # Apart from what the run linked, an unchanged copy refers only to new objects and to its template's peers.
-        references = filter(self.links.is_reference, set(iter_links(item)) - self.links.added)
-        return all(link.peer.id in created or link.peer.id in copied_ids for link in references)
+# Attributes
 
-    def _list_templates(self, kind: str) -> list[RemovedObject]:
-        return [template for template in self.templates if template.kind == TEMPLATE_PREFIX + kind]
 
-    def _list_added_values(self, item: RemovedObject) -> list[str]:
-        """Return the attributes of a new object that neither the run wrote nor Infrahub filled in."""
-        kind = self._schema.kinds[item.kind]
-        unwritten = item.values.keys() - self.changes.written[PeerPointer(item.kind, item.id)].keys()
-        # Infrahub copies the defaults of a template as if they were values.
-        defaults = {name: attribute.default for name, attribute in kind.attributes.items()}
-        filled = defaults | kind.derive_values(item.values)
-        added = [name for name in unwritten if item.values[name] != filled[name]]
-        # A component does not record its template, so take the one that explains most.
-        candidates = [added]
-        for template in self._list_templates(item.kind):
-            differing = [name for name in added if item.values[name] != template.values.get(name)]
-            candidates.append([name for name in differing if name + POOL_SUFFIX not in template.links])
-        return min(candidates, key=len)
-
-    def _list_gained_links(self, node: PeerPointer, current: set[Link]) -> list[Link]:
-        """Return the links of a new object that came neither from the run nor from Infrahub itself."""
-        suppliers = self.links.by_holder[node].keys() & {TEMPLATE_FIELD, PROFILES_FIELD}
-        supplied = {*self._schema.find_suppliable_fields(node.kind, suppliers), NAMESPACE_FIELD}
-        return [link for link in current - self.links.added if link.field not in supplied]
-
-    def _list_lost_links(self, node: PeerPointer, current: set[Link]) -> list[Link]:
-        """Return the links that the run gave to a new object, and that someone has removed although the peer exists."""
-        lost = []
-        for ends in self.links.by_holder[node].values():
-            for link in ends - current:
-                # An earlier revert that stopped before its deletes has cleared the peer's reference. That is no edit.
-                other_ends = self.links.list_ends([link]) - {link}
-                if link.peer.id in self.nodes and not any(self.links.is_reference(end) for end in other_ends):
-                    lost.append(link)
-        return lost
-
-    # Values
-
-    def restore_values(self) -> None:
-        """Declare the deleted objects, and the previous values of updated ones."""
-        changes = self.changes
-        for node, item in changes.removed.items():
-            self._restore_object(node, item)
-        for node in changes.names.keys() - changes.created - changes.removed.keys():
-            if node.id not in self.nodes:
-                changes.notes[node].append("it has been deleted since the run")
-                continue
-            for name, written in sorted(changes.written[node].items()):
-                self._restore_value(node, name, written)
-
-    def _restore_object(self, node: PeerPointer, item: RemovedObject) -> None:
-        self.changes.names[node] = item.identity
-        notes, kind = self.changes.notes[node], self._schema.node(node.kind)
+def _restore_deleted_objects(context: RevertContext) -> _Restored:
+    """Return the attributes of each deleted object that can be created again."""
+    restored = _Restored()
+    for node, item in context.changes.removed.items():
+        kind = context.schema.node(node.kind)
         if kind is None:
-            notes.append("its kind is no longer in the schema")
-        elif node.id not in self.nodes:  # Otherwise an earlier revert has created it again.
-            self._declare(node).values = {name: item.values[name] for name in item.values if is_readable(kind, name)}
-            notes += [f"the password {name} was not stored" for name in item.secrets]
-            gone = [name for name in (*item.values, *item.links) if not is_readable(kind, name)]
-            notes += [f"{name} is no longer in the schema" for name in gone]
+            restored.notes.append(Note(node, "its kind is no longer in the schema"))
+        elif node.id not in context.nodes:  # Otherwise an earlier revert has created it again.
+            restored.fields[node] = {name: value for name, value in item.values.items() if is_readable(kind, name)}
+            restored.notes += [Note(node, f"the password {name} was not stored") for name in item.secrets]
+            unknown_fields = [name for name in (*item.values, *item.links) if not is_readable(kind, name)]
+            restored.notes += [Note(node, f"{name} is no longer in the schema") for name in unknown_fields]
+    return restored
 
-    def _restore_value(self, node: PeerPointer, name: str, written: list[Any]) -> None:
-        previous = self.changes.previous[node, name]
-        if self._has(node, name, [previous]):
-            return
-        holder = self.history.find_holder(node, name, previous)
-        if holder or not self._has(node, name, written):
-            self._add_conflict(node, name, previous, self.nodes[node.id].values[name], holder)
-        else:
-            self._declare(node).values[name] = previous
 
-    def _has(self, node: PeerPointer, name: str, values: list[Any]) -> bool:
-        """Return whether an attribute has one of some values. A default or a profile's value satisfies None."""
-        record = self.nodes[node.id]
-        if None in values and name in record.inherited:
-            return True
-        attribute = self._schema.kinds[node.kind].attributes[name]
-        return any(same_bytes(normal_form(attribute, value, kind=node.kind), record.values[name]) for value in values)
+def _restore_values(context: RevertContext) -> _Restored:
+    """Return the previous attributes of the updated objects."""
+    changes = context.changes
+    restored = _Restored()
+    for node in changes.identities.keys() - changes.created - changes.removed.keys():
+        if node.id not in context.nodes:
+            restored.notes.append(Note(node, "it has been deleted since the run"))
+            continue
+        for name, change in sorted(changes.get_values(node).items()):
+            if context.has_value(node, name, change.previous):
+                continue
+            claimant = context.history.find_claimant(node, name, change.previous)
+            if claimant or context.is_edited(node, name):
+                current = context.nodes[node.id].values[name]
+                restored.conflicts.append(build_conflict(node, name, change.previous, current, claimant))
+            else:
+                restored.fields.setdefault(node, {})[name] = change.previous
+    return restored
 
-    # Links. A "relationship" is the set of changed ends that one holder has in one field, so any of them, such as the
-    # smallest, tells the holder and the field.
 
-    def restore_links(self, kept: Iterable[PeerPointer]) -> None:
-        """Declare the previous peers. Call it after :meth:`restore_values`, which tells which objects will exist.
+# Links
 
-        ``kept`` has the objects that the run created and that cannot be deleted. They keep their own references.
-        """
-        relationships = self._list_relationships()
-        frozen = self.links.list_ends(self._list_own_references(kept))
-        for relationship in relationships:
-            frozen |= self.links.list_ends(self._find_frozen_links(relationship))
-        self._spread_frozen_links(relationships, frozen)
 
-        for relationship in relationships:
-            end = min(relationship)
-            peers = self._undo(end, relationship - frozen)
-            # Only references are written. Infrahub changes the other end by itself.
-            if peers != self._get_peers(end) and any(self.links.is_reference(link) for link in relationship):
-                self._declare(end.holder).peers[end.field] = tuple(sorted(peer.id for peer in peers))
+def _restore_links(context: RevertContext, recreated: Set[PeerPointer], kept: Iterable[PeerPointer]) -> _Restored:
+    """Return the previous peer ids of the objects that are ``recreated``, or that existed before the run."""
+    restored = _Restored()
+    relationships = _list_relationships(context, recreated)
 
-    def _list_relationships(self) -> list[set[Link]]:
-        """Return the changed relationships of the objects that the revert creates again or may update."""
-        relationships = []
-        for node, fields in sorted(self.links.by_holder.items()):
-            existed_before = node.id in self.nodes and node not in self.changes.created
-            if node in self.objects or existed_before:
-                relationships += [fields[name] for name in sorted(fields)]
-        return relationships
+    # First find the links that cannot be undone for a reason of their own.
+    obstructed = _list_own_references(context, kept)
+    for relationship in relationships:
+        peerless = _list_peerless_links(context, relationship, recreated)
+        if peerless:
+            text = f"a previous peer in {relationship.field} has been deleted since the run"
+            restored.notes.append(Note(relationship.holder, text))
+        obstacle = _find_obstacle(context, relationship, peerless)
+        obstructed |= obstacle.links
+        if obstacle.claimant or obstacle.is_edited:
+            restored.conflicts.append(_build_link_conflict(context, relationship, obstacle.claimant))
 
-    def _list_own_references(self, nodes: Iterable[PeerPointer]) -> list[Link]:
-        """Return the references that the run wrote on these nodes themselves."""
-        references: list[Link] = []
-        for node in nodes:
-            for relationship in self.links.by_holder[node].values():
-                references += filter(self.links.is_reference, relationship & self.changes.added)
-        return references
+    # Then find those that depend on them.
+    frozen, dependants = _freeze(context, relationships, obstructed)
+    restored.conflicts += [_build_link_conflict(context, relationship) for relationship in dependants]
 
-    def _find_frozen_links(self, relationship: set[Link]) -> set[Link]:
-        """Return the links of one relationship that must stay as they are, and record why."""
-        end = min(relationship)
-        added, dropped = relationship & self.links.added, relationship & self.links.dropped
-        current, previous = self._get_peers(end), {link.peer for link in dropped}
+    # Undo the rest. Only references are written, because Infrahub changes the other end by itself.
+    for relationship in relationships:
+        peers = _undo(context, relationship, relationship.links - frozen)
+        is_reference = any(link.is_dependency(context.schema) for link in relationship.links)
+        if is_reference and peers != context.get_peers(relationship):
+            fields = restored.fields.setdefault(relationship.holder, {})
+            fields[relationship.field] = tuple(sorted(peer.id for peer in peers))
+    return restored
 
-        # A link cannot come back if its peer is gone and the revert does not create it again.
-        frozen = {link for link in dropped if link.peer.id not in self.nodes and link.peer not in self.objects}
-        if frozen:
-            self.changes.notes[end.holder].append(f"a previous peer in {end.field} has been deleted since the run")
 
-        still_linked = [link for link in added if link.peer in current]
-        claimed = self._find_claimed_links(still_linked, is_replacement=bool(previous))
-        claimant = min(claimed.values(), default=None)
-        is_edited = False
-        if self.links.is_single(end) and current != previous:
-            # A single peer is replaced as a whole, like the value of an attribute.
-            previous_id = min(previous).id if previous else None
-            claimant = claimant or self.history.find_holder(end.holder, end.field, previous_id)
-            is_edited = current != {link.peer for link in added if link.peer.id in self.nodes}
-            if frozen or claimant or is_edited:
-                frozen = relationship
-        if claimant or is_edited:
-            self._add_link_conflict(relationship, claimant)
-        return frozen | claimed.keys()
+def _list_relationships(context: RevertContext, recreated: Set[PeerPointer]) -> list[ChangedRelationship]:
+    """Return the changed relationships of the objects that the revert creates again or may update."""
+    relationships = []
+    for node, own_relationships in context.links.relationships.items():
+        is_updatable = node.id in context.nodes and node not in context.changes.created
+        if node in recreated or is_updatable:
+            relationships += own_relationships
+    return relationships
 
-    def _find_claimed_links(self, links: Sequence[Link], is_replacement: bool) -> dict[Link, str]:
-        """Return, for each link that another source claims at either end, one such source."""
-        claimed = {}
-        for link in links:
-            sources: set[str] = set()
-            for node, name, peer in self.links.list_ends([link]):
-                owned = self.history.get(node)
-                # Whether the peer of an owned field may be replaced depends on its owner, not on who else claims it.
-                if is_replacement and name in owned.owners:
-                    continue
-                sources.update(owned.list_linking_sources(name, peer.id))
-            sources.discard(self.history.source)
-            if sources:
-                claimed[link] = min(sources)
-        return claimed
 
-    def _spread_frozen_links(self, relationships: Sequence[set[Link]], frozen: set[Link]) -> None:
-        """Add to ``frozen`` all that follows from it.
+def _list_own_references(context: RevertContext, nodes: Iterable[PeerPointer]) -> set[Link]:
+    """Return the references that the run wrote on these nodes themselves. A created object that stays keeps them."""
+    references: set[Link] = set()
+    for node in nodes:
+        for relationship in context.links.get_relationships(node):
+            written = relationship.added & context.changes.added_as_written
+            references.update(link for link in written if link.is_dependency(context.schema))
+    return references
 
-        A relationship of cardinality one cannot be undone in part. Freezing the rest of it affects the other ends of
-        those links, so repeat until nothing is left.
-        """
-        singles = [relationship for relationship in relationships if self.links.is_single(min(relationship))]
-        while True:
-            partly_frozen = [links for links in singles if links & frozen and links - frozen]
-            if not partly_frozen:
-                return
-            for relationship in partly_frozen:
-                self._add_link_conflict(relationship)
-                frozen.update(self.links.list_ends(relationship))
 
-    def _undo(self, end: Link, links: set[Link]) -> set[PeerPointer]:
-        """Return the peers that a relationship has once the changes to ``links`` are undone."""
-        untouched = self._get_peers(end) - {link.peer for link in links}
-        return untouched | {link.peer for link in links & self.links.dropped}
+def _list_peerless_links(
+    context: RevertContext, relationship: ChangedRelationship, recreated: Set[PeerPointer]
+) -> set[Link]:
+    """Return the dropped links whose peer is gone, and is not created again."""
+    return {link for link in relationship.dropped if link.peer.id not in context.nodes and link.peer not in recreated}
 
-    def _get_peers(self, end: Link) -> set[PeerPointer]:
-        holder = self.nodes.get(end.holder.id)
-        return set() if holder is None else set(holder.get_pointers(end.field))
 
-    # Results
+class _Obstacle(NamedTuple):
+    """The links of one relationship that cannot be undone, and whether a claimant or an edit is the reason."""
 
-    def _declare(self, node: PeerPointer) -> DeclaredObject:
-        return self.objects.setdefault(node, DeclaredObject(node.kind, node.id, f"revert of node {node.id}"))
+    links: set[Link]
+    claimant: str | None
+    is_edited: bool
 
-    def _add_conflict(self, node: PeerPointer, name: str, value: Any, current: Any, holder: str | None = None) -> None:
-        self.conflicts[node].append(
-            FieldConflict(field=name, value=value, owner=holder or "", owner_value=current, status="changed")
-        )
 
-    def _add_link_conflict(self, relationship: set[Link], holder: str | None = None) -> None:
-        end = min(relationship)
-        if self.links.is_single(end):
-            previous = {link.peer for link in relationship & self.links.dropped}
-        else:
-            previous = self._undo(end, relationship)
-        wanted, current = self._describe_peers(end, previous), self._describe_peers(end, self._get_peers(end))
-        self._add_conflict(end.holder, end.field, wanted, current, holder)
+def _find_obstacle(context: RevertContext, relationship: ChangedRelationship, peerless: set[Link]) -> _Obstacle:
+    claimants = _find_link_claimants(context, relationship)
+    link_claimant = min(claimants.values(), default=None)
+    current, previous = context.get_peers(relationship), relationship.previous_peers
+    if not relationship.is_single or current == previous:
+        # Each link stands for itself, and peers that somebody has added to a list are no obstacle.
+        return _Obstacle(peerless | claimants.keys(), link_claimant, is_edited=False)
 
-    def _describe_peers(self, end: Link, peers: Iterable[PeerPointer]) -> Any:
-        """Return peers as the value of a relationship in the coverage report."""
-        references = [{"peer_kind": peer.kind, "identity": self.get_identity(peer)} for peer in sorted(peers)]
-        return next(iter(references), None) if self.links.is_single(end) else references
+    # A single peer is replaced as a whole, like the value of an attribute.
+    previous_id = min(previous).id if previous else None
+    claimant = link_claimant or context.history.find_claimant(relationship.holder, relationship.field, previous_id)
+    left_by_run = {link.peer for link in relationship.added if link.peer.id in context.nodes}
+    is_edited = current != left_by_run
+    if peerless or claimant or is_edited:
+        return _Obstacle(relationship.links, claimant, is_edited)
+    return _Obstacle(set(), claimant=None, is_edited=False)
+
+
+def _find_link_claimants(context: RevertContext, relationship: ChangedRelationship) -> dict[Link, str]:
+    """Return a claimant for each link that the run added, that still exists, and that has one at either end."""
+    current = context.get_peers(relationship)
+    is_replacement = bool(relationship.dropped)
+    claimants = {}
+    for link in relationship.added:
+        if link.peer not in current:
+            continue
+        sources: set[str] = set()
+        for node, name, peer in link.list_ends(context.schema):
+            owned = context.history.get(node)
+            # Whether the peer of an owned field may be replaced depends on its owner, not on who else claims it.
+            if is_replacement and name in owned.owners:
+                continue
+            sources.update(owned.list_linking_sources(name, peer.id))
+        sources.discard(context.history.source)
+        if sources:
+            claimants[link] = min(sources)
+    return claimants
+
+
+def _freeze(
+    context: RevertContext, relationships: Sequence[ChangedRelationship], obstructed: set[Link]
+) -> tuple[set[Link], list[ChangedRelationship]]:
+    """Return both ends of all frozen links, and the relationships that are frozen only as a consequence.
+
+    A single end cannot be undone in part: if an address must stay with port b, it cannot return to port a. That may
+    freeze a part of a's single end in turn, so repeat until nothing is added.
+    """
+    frozen = list_ends(context.schema, obstructed)
+    singles = [relationship for relationship in relationships if relationship.is_single]
+    dependants: list[ChangedRelationship] = []
+    while True:
+        partly_frozen = [single for single in singles if single.links & frozen and single.links - frozen]
+        if not partly_frozen:
+            return frozen, dependants
+        dependants += partly_frozen
+        for relationship in partly_frozen:
+            frozen |= list_ends(context.schema, relationship.links)
+
+
+def _undo(context: RevertContext, relationship: ChangedRelationship, links: set[Link]) -> set[PeerPointer]:
+    """Return the peers that a relationship has once the changes to some of its links are undone."""
+    untouched = context.get_peers(relationship) - {link.peer for link in links}
+    return untouched | {link.peer for link in links & relationship.dropped}
+
+
+def _build_link_conflict(
+    context: RevertContext, relationship: ChangedRelationship, claimant: str | None = None
+) -> Conflict:
+    holder, name = relationship.holder, relationship.field
+    peers = relationship.previous_peers if relationship.is_single else _undo(context, relationship, relationship.links)
+    wanted = context.describe_peers(holder, name, peers)
+    current = context.describe_peers(holder, name, context.get_peers(relationship))
+    return build_conflict(holder, name, wanted, current, claimant)

@@ -183,3 +183,16 @@ async def test_address_without_namespace_is_in_the_default_one(tmp_path: Path) -
             {"@type": "update", "object": "IpamIPAddress", "id": "10.0.0.1", "value": {"description": "new"}},
         )
         assert lab.pipeline.count("IpamIPAddress") == 2
+
+
+async def test_later_operation_sees_a_move_from_the_other_end(lab: DocumentLab) -> None:
+    lab.pipeline.add("LabHost", name="a", site=lab.pipeline.add("LabSite", name="old"))
+    await lab.run(upsert("Site", new={"hosts": ["a"]}), upsert("Host", scope={"site": "#new"}, a={"note": "moved"}))
+    assert (lab.get_peers("a", "site"), lab.find("a").read("note")) == ({"new"}, "moved")
+
+
+async def test_taken_name_is_explained_although_the_scope_is_renamed_later(lab: DocumentLab) -> None:
+    lab.pipeline.add("LabSite", name="s")
+    lab.pipeline.add("LabHost", name="a")
+    (message,) = await lab.refuse(upsert("Host", "a", scope={"site": "s"}), update("Site", "s", name="t"))
+    assert "its site puts it outside the scope" in message

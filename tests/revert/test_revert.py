@@ -14,7 +14,7 @@ from ledger.plan.files import COVERAGE_FILE
 from ledger.plan.manifest import PlanHeader
 from ledger.plan.write import write_plan_artifact
 from tests.revert.lab import RevertLab, list_reasons
-from tests.support.harness.documents import create, destroy, upsert
+from tests.support.harness.documents import create, destroy, update, upsert
 from tests.support.harness.lab import Inventory, is_settled
 from tests.support.harness.pipeline import operations
 from tests.support.plans.planning import CLOCK
@@ -266,3 +266,22 @@ async def test_number_from_the_pool_of_a_template_is_not_an_edit(lab: RevertLab)
     lab.edit("h", mtu=9001)  # As Infrahub does during the create.
     await lab.revert(run)
     assert lab.list_names("Host") == []
+
+
+@pytest.mark.slow
+async def test_deleted_peer_returns_to_a_list_of_several_kinds(lab: RevertLab) -> None:
+    add = lab.pipeline.add
+    memo = add("LabNote", name="memo")
+    add("LabHost", name="h", tags=[add("LabTag", name="red"), memo])
+    run = await lab.run(upsert("Host", h={"tags": [{"id": memo}]}), destroy("Tag"))
+    assert list_reasons(await lab.revert(run)) == []
+    assert lab.get_peers("h", "tags") == {"red", "memo"}
+
+
+@pytest.mark.slow
+async def test_created_parent_is_deleted_after_its_older_component_has_moved_back(lab: RevertLab) -> None:
+    fan = lab.pipeline.add("LabFan", name="fan", host=lab.pipeline.add("LabHost", name="old"))
+    rename = update("Host", "old", name="renamed")  # Restoring a key makes the revert delete early if it can.
+    run = await lab.run(upsert("Host", "new"), update("Fan", fan, host="#new"), rename)
+    assert list_reasons(await lab.revert(run)) == []
+    assert (lab.list_names("Host"), lab.get_peers("fan", "host")) == (["old"], {"old"})

@@ -1,0 +1,87 @@
+"""Scopes, and the deletes that must stay within them. Here, the filter of a destroy counts as its scope.
+
+A reconcile of devices with the scope ``{"tenant": "acme"}`` deletes those of acme's devices that no entry matches. Each
+is a *root*, and its interfaces, which Infrahub deletes along with it, are *members* of its cascade. If one of those
+interfaces belongs to another tenant, it is outside the scope and blocks the delete.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+from ledger.plan.model import RemovedObject
+from producers.documents.graph import Fields, Graph, encode
+from producers.documents.model import Operation, find_default_key
+from producers.documents.resolver import Resolver
+
+
+def has_missing_peer(resolver: Resolver, operation: Operation) -> bool:
+    """Return whether the scope of an operation refers to an object that does not exist."""
+    for name, references in operation.selector.peers.items():
+        kinds = _list_peer_kinds(resolver.graph, operation, name)
+        if not all(resolver.find(kinds, reference) for reference in references):
+            return True
+    return False
+
+
+def resolve_scope(resolver: Resolver, operation: Operation) -> Fields:
+    """Return the fields of an operation's scope with peers as ids, or raise ``CompileError``."""
+    scope = dict(operation.selector.values)
+    for name, references in operation.selector.peers.items():
+        kinds = _list_peer_kinds(resolver.graph, operation, name)
+        scope[name] = tuple({resolver.resolve(kinds, name, reference) for reference in references})
+    return scope
+
+
+def _list_peer_kinds(graph: Graph, operation: Operation, name: str) -> set[str]:
+    return {peer for kind in operation.selector.kinds for peer in graph.list_peer_kinds(kind, name)}
+
+
+class ScopedDeletes:
+    """The roots that operations have selected, each with the first such operation and its scope."""
+
+    def __init__(self, graph: Graph) -> None:
+        self._graph = graph
+        self._roots: dict[str, tuple[Operation, Fields]] = {}
+
+    def add(self, operation: Operation, scope: Fields, object_ids: Iterable[str]) -> None:
+        """Record the objects that an operation selects."""
+        for object_id in object_ids:
+            self._roots.setdefault(object_id, (operation, scope))
+
+    def list_origins(self) -> dict[str, str]:
+        """Return the place of each delete in the document, by node id. An object that any entry describes stays."""
+        origins = {}
+        for object_id, (operation, _) in self._roots.items():
+            if object_id not in self._graph.declared:
+                origins[object_id] = operation.locate()
+        return origins
+
+    def explain_kept(self, root: str, member: RemovedObject) -> str | None:
+        """Return a reason if the delete of ``root`` cascades to an object outside the scope of its operation."""
+        operation, scope = self._roots[root]
+        if operation.action == "reconcile" and member.kind in self._graph.list_kinds(operation.kind):
+            return "is outside the scope"  # Otherwise it would be a root itself.
+        kind = self._graph.schema.kinds[member.kind]
+        for name, wanted in scope.items():
+            value = self._find_comparable_value(operation, root, member, name)
+            if value is not None and encode(kind, name, value) != encode(kind, name, wanted):
+                return f"is outside the scope, because it has another {name}"
+        return None
+
+    def _find_comparable_value(self, operation: Operation, root: str, member: RemovedObject, name: str) -> Any:
+        """Return a member's value for a field of the scope, or None if the field means something else there."""
+        kind = self._graph.schema.kinds[member.kind]
+        root_kind = self._graph.get_kind(root)
+        if name in root_kind.relationships and name in member.links:
+            has_same_peer_kind = kind.relationships[name].peer == root_kind.relationships[name].peer
+            # A link to the root, such as "parent", is what makes this object a member.
+            return member.links[name] if has_same_peer_kind and root not in member.links[name] else None
+        attribute = kind.attributes.get(name)
+        if attribute is None or attribute != root_kind.attributes.get(name):
+            return None
+        # The filter of a destroy describes only its roots, and a key such as "name" differs for every object.
+        if operation.action != "reconcile" or name in find_default_key(kind):
+            return None
+        return member.values.get(name, attribute.default)

@@ -1,0 +1,142 @@
+"""The claims of a revert, which undo what a run did to ownership.
+
+If the run began to claim the description of sw1, the revert releases it. If the run took the description from another
+source, the revert gives it back. What the source has claimed in later runs stays, and so does the claim on an object
+that the revert cannot write.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence, Set
+from typing import Any, NamedTuple
+
+from ledger.infrahub.nodes import PeerPointer
+from ledger.ownership import ObjectOwnership
+from ledger.plan.canonical import Identity, same_bytes
+from ledger.plan.claims import Claim, ClaimChange, Restoration, merge_claims
+from ledger.plan.coverage import FieldConflict
+from ledger.plan.describe import is_reference
+from ledger.plan.model import NODE_ID
+from producers.planner.claim_index import ClaimIndex
+from producers.planner.declared_planner import DeclaredPlan
+from producers.revert.model import Conflict, RevertContext
+from producers.revert.ownership import OwnershipHistory
+
+
+class _Targets(NamedTuple):
+    """What becomes of the objects that the run deleted, by their old node id.
+
+    Attributes:
+        creates: The id of the operation that creates an object again. The plan's claims use it in place of a node id.
+        gone: The objects that do not come back.
+    """
+
+    creates: Mapping[str, str]
+    gone: Set[str]
+
+
+def restore_claims(context: RevertContext, plan: DeclaredPlan) -> list[ClaimChange]:
+    """Return the changes of claims for a revert's plan."""
+    history = context.history
+    skipped = {node_id for node_id in plan.rows if plan.is_skipped(node_id)}
+    deleted = {node.id for node in context.changes.removed if node.id not in context.nodes}
+    recreated = deleted.intersection(plan.rows) - skipped
+    targets = _Targets({node_id: plan.build_create_id(node_id) for node_id in recreated}, gone=deleted - recreated)
+
+    written = {PeerPointer(row.kind, node_id) for node_id, row in plan.rows.items()}
+    changes = []
+    for node in sorted((history.list_changed() | written) - context.changes.created):
+        if node.id in recreated:
+            changes.append(_claim_recreated(history, node, targets, plan.rows[node.id].ref.identity))
+        elif node.id in context.nodes and node.id not in skipped:
+            change = _claim_existing(history, node, targets)
+            if change is not None:
+                changes.append(change)
+    return changes
+
+
+def _claim_recreated(
+    history: OwnershipHistory, node: PeerPointer, targets: _Targets, identity: Identity
+) -> ClaimChange:
+    """Give an object that is created again its old claim and its origin. ``identity`` is its name in the plan."""
+    before = history.get_versions(node).before
+    claim = _translate_claim(history, before, targets)
+    if _has_node_id(claim.identity or {}):  # The old ids are gone.
+        claim = claim.model_copy(update={"identity": identity})
+    restoration = Restoration(
+        owners=history.find_owners_to_restore(node),
+        orphan_of=before.orphan_of,
+        created_by=before.created_by,
+        former_ids=[*before.former_ids, node.id],
+    )
+    return _build_change(history, node, targets.creates[node.id], claim, restoration)
+
+
+def _claim_existing(history: OwnershipHistory, node: PeerPointer, targets: _Targets) -> ClaimChange | None:
+    """Undo the run's changes to a claim, but not later ones. Return None if nothing would differ."""
+    before, after, now = history.get_versions(node)
+    claim = merge_claims(
+        base=_translate_claim(history, after, targets),
+        preferred=_translate_claim(history, now, targets),
+        other=_translate_claim(history, before, targets),
+    )
+    owners = history.find_owners_to_restore(node)
+    if not owners and same_bytes(dict(claim), dict(now.claims.get(history.source, Claim()))):
+        return None
+    return _build_change(history, node, node.id, claim, Restoration(owners=owners, orphan_of=before.orphan_of))
+
+
+def _translate_claim(history: OwnershipHistory, owned: ObjectOwnership, targets: _Targets) -> Claim:
+    """Return the source's claim with its peers named as in the plan, without those that will not exist."""
+
+    def translate(peer_ids: Sequence[str]) -> list[str]:
+        current_ids = [history.get_current_id(peer_id) for peer_id in peer_ids]
+        return sorted(targets.creates.get(peer_id, peer_id) for peer_id in current_ids if peer_id not in targets.gone)
+
+    claim = owned.claims.get(history.source, Claim())
+    links = {}
+    for name, peer_id in claim.links.items():
+        if translated := translate([peer_id]):
+            links[name] = translated[0]
+    peers = {name: translate(peer_ids) for name, peer_ids in claim.peers.items()}
+    return claim.model_copy(update={"links": links, "peers": peers})
+
+
+def _has_node_id(identity: Mapping[str, Any]) -> bool:
+    """Return whether an identity names its object, or a peer in it, by node id."""
+    peers = [value["identity"] for value in identity.values() if is_reference(value)]
+    return NODE_ID in identity or any(_has_node_id(peer) for peer in peers)
+
+
+def _build_change(
+    history: OwnershipHistory, node: PeerPointer, target: str, claim: Claim, restoration: Restoration
+) -> ClaimChange:
+    now = history.get(node)
+    # The fields that the source takes back from their present owner.
+    forced = sorted(name for name in claim.fields if restoration.owners.get(name) == history.source)
+    contested = now.find_contested(history.source, claim) | {name: now.get_owned_value(name) for name in forced}
+    is_empty = not any(dict(claim).values())
+    return ClaimChange(
+        kind=node.kind,
+        node=target,
+        claim=None if is_empty else claim,
+        forced=forced,
+        contested=contested,
+        restore=restoration,
+    )
+
+
+def list_forced_fields(changes: Sequence[ClaimChange], claims: ClaimIndex) -> list[Conflict]:
+    """Return each field that the revert takes back from another source, so that the reviewer sees it."""
+    conflicts = []
+    for change in changes:
+        claim = change.claim or Claim()
+        for name in change.forced:
+            held = change.contested[name]
+            value, owner_value = claim.get(name), held.value
+            if name in claim.links:
+                value, owner_value = claims.describe_node(value), claims.describe_node(owner_value)
+            detail = FieldConflict(field=name, value=value, owner=held.owner, owner_value=owner_value, status="forced")
+            # Only an object that still exists can have another owner, so ``change.node`` is a node id.
+            conflicts.append(Conflict(PeerPointer(change.kind, change.node), detail))
+    return conflicts

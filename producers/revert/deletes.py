@@ -1,0 +1,195 @@
+"""Which of the objects that a run created its revert deletes, and when.
+
+If the run created the device sw1, the revert deletes it, together with the interfaces that Infrahub copied from its
+template. But sw1 stays if somebody has edited it or added an interface, or if another source or object now uses it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence, Set
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from ledger.core.schema import POOL_SUFFIX, PROFILES_FIELD, TEMPLATE_FIELD, TEMPLATE_PREFIX, DestinationSchema
+from ledger.infrahub.cascades import DeleteGraph, Link, iter_links
+from ledger.infrahub.nodes import PeerPointer
+from ledger.plan.model import RemovedObject
+from producers.planner.claim_index import ClaimIndex
+from producers.planner.declared import DeclaredObject
+from producers.planner.deletes import schedule_deletes
+from producers.planner.extract.mapping import NAMESPACE_FIELD
+from producers.revert.model import Conflict, RevertContext, build_conflict, list_ends
+
+_NOT_CREATED = "was not created by the run"
+
+
+@dataclass(frozen=True, slots=True)
+class CreatedObjects:
+    """The objects that the run created and that still exist.
+
+    Attributes:
+        nodes: These objects, by node id.
+        graph: These objects with their cascades and links, as they are now.
+        edits: Their fields that have changed since the run.
+        kept_reasons: Why an object in the graph must not be deleted, by node id.
+    """
+
+    nodes: Mapping[str, PeerPointer]
+    graph: DeleteGraph
+    edits: Sequence[Conflict]
+    kept_reasons: Mapping[str, str]
+
+    def explain_kept(self, node_id: str) -> str | None:
+        """Return why a node must not be deleted, as the rest of a sentence about it, or None."""
+        if node_id not in self.graph.objects:  # It has joined a cascade since the graph was read.
+            return _NOT_CREATED
+        return self.kept_reasons.get(node_id)
+
+
+def inspect_created_objects(
+    context: RevertContext, graph: DeleteGraph, templates: Sequence[RemovedObject], claims: ClaimIndex
+) -> CreatedObjects:
+    """Find out what has happened to the created objects since the run.
+
+    Args:
+        context: What the run did.
+        graph: The created objects with their cascades, as they are now.
+        templates: The object templates that the run used, with their components.
+        claims: The present claims.
+    """
+    nodes = {node.id: node for node in context.changes.created if node.id in graph.objects}
+    all_edits = []
+    kept_reasons = {}
+    for item in graph.objects.values():
+        own_templates = [template for template in templates if template.kind == TEMPLATE_PREFIX + item.kind]
+        edits = _find_edits(context, item, own_templates) if item.id in nodes else []
+        all_edits += edits
+        if item.id not in nodes and not _is_unchanged_copy(context, item, own_templates, graph):
+            kept_reasons[item.id] = _NOT_CREATED
+        elif others := claims.list_other_users(item.id):
+            kept_reasons[item.id] = f"is claimed by {' and '.join(others)}"
+        elif edits:
+            kept_reasons[item.id] = f"has changed since the run ({', '.join(edit.detail.field for edit in edits)})"
+    return CreatedObjects(nodes, graph, all_edits, kept_reasons)
+
+
+def find_blocked_deletes(context: RevertContext, created: CreatedObjects) -> dict[PeerPointer, str]:
+    """Return the created objects that must stay, each with the reason."""
+    # The references that the run added to older objects block nothing, because the revert removes them.
+    graph = created.graph.copy()
+    graph.remove_links(link for link in context.links.added_ends if link.holder.id not in created.nodes)
+    _, blocked = schedule_deletes(graph, created.nodes, created.explain_kept)
+    return {created.nodes[node_id]: reason for node_id, reason in blocked.items()}
+
+
+class DeleteOrder(NamedTuple):
+    """The ids of the nodes to delete before the writes, and of those to delete after them."""
+
+    first: list[str]
+    last: list[str]
+
+
+def order_deletes(created: CreatedObjects, node_ids: Set[str], objects: Sequence[DeclaredObject]) -> DeleteOrder:
+    """Divide some deletes around the writes of ``objects``.
+
+    What can go first does, because a restored object may need its key or its place at a peer.
+    """
+    graph = created.graph.copy()
+    # A delete empties the references to its object. That is a visible intermediate state, even if a write then fills
+    # them again, so accept it only if some write may need the key of a deleted object.
+    if any(_sets_key(graph.schema, item) for item in objects):
+        graph.remove_links(_list_rewritten_references(graph, node_ids, objects))
+    _, still_needed = schedule_deletes(graph, node_ids, created.explain_kept)
+    return DeleteOrder(first=sorted(node_ids - still_needed.keys()), last=sorted(still_needed))
+
+
+def _sets_key(schema: DestinationSchema, item: DeclaredObject) -> bool:
+    """Return whether a write has a part of its object's key or of a uniqueness constraint."""
+    kind = schema.kinds[item.kind]
+    key_fields = {path.field for key in (kind.human_friendly_id, *kind.uniqueness_constraints) for path in key}
+    return not key_fields.isdisjoint([*item.values, *item.peers])
+
+
+def _list_rewritten_references(graph: DeleteGraph, node_ids: Set[str], objects: Sequence[DeclaredObject]) -> list[Link]:
+    """Return the references to some nodes that a delete may empty, because ``objects`` replace them afterwards."""
+    written_fields = {(item.id, name) for item in objects for name in item.peers}
+    cascades = {node_id: set(graph.get_cascade(node_id)) for node_id in node_ids}
+    references = []
+    for link in graph.find_references(node_ids):
+        is_rewritten = (link.holder.id, link.field) in written_fields
+        deletes_holder = link.holder.id in cascades[link.peer.id]  # Then the holder must move away first.
+        if is_rewritten and graph.get_relationship(link).optional and not deletes_holder:
+            references.append(link)
+    return references
+
+
+# Telling an edit from what the run wrote and what Infrahub filled in. ``templates`` are those of the object's kind.
+
+
+def _find_edits(context: RevertContext, item: RemovedObject, templates: Sequence[RemovedObject]) -> list[Conflict]:
+    """Return the fields of an object that differ from how the run created it, in order of name."""
+    node = PeerPointer(item.kind, item.id)
+    edits = {name: item.values[name] for name in _list_added_values(context, item, templates)}
+    for name in context.changes.get_values(node):
+        if context.is_edited(node, name):
+            edits[name] = context.nodes[item.id].values[name]
+    edits |= dict.fromkeys(item.secrets, "set")  # No run writes a password.
+
+    current = set(iter_links(item))
+    changed_links = [*_list_gained_links(context, node, current), *_list_lost_links(context, node, current)]
+    for name in {link.field for link in changed_links if link.is_dependency(context.schema)}:
+        edits[name] = context.describe_peers(node, name, [link.peer for link in current if link.field == name])
+    return [build_conflict(node, name, wanted=None, current=edits[name]) for name in sorted(edits)]
+
+
+def _list_added_values(context: RevertContext, item: RemovedObject, templates: Sequence[RemovedObject]) -> list[str]:
+    """Return the attributes of a new object that neither the run wrote nor Infrahub filled in."""
+    kind = context.schema.kinds[item.kind]
+    unwritten = item.values.keys() - context.changes.get_values(PeerPointer(item.kind, item.id)).keys()
+    # Infrahub copies the defaults of a template as if they were values.
+    defaults = {name: attribute.default for name, attribute in kind.attributes.items()}
+    filled = defaults | kind.derive_values(item.values)
+    added = [name for name in unwritten if item.values[name] != filled[name]]
+    # A component does not record its template, so take the one that explains most.
+    candidates = [added]
+    for template in templates:
+        differing = [name for name in added if item.values[name] != template.values.get(name)]
+        candidates.append([name for name in differing if name + POOL_SUFFIX not in template.links])
+    return min(candidates, key=len)
+
+
+def _list_gained_links(context: RevertContext, node: PeerPointer, current: set[Link]) -> list[Link]:
+    """Return the links of a new object that came neither from the run nor from Infrahub itself."""
+    linked_fields = {relationship.field for relationship in context.links.get_relationships(node)}
+    suppliers = linked_fields & {TEMPLATE_FIELD, PROFILES_FIELD}
+    supplied = {*context.schema.find_suppliable_fields(node.kind, suppliers), NAMESPACE_FIELD}
+    return [link for link in current - context.links.added_ends if link.field not in supplied]
+
+
+def _list_lost_links(context: RevertContext, node: PeerPointer, current: set[Link]) -> list[Link]:
+    """Return the links that the run gave to a new object, and that someone has removed although the peer exists."""
+    lost = []
+    for relationship in context.links.get_relationships(node):
+        for link in relationship.links - current:
+            # An earlier revert that stopped before its deletes has cleared the peer's reference. That is no edit.
+            other_ends = list_ends(context.schema, [link]) - {link}
+            is_peers_reference = any(end.is_dependency(context.schema) for end in other_ends)
+            if link.peer.id in context.nodes and not is_peers_reference:
+                lost.append(link)
+    return lost
+
+
+def _is_unchanged_copy(
+    context: RevertContext, item: RemovedObject, templates: Sequence[RemovedObject], graph: DeleteGraph
+) -> bool:
+    """Return whether Infrahub made a member of the graph from a template, and nobody has claimed or edited it."""
+    if not templates or item.id in context.history.now.objects or _list_added_values(context, item, templates):
+        return False
+    copied_ids: set[str] = set()
+    for template in templates:
+        for link in iter_links(template):
+            copied_ids.update((link.holder.id, link.peer.id))
+    # Apart from what the run linked, an unchanged copy refers only to new objects and to its template's peers.
+    other_links = set(iter_links(item)) - context.links.added_ends
+    references = [link for link in other_links if link.is_dependency(context.schema)]
+    return all(link.peer.id in graph.objects or link.peer.id in copied_ids for link in references)
