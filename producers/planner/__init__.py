@@ -1,25 +1,31 @@
 """The planner compares what a source wants with what the destination has, and saves the difference as a plan.
 
-It never writes to the destination. ``sync`` is the entry point, and ``extract`` reads both sides for it. ``pipeline``
-calls the first six stages, ``model`` has the types that they pass on, and ``problems`` collects what they leave out.
+It never writes to the destination. Start with ``sync``, the entry point, and ``pipeline``, which lists the stages.
+``model`` has the types that they pass on, and ``problems`` collects what they leave out.
 
 ==============  =============================================  =======================================================
 Stage           Question                                       Helped by
 ==============  =============================================  =======================================================
-``references``  Which identity and which peers has each row?   ``checks``
-``match``       Which node does each row describe?             ``renames``
-``ownership``   Which of its values may this source write?     ``desired``, ``claim_index``
-``diff``        Which of those differ from the destination?    ``drift``, ``checks``
-``order``       In which order, and with which deletes?        ``dependencies``, ``prune``, ``graph``, ``skipped``
-``claims``      What does the source claim afterwards?         ``coverage`` reports on every object
+``extract``     What do the source and the destination have?
+``references``  Which identity and which peers has each row?   ``identities``, ``peers``, ``duplicates``
+``match``       Which node does each row describe?             ``renames``, ``row_ids``, ``missing_nodes``
+``ownership``   Which of its values may this source write?     ``desired``, ``conflicts``, ``kept_keys``
+``diff``        Which of those differ from the destination?    ``drift``, ``edits``, ``rejected_values``
+``checks``      Does the schema accept them?                   ``templates``
+``order``       In which order, and with which deletes?        ``dependencies``, ``prune``, ``deletes``, ``graph``
+``claims``      What does the source claim afterwards?         ``claim_index``
+``coverage``    What happens to each object, and why?
 ``triage``      What is applied now, held, or left out?        ``guards``, ``decisions``, ``retries``, ``selection``
-``run``         How is the plan saved?                         ``needs``, ``templates``, ``lineage``
+``run``         How is the plan saved?                         ``needs``, ``lineage``, ``problem_report``
 ==============  =============================================  =======================================================
 
-Documents and reverts enter through ``declared_planner``. They know their nodes, so ``declared`` replaces the first two
-stages.
+Documents and reverts enter through ``declared_planner``. They know their nodes, so ``declared`` replaces
+``references`` and ``match``.
 
-These terms recur in every module:
+The terms below are shared by several stages. A module defines any others that it uses.
+
+Objects
+-------
 
 kind
     A type of object, such as ``DcimDevice``. A *generic* is an abstract kind that others inherit from.
@@ -32,63 +38,64 @@ identifiers, identity
 key
     Fields whose values must be unique, or those values. Infrahub has its own keys, and a create that repeats one
     overwrites the object that has it.
-ref, name
-    A kind with an identity, which is how a plan refers to an object. A rename changes it.
+ref
+    A kind with an identity, which is the *name* of an object in a plan. A rename changes it.
 row id, node id
-    The ids that the source and Infrahub have assigned. A rename changes neither. The *issuer* of a row id is the
-    address of the source at which it was read.
+    The ids that the source and Infrahub have assigned. A rename changes neither.
 peer, link, end
     If a device is in a site, each is the other's peer. The link between them has two ends: the device's ``site``, of
     cardinality one, and the site's ``devices``, of cardinality many. Each end is the *reverse* of the other. An end
     of cardinality one is also called *single*.
 parent, child
     A peer that is part of an object's identity, and that object. A device is the parent of its interfaces.
+cascade
+    A node with everything that Infrahub deletes along with it, such as a device with its interfaces.
+
+Ownership
+---------
+
 claim, owner
     The ledger's record of the values that a source gives an object, and the source whose value counts for a field.
-dropped, adopted, displaced
-    A node that the source has mapped but no longer has a row for; one that existed before any source mapped it; and a
-    dropped one whose key a renamed row takes.
-holder, release
-    The object that has a unique value, a peer or a reference, and to give that up. A source also *releases* a claim.
-draft, operation, step
-    A create or update that is still being planned, its form in the plan, and a second operation that writes the
-    fields which had to wait. The first is then the *main* operation.
-tier
-    The place of an operation in the plan. All operations of a tier run before those of the next.
-problem, root cause, fault
-    A difference that cannot be applied until something changes. All objects with one root cause share one problem. A
-    fault is its occurrence in one row.
+dropped, adopted
+    A node that the source has mapped but no longer has a row for, and one that existed before any source mapped it.
 drift, edit
     A value at the destination that differs from its owner's claim, because a person has changed it.
-skipped
-    Left out of the plan, by a problem, a setting or a rejection. A skipped row changes nothing, but still shows that
-    its object should exist. The other rows are *planned*.
-incomplete field
-    A relationship of a planned row from which a bad optional link is left out.
+
+Plans
+-----
+
+draft, operation, step
+    A create or update that is still being planned, its form in the plan, and a second operation that writes the
+    fields which had to wait.
+tier
+    The place of an operation in the plan. All operations of a tier run before those of the next.
 recorded delete, executed delete
     A mere note that a node has no row, and a delete that the writer sends.
-first deletes
-    The deletes of a document's ``destroy`` operations. They run before its writes, which are therefore planned against
-    a destination that already lacks those nodes.
-coverage, line
-    A plan's report, and its entry for one object, whether or not the plan changes that object.
 change, target
     Everything that a plan does to one object, and the node id or the id of the create by which it is named.
 need, dependant
     That one change cannot be applied without another, and the change that has this need.
+coverage, line
+    A plan's report, and its entry for one object, whether or not the plan changes that object.
+
+What is not applied at once
+---------------------------
+
+skipped
+    Left out of the plan, by a problem, a setting or a rejection. A skipped row writes nothing, but still shows that
+    its object should exist. The other rows are *planned*.
+incomplete field
+    A relationship of a planned row from which a bad optional link is left out.
+problem
+    A difference that cannot be applied until something changes. All objects with one root cause share one problem.
+hold, guard
+    The reason why a change waits for a person, and a check that doubts changes which are valid but look accidental.
 pass, safe plan, held plan
     One round of planning and applying a source, and its two plans: the changes that are applied at once, and those
     that wait with their dependants.
 request, withdraw
-    A committed held plan. A pass withdraws a change of a request or a rejection that the source no longer asks for.
-    ``PlanRequest`` is something else: the input of the planner.
-proposal, deferred, postponed
-    A safe or approved plan that waits in Infrahub as a Proposed Change. A run that is approved meanwhile is deferred,
-    and new changes are postponed.
-hold, guard
-    The reason why a change waits for a person, and a check that doubts changes which are valid but look accidental.
-template, component
-    An object whose values Infrahub copies to a new one, and a part that it copies along, such as an interface.
-cascade
-    A node with everything that Infrahub deletes along with it, such as a device with its interfaces.
+    A committed held plan, which asks for an approval. A pass withdraws a waiting or rejected change that the source no
+    longer asks for.
+proposal
+    A safe or approved plan that waits in Infrahub as a Proposed Change.
 """

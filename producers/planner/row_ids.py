@@ -83,9 +83,11 @@ def replace_stale_row_ids(
     by_node = {change.node: change for change in changes}
     for row in skipped:
         node = matches.get_node(row)
-        if node is None or not _has_stale_id(context, row, node) or matches.get_row(node.id) is not row:
+        if node is None or matches.get_row(node.id) is not row:  # Another row with its name may have the node's id.
             continue
-        # Of several rows with one name, none is known to be the node's, so it gets no id until they are corrected.
+        if not _has_stale_id(context, row, node):
+            continue
+        # If several rows have the node's name and none has its id, it gets no id until they are corrected.
         is_tracked = context.sync.track_renames and uses[row.source_ref] == 1
         row_id = row.record.row_id if is_tracked else None
         rows = {} if row_id is None else {row.record.entry.endpoint: row_id}
