@@ -126,7 +126,7 @@ def _update_cascades(operations: Sequence[PlannedOperation], earlier: PlanConten
     deleted = collect_removed(earlier.operations).keys()
     unlinked: dict[str, set[str]] = defaultdict(set)  # The objects that let go of each node.
     for line in earlier.coverage:
-        # These are the peers that the changed relationships had before the write. One that is deleted does not stay.
+        # These are the old peers of the changed relationships. The write lets go of any that is deleted afterwards.
         for peer_id in chain.from_iterable(line.peer_ids.values()):
             unlinked[peer_id].add(line.target or "")
 

@@ -225,6 +225,7 @@ def _check_additions(end: LimitedEnd, deleted_ids: Set[str], reporter: _Reporter
                 waits.append(_Wait(draft, name, holder, end.removals[holder].own_end.name))
             elif holder in deleted_ids:
                 waits.append(_Wait(draft, name, holder, name))
+            # Otherwise the peer's own row omits the holder but has no write, so the plan has nothing to wait for.
     return waits
 
 

@@ -292,7 +292,7 @@ async def test_deleted_peer_of_a_link_that_both_ends_require_is_explained(lab: L
     lab.edit("s", units=[lab.pipeline.add("LabUnit", name=name, stack=stack) for name in "uv"])
     await load(lab, {"Unit": {"u": {}, "v": {}}})
     options: dict[str, Any] = {"prune_adopted": True, "settings": {"units": {"reference": "LabUnit"}}}
-    with pytest.raises(PlanRefusedError, match="'v' can be neither deleted nor unlinked first"):
+    with pytest.raises(PlanRefusedError, match=r"LabUnit 'v' .* can be neither deleted nor unlinked first"):
         await prune(lab, {"Stack": {"s": {"units": ["u"]}}, "Unit": {"u": {}}}, **options)
 
 
