@@ -12,7 +12,7 @@ A null is never a conflict, but it does not clear a value that another source ha
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Mapping, Sequence, Set
+from collections.abc import Iterable, Mapping, Sequence, Set
 from dataclasses import replace
 from typing import Any, NamedTuple
 
@@ -187,23 +187,20 @@ def _leave_out_blocked_nulls(context: Context, item: DesiredObject) -> DesiredOb
 
 
 def _leave_out_lost_values(item: DesiredObject, conflicts: Sequence[_Conflict], problems: Problems) -> DesiredObject:
-    lost_peers: dict[str, set[ObjectRef | None]] = defaultdict(set)  # By field. An attribute has the peer None.
+    lost_by_field: dict[str, list[_Conflict]] = defaultdict(list)
     for conflict in conflicts:
         if conflict.details.is_lost:
-            lost_peers[conflict.field].add(conflict.peer)
-    for name, peers in lost_peers.items():
+            lost_by_field[conflict.field].append(conflict)
+    for name, lost in lost_by_field.items():
         if name in item.peers and item.kind.relationships[name].cardinality == "many":
-            item = _remove_peers(item, name, peers)
+            lost_peers = {conflict.peer for conflict in lost}
+            item = item.with_field(name, tuple(peer for peer in item.peers[name] if peer not in lost_peers))
         elif item.node is None and _is_needed_for_create(item, name):
             reason = f"it cannot be created without {name}, whose peer another source links elsewhere"
             problems.skip(item.record, reason)
         else:
             item = _leave_unchanged(item, name)
     return item
-
-
-def _remove_peers(item: DesiredObject, name: str, peers: Collection[ObjectRef | None]) -> DesiredObject:
-    return item.with_field(name, tuple(peer for peer in item.peers[name] if peer not in peers))
 
 
 def _is_needed_for_create(item: DesiredObject, name: str) -> bool:

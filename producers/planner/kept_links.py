@@ -26,7 +26,13 @@ from producers.planner.problems import Problems
 
 
 class _UnlistedPeer(NamedTuple):
-    """A peer that the row of ``node`` does not list in the field ``name``. ``reverse`` is the peer's end, if any."""
+    """A peer that the row of ``node`` does not list in the field ``name``.
+
+    Attributes:
+        reverse: The peer's end of the link, if it has one.
+        is_linked: Whether the destination has the link.
+        is_listed_by_others: Whether another source claims it in a list of peers.
+    """
 
     node: Node
     name: str
