@@ -139,7 +139,7 @@ class BranchDelivery:
         elif run.state != "stopped" and run.failure is not None:
             self._log.add_event("delivery.failed", DeliveryFailed(**run.failure.model_dump(exclude={"sent"})))
         else:
-            stop = run.timeline[-1]
+            stop = run.timeline[-1]  # The run was stopped on its branch, which is the only ending that is left.
             self._log.add_stop(stop.actor or WRITER_ACTOR, stop.reason or "")
 
     def _start_settle_period(self) -> None:

@@ -1,5 +1,8 @@
 """What a plan's remaining operations would write, by node id.
 
+If a plan moves ``sw1`` from rack A to rack B, the field ``rack`` of that node gains B and loses A. An object that does
+not exist yet has no node id, so the id of its create stands in for one.
+
 Nodes are looked up at the destination, because sources identify them by different fields, and the ledger does not know
 about renames and deletes that were made by hand.
 """
@@ -46,7 +49,7 @@ class LinkChange:
 
 
 class PlanEffects:
-    """The final effect of a plan on existing nodes. Call :meth:`load` to fill in the attributes.
+    """The final effect of a plan on existing nodes. Create it with :meth:`read`.
 
     Attributes:
         values: The written attributes.
@@ -69,17 +72,24 @@ class PlanEffects:
         self._nodes_by_key: dict[bytes, str] = {}  # The nodes that earlier operations write, by object key.
         self._new_nodes: set[str] = set()  # The operation ids of the creates whose object does not exist.
 
+    @classmethod
+    async def read(
+        cls, artifact: PlanArtifact, schema: DestinationSchema, history: RunHistory, reader: NodeReader | None
+    ) -> PlanEffects:
+        """Return the effects of the remaining operations. Without a ``reader``, these are only updated attributes."""
+        effects = cls(artifact, schema, history)
+        await effects._add_operations(reader)
+        return effects
+
     def get_node(self, target: str) -> str:
         """Return the node id for the id of a create whose node exists. Any other id is returned unchanged."""
         return self._history.node_ids.get(target) or self.existing.get(target, target)
 
-    async def load(self, reader: NodeReader | None) -> None:
+    async def _add_operations(self, reader: NodeReader | None) -> None:
         """Add the operations in order, so that an identity means what it will mean at that point of the run.
 
         Each step of a batch needs the one before it. Matching the creates tells which node each operation writes. Its
         links are then resolved, and only afterwards do its nodes become known by the identities that it gives them.
-
-        Without a ``reader``, only the attributes of updates become known.
         """
         writes = [operation for operation in self._operations[self._history.done :] if operation.action != "delete"]
         for _, tier in groupby(writes, key=lambda operation: operation.tier):
@@ -124,7 +134,7 @@ class PlanEffects:
         written: list[tuple[str, str, RelationshipReference]] = []
         for operation in batch:
             for reference in operation.relationships or ():
-                if self._can_affect_claims(operation, reference):
+                if self._can_change_existing_node(operation, reference):
                     written.append((operation.kind, self.get_node(operation.target), reference))
         await lookup.resolve(reference.value for _, _, reference in written)
         current = await lookup.read(
@@ -140,7 +150,7 @@ class PlanEffects:
                 removed=[peer for peer in before.values() if peer.id not in after],
             )
 
-    def _can_affect_claims(self, operation: PlannedOperation, reference: RelationshipReference) -> bool:
+    def _can_change_existing_node(self, operation: PlannedOperation, reference: RelationshipReference) -> bool:
         """Return whether writing a relationship can change an existing node.
 
         On an existing object, it can if it is sent. On a new one, it can if it takes a peer away from another object.

@@ -65,8 +65,7 @@ async def check_ownership(
     Raises:
         DestinationUnavailableError: The destination cannot be read now.
     """
-    effects = PlanEffects(artifact, destination.schema, history)
-    await effects.load(destination.reader)
+    effects = await PlanEffects.read(artifact, destination.schema, history, destination.reader)
     await ledger.wait_for_ownership(binding_id)
     recorded = await ledger.read_ownership(binding_id, _collect_nodes(effects, artifact))
     ownership = await asyncio.to_thread(recorded.follow_renames, destination.schema)

@@ -39,7 +39,7 @@ async def record_policy(
     """
     settings, lease = keeper.settings, keeper.lease
     validate_approval_kinds(settings.require_approval, schema)
-    declared = {  # None keeps the recorded value.
+    declared = {  # None keeps the recorded value. An empty precedence is a value, and replaces it.
         "precedence": None if settings.precedence is None else resolve_precedence(settings.precedence, schema),
         "max_deletes": settings.max_deletes,
         "require_approval": settings.require_approval,
@@ -47,8 +47,8 @@ async def record_policy(
     }
     position, recorded = await ledger.get_last_policy(lease.binding_id)
     base_id = base.id if base and settings.inherits_policy else None
-    inherited = await ledger.read_policy(lease.binding_id, base_id)
-    policy = inherited.model_copy(update={name: value for name, value in declared.items() if value is not None})
+    current = await ledger.read_policy(lease.binding_id, base_id)
+    policy = current.model_copy(update={name: value for name, value in declared.items() if value is not None})
     if policy != recorded:
         await keeper.record("policy.changed", policy, key=position)
         if recorded.precedence.source_names and not policy.precedence.source_names:

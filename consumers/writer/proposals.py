@@ -71,7 +71,7 @@ async def _withdraw(session: WriterSession, proposal: Proposal, withdrawal: Prop
         session.keeper.hooks.on_failpoint(Failpoint.BEFORE_PROPOSAL_CLOSED)
         await branches.close_proposed_change(str(proposal.id), f"**Closed by apply-ledger.** {withdrawal.reason}")
         session.keeper.hooks.on_failpoint(Failpoint.AFTER_PROPOSAL_CLOSED)
-        await record_endings(session.ledger, branches, session.claim_branch)
+        await record_endings(session.ledger, branches, session.claim_branch)  # This sets the state that is read below.
 
     after = (await session.read_history(proposal.run_id)).run.proposal
     if after is None or after.is_open:
@@ -93,8 +93,6 @@ async def list_expired_proposals(ledger: Ledger, binding_id: int, retention_days
     would leave a branch behind for each attempt.
     """
     proposals = await ledger.list_proposals(binding_id)
-    if not proposals:
-        return []
     queued = {command.run_id for command in await ledger.list_open_commands(binding_id)}
     expired = []
     for proposal in proposals:
@@ -123,6 +121,7 @@ async def remove_expired_branches(session: WriterSession) -> None:
 async def _remove_branch(session: WriterSession, branches: BranchClient, proposal: Proposal) -> None:
     await record_endings(session.ledger, branches, session.claim_branch)  # A deletion would hide a merge.
     branch = await branches.find(proposal.branch)
+    # A branch that is gone, or that somebody else has made under this name, is only recorded as removed.
     if branch is not None and branch.description == describe_branch(proposal.run_id):
         changes = await branches.list_proposed_changes([branch.name])
         if not all(change.has_ended for change in changes):

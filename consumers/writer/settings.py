@@ -57,7 +57,8 @@ class WriterTimeouts(BaseModel):
 class WriterSettings(WriterTimeouts):
     """All parameters of one destination's writer.
 
-    The attributes from ``precedence`` to ``deliver`` are recorded in the log. None keeps the recorded value.
+    ``precedence``, ``max_deletes``, ``require_approval`` and ``deliver`` are recorded in the log. None keeps the
+    recorded value.
 
     Attributes:
         artifact_root: The directory or object store that contains the run directories. The writer only reads it.
