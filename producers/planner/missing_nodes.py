@@ -41,11 +41,16 @@ def block_default_only_rows(context: Context, matches: Matches, problems: Proble
     names = {name for node_id in node_ids for name in _list_recorded_names(context, node_id)}
     for row in matches.rows:
         if matches.get_node(row) is None and (row.source_ref in names or index.find(row)):
-            error = PlanningError(
-                f"{row.label} exists on the default branch, but not on this branch.",
-                next_action="rebase the branch in Infrahub or, if the object was deleted on it, sync to a new branch",
-            )
-            problems.block(row.record, error, "missing from the branch")
+            block_until_rebased(row, problems)
+
+
+def block_until_rebased(row: Row, problems: Problems) -> None:
+    """Leave out a row whose object only the default branch has."""
+    error = PlanningError(
+        f"{row.label} exists on the default branch, but not on this branch.",
+        next_action="rebase the branch in Infrahub or, if the object was deleted on it, sync to a new branch",
+    )
+    problems.block(row.record, error, "missing from the branch")
 
 
 class _NodeIndex:

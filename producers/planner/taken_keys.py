@@ -16,7 +16,7 @@ from ledger.core.schema import Kind
 from ledger.infrahub.nodes import NodeKey, NodeLookup
 from ledger.infrahub.reader import InfrahubReader
 from ledger.plan.keys import get_candidate_keys
-from producers.errors import PlanningError
+from producers.planner.missing_nodes import block_until_rebased
 from producers.planner.model import Context, FindNewerNodes, Matches, Row
 from producers.planner.problems import Problems
 
@@ -37,11 +37,7 @@ def block_rows_with_taken_keys(context: Context, matches: Matches, problems: Pro
     for (row, _), node_ids in zip(searches, found, strict=True):
         # A node that the branch has too is no obstacle: it has another key here.
         if any(node_id not in context.destination.nodes for node_id in node_ids):
-            error = PlanningError(
-                f"{row.label} exists on the default branch, but not on this branch.",
-                next_action="rebase the branch in Infrahub or, if the object was deleted on it, sync to a new branch",
-            )
-            problems.block(row.record, error, "missing from the branch")
+            block_until_rebased(row, problems)
 
 
 def _list_keys(row: Row, kind: Kind) -> list[dict[str, Any]]:
