@@ -4,18 +4,19 @@ This takes the resolved objects and gives a :class:`Diff`. If the source has the
 destination has sw1, sw2 with another serial number, and sw4, then sw1 is unchanged, sw2 gets an update, sw3 gets a
 create, and sw4 gets a recorded delete.
 
-diffsync compares the fields. It gets each value as text, so that 1, 1.0 and true differ, and each peer by its id, so
-that renaming a site does not change its devices.
+diffsync does the comparison. It gets each value as text, so that 1, 1.0 and true differ, and each object and peer by
+its id, so that renaming a site is an update, and does not change its devices.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence, Set
+from collections.abc import Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
+from diffsync import Adapter, DiffSyncModel
 from diffsync.diff import DiffElement
-from diffsync.enum import DiffSyncFlags
+from diffsync.enum import DiffSyncActions, DiffSyncFlags
 
 from ledger.core.schema import TEMPLATE_FIELD
 from ledger.plan.canonical import canonical_json_text
@@ -34,6 +35,12 @@ from producers.planner.model import (
 from producers.planner.operations import build_operation, build_recorded_delete
 from producers.planner.ownership import Resolution
 from producers.planner.problems import Problems
+
+_BATCH_SIZE = 2_000
+"""The number of objects that diffsync compares at a time. It needs about 2 kB for each."""
+
+_EncodedObjects = dict[ObjectId, dict[str, str]]
+"""For each object, the text by which each of its fields is compared."""
 
 
 class RecordedDelete(NamedTuple):
@@ -68,24 +75,32 @@ class Diff:
 def compute_diff(context: Context, resolution: Resolution, problems: Problems) -> Diff:
     """Sort the desired objects into drafts and unchanged ones, and record a delete for each node without a row."""
     matches, objects = resolution.matches, resolution.objects
-    unmatched = set(matches.unmatched)
-    drafts, unchanged = [], []
-    for number, item in enumerate(objects.values(), start=1):
-        context.progress("comparing", number, len(objects))
-        if item.node is not None:
-            if changed := list_changed_fields(item, matches):
-                drafts.append(_build_draft(context, matches, item, sorted(changed)))
-            else:
-                unchanged.append(item)
-        elif namesake := _find_namesake(context, matches, unmatched, item):
-            _report_namesake(item, namesake, _find_new_parent(resolution, item), problems)
-        elif context.sync.flags & DiffSyncFlags.SKIP_UNMATCHED_SRC:
-            reason = "not at the destination, and diffsync_flags has SKIP_UNMATCHED_SRC"
-            problems.skip(item.record, reason, because=_find_new_parent(resolution, item))
+    # An id only in ``desired`` is a create, and one only in ``observed`` is a delete. Neither needs its fields.
+    desired: _EncodedObjects = {item.id: {} for item in _select_new_objects(context, resolution, problems)}
+    observed: _EncodedObjects = {node.id: {} for node in _list_dropped_nodes(context, matches)}
+    unchanged = []
+    for item in objects.values():
+        if item.node is None:
+            continue
+        wanted, current = _encode_desired(item, matches), _encode_observed(item, item.node)
+        if wanted == current:  # The usual case. Building diffsync models for it would dominate the planning time.
+            unchanged.append(item)
         else:
+            desired[item.id], observed[item.id] = wanted, current
+
+    drafts, deletes = [], []
+    for element in _compare(context, desired, observed):
+        if element.action == DiffSyncActions.DELETE:
+            node = context.destination.nodes[element.name]
+            deletes.append(RecordedDelete(node, build_recorded_delete(node)))
+        elif element.action == DiffSyncActions.CREATE:
+            item = objects[element.name]
             drafts.append(_build_draft(context, matches, item, _list_created_fields(item)))
+        else:
+            changed = sorted(element.get_attrs_diffs()["+"])  # The fields that differ, with their desired values.
+            drafts.append(_build_draft(context, matches, objects[element.name], changed))
     drafts.sort(key=lambda draft: (draft.row.kind, draft.desired.id))
-    return Diff(matches, objects, drafts, unchanged, _list_recorded_deletes(context, matches))
+    return Diff(matches, objects, drafts, unchanged, deletes)
 
 
 def _build_draft(context: Context, matches: Matches, item: DesiredObject, changed: Sequence[str]) -> Draft:
@@ -101,13 +116,8 @@ def _build_draft(context: Context, matches: Matches, item: DesiredObject, change
 
 def list_changed_fields(item: DesiredObject, matches: Matches) -> list[str]:
     """Return the fields in which an object differs from its node, or all its fields if it has none."""
-    desired = _encode_desired(item, matches)
-    observed = _encode_observed(item, item.node) if item.node else None
-    if desired == observed:  # The usual case, for which diffsync would dominate the planning time.
-        return []
-    element = DiffElement(item.row.kind, item.id, keys={})
-    element.add_attrs(source=desired, dest=observed)
-    return list(element.get_attrs_diffs()["+"])  # The fields that differ, with their desired values.
+    current = _encode_observed(item, item.node) if item.node else {}
+    return [name for name, text in _encode_desired(item, matches).items() if text != current.get(name)]
 
 
 def _encode_desired(item: DesiredObject, matches: Matches) -> dict[str, str]:
@@ -126,6 +136,23 @@ def _encode_observed(item: DesiredObject, node: Node) -> dict[str, str]:
 
 
 # Objects that are new
+
+
+def _select_new_objects(context: Context, resolution: Resolution, problems: Problems) -> list[DesiredObject]:
+    """Return the objects without a node that may be created, and report the others."""
+    unmatched = set(resolution.matches.unmatched)
+    selected = []
+    for item in resolution.objects.values():
+        if item.node is not None:
+            continue
+        if namesake := _find_namesake(context, resolution.matches, unmatched, item):
+            _report_namesake(item, namesake, _find_new_parent(resolution, item), problems)
+        elif context.sync.flags & DiffSyncFlags.SKIP_UNMATCHED_SRC:  # diffsync would drop the row without a trace.
+            reason = "not at the destination, and diffsync_flags has SKIP_UNMATCHED_SRC"
+            problems.skip(item.record, reason, because=_find_new_parent(resolution, item))
+        else:
+            selected.append(item)
+    return selected
 
 
 def _find_namesake(context: Context, matches: Matches, unmatched: Set[Node], item: DesiredObject) -> Node | None:
@@ -184,15 +211,13 @@ def _list_created_fields(item: DesiredObject) -> list[str]:
 # Nodes that have no row
 
 
-def _list_recorded_deletes(context: Context, matches: Matches) -> list[RecordedDelete]:
-    if not context.records_deletes:
-        return []
-    deletes = []
+def _list_dropped_nodes(context: Context, matches: Matches) -> list[Node]:
+    dropped = []
     for node in matches.unmatched:
         # A recorded delete has only a name to go by, so there is none if that name now means another object.
         if node.ref not in matches.refs and is_removable(context, matches, node) and not is_ignored(context, node):
-            deletes.append(RecordedDelete(node, build_recorded_delete(node)))
-    return deletes
+            dropped.append(node)
+    return dropped
 
 
 def is_removable(context: Context, matches: Matches, node: Node) -> bool:
@@ -206,3 +231,49 @@ def is_ignored(context: Context, node: Node) -> bool:
     if context.claims.is_used_by_others(node.id):
         return True
     return context.sync.ignore_unclaimed and context.claims.get_last_claimant(node.id) != context.source
+
+
+# The comparison
+
+
+class _ComparedObject(DiffSyncModel):
+    """An object of any kind. Its fields vary from row to row, so they cannot be declared on the class."""
+
+    _modelname = "compared_object"
+    _identifiers = ("id",)
+
+    id: str
+    fields: dict[str, str]
+
+    def get_identifiers(self) -> dict[str, Any]:
+        """Return the id, without the cost of dumping the model."""
+        return {"id": self.id}
+
+    def get_attrs(self) -> dict[str, Any]:
+        """Return the fields to compare."""
+        return self.fields
+
+
+class _Side(Adapter):
+    """One side of a comparison. diffsync finds the model by these two attributes."""
+
+    compared_object = _ComparedObject
+    top_level = ["compared_object"]  # noqa: RUF012
+
+
+def _compare(context: Context, desired: _EncodedObjects, observed: _EncodedObjects) -> Iterator[DiffElement]:
+    ids = list({**desired, **observed})
+    for start in range(0, len(ids), _BATCH_SIZE):
+        batch = ids[start : start + _BATCH_SIZE]
+        source = _build_side("source", desired, batch)
+        destination = _build_side("destination", observed, batch)
+        yield from source.diff_to(destination, flags=context.sync.flags).get_children()
+        context.progress("comparing", start + len(batch), len(ids))
+
+
+def _build_side(name: str, objects: _EncodedObjects, batch: Sequence[ObjectId]) -> _Side:
+    side = _Side(name=name)
+    for object_id in batch:
+        if object_id in objects:
+            side.add(_ComparedObject(id=object_id, fields=objects[object_id]))
+    return side
