@@ -19,6 +19,14 @@ groups:
           summary: The ledger's database is unreachable from {{ $labels.instance }}.
           description: Nothing is written to a destination without it. Run `apply-ledger doctor` on that host.
 
+      - alert: ApplyLedgerMetricsIncomplete
+        expr: apply_ledger_scrape_complete == 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The database answers {{ $labels.instance }}, but some metrics cannot be read.
+          description: Alerts on syncs, runs and conflicts may not fire. The worker's log names the cause.
+
       - alert: ApplyLedgerComponentDown
         expr: apply_ledger_component_up == 0
         for: 5m

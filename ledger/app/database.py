@@ -8,22 +8,15 @@ from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, suppress
 
 from ledger.app.context import Context, get_embedded_server
-from ledger.app.settings import Settings
 from ledger.core.errors import ConfigurationError, UnavailableError
 from ledger.store.embedded import EmbeddedPostgres
 from ledger.store.errors import StoreError
 from ledger.store.ledger import Ledger
-from ledger.store.migrate import SchemaState, get_schema_state, migrate
+from ledger.store.migrate import migrate
 
 _SESSION_NAME = "apply-ledger down"
 _DISCONNECT_GRACE = 2.0
 """Seconds to wait for the sessions of a command that has just exited."""
-
-
-async def read_schema_state(settings: Settings) -> SchemaState | None:
-    """Return the applied and missing migrations of an external server, or None if none is configured."""
-    dsn = settings.admin_dsn or settings.dsn
-    return None if dsn is None else await get_schema_state(dsn.get_secret_value())
 
 
 async def migrate_database(context: Context) -> list[str]:

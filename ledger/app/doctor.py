@@ -165,6 +165,8 @@ async def _check_sync(context: Context, source: Source, *, in_depth: bool = Fals
         if isinstance(resolved.content, Path):
             document = await asyncio.to_thread(parse_document, read_files(resolved.content), schema)
             yield _ok(f"The document matches the schema and has {format_count(len(document.operations), 'operation')}.")
+            written = {kind for operation in document.operations for kind in schema.concrete_kinds(operation.kind)}
+            yield await _check_permissions(context, gateway, sorted(written))
             return
         mapping = compile_mapping(resolved.content.config, schema)
         kinds = sorted(mapping.kinds)

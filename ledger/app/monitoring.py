@@ -10,7 +10,7 @@ same values, and the writers know nothing about metrics.
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Literal, get_args
@@ -27,6 +27,7 @@ from ledger.core.cancellation import wait_unless_stopped
 from ledger.core.errors import ApplyLedgerError, UnavailableError
 from ledger.store.ledger import Ledger
 from ledger.store.syncs import SyncState
+from ledger.store.workers import BindingState
 
 _log = structlog.get_logger(__name__)
 
@@ -105,6 +106,7 @@ _BINDING = ("url", "branch")
 METRICS = {
     "component_up": MetricType("gauge", ("component",), "1 while a component of this worker can do its work."),
     "database_up": MetricType("gauge", (), "1 if the ledger answered. If it did not, the metrics below are absent."),
+    "scrape_complete": MetricType("gauge", (), "0 if conflicts, syncs or counters could not be read and are absent."),
     "head_position": MetricType("gauge", _BINDING, "Position of the last event."),
     "lease_held": MetricType("gauge", _BINDING, "1 while a writer holds the lease."),
     "open_commands": MetricType("gauge", _BINDING, "Commits, resumes and stops that have not completed."),
@@ -124,19 +126,18 @@ METRICS = {
 }
 
 _COUNTED_EVENTS = {
-    "operation.applied": ("operations_total", "applied"),
-    "operation.skipped": ("operations_total", "skipped"),
-    "operation.failed": ("operations_total", "failed"),
-    "operation.unknown": ("operations_total", "unknown"),
-    "run.applied": ("runs_total", "applied"),
-    "run.proposed": ("runs_total", "proposed"),
-    "delivery.failed": ("runs_total", "failed"),
-    "run.failed": ("runs_total", "failed"),
-    "run.interrupted": ("runs_total", "interrupted"),
-    "run.stopped": ("runs_total", "stopped"),
-    "plan.refused": ("runs_total", "refused"),
+    ("operations_total", "applied"): ("operation.applied",),
+    ("operations_total", "skipped"): ("operation.skipped",),
+    ("operations_total", "failed"): ("operation.failed",),
+    ("operations_total", "unknown"): ("operation.unknown",),
+    ("runs_total", "applied"): ("run.applied",),
+    ("runs_total", "proposed"): ("run.proposed",),
+    ("runs_total", "failed"): ("run.failed", "delivery.failed"),
+    ("runs_total", "interrupted"): ("run.interrupted",),
+    ("runs_total", "stopped"): ("run.stopped",),
+    ("runs_total", "refused"): ("plan.refused",),
 }
-"""The counter and the value of its last label, by event kind."""
+"""The kinds of events that a counter adds up, by its name and the value of its last label."""
 
 
 class _Scrape(Collector):
@@ -158,16 +159,35 @@ class _Scrape(Collector):
         return iter(self._metrics.values())
 
 
+class _EventCounter:
+    """Counts the events that follow the first scrape. Each is read once, however long the log is.
+
+    A binding that is not among ``states`` is counted from its first event.
+    """
+
+    def __init__(self, states: Sequence[BindingState]) -> None:
+        self._counted_up_to = {state.id: state.head_position for state in states}
+        self._counts: dict[int, Counter[str]] = defaultdict(Counter)
+        self._lock = asyncio.Lock()  # Two scrapes at once must not both add the same events.
+
+    async def count(self, ledger: Ledger, state: BindingState) -> Counter[str]:
+        """Return the number of a binding's events by kind."""
+        async with self._lock:
+            after = self._counted_up_to.get(state.id, 0)
+            if state.head_position > after:
+                new = await ledger.count_events_by_kind(state.id, after=after, until=state.head_position)
+                self._counts[state.id].update(new)
+                self._counted_up_to[state.id] = state.head_position
+        return self._counts[state.id]
+
+
 class Monitor:
     """Reports the health of a worker's components and the state of the ledger."""
 
     def __init__(self, get_ledger: Callable[[], Awaitable[Ledger]], components: Sequence[Component]) -> None:
         self._get_ledger = get_ledger
         self._components = components
-        self._counted_up_to: dict[int, int] = {}
-        self._event_counts: dict[int, Counter[str]] = {}
-        self._is_first_scrape = True
-        self._scraping = asyncio.Lock()
+        self._events: _EventCounter | None = None  # The first scrape creates it.
 
     def build_app(self) -> Starlette:
         """Return the ASGI application that serves the three endpoints."""
@@ -185,47 +205,59 @@ class Monitor:
 
     async def _serve_metrics(self, _request: Request) -> Response:
         scrape = _Scrape()
-        try:
-            async with asyncio.timeout(_SCRAPE_TIMEOUT), self._scraping:
-                ledger = await self._get_ledger()
-                await self._add_bindings(scrape, ledger)
-                await _add_syncs(scrape, ledger)
-                scrape.add("refused_messages_total", await ledger.count_refused_messages())
-            scrape.add("database_up", 1)
-        except (ApplyLedgerError, TimeoutError):
-            scrape = _Scrape()  # A part of the values would look like the whole.
-            scrape.add("database_up", 0)
+        await self._read_ledger(scrape)
         for component in self._components:
             scrape.add("component_up", 0 if component.problem else 1, component.name)
         return Response(generate_latest(scrape), media_type=CONTENT_TYPE_LATEST)
 
-    async def _add_bindings(self, scrape: _Scrape, ledger: Ledger) -> None:
-        conflicts = await ledger.count_open_conflicts()
-        for state in await ledger.list_binding_states():
-            labels = (state.binding.url, state.binding.branch)
-            scrape.add("head_position", state.head_position, *labels)
-            scrape.add("lease_held", state.lease_held, *labels)
-            scrape.add("open_commands", state.open_commands, *labels)
-            scrape.add("oldest_open_command_age_seconds", state.oldest_open_command_age, *labels)
-            scrape.add("checkpoint_position", state.checkpoint_position, *labels)
-            scrape.add("checkpoint_age_seconds", state.checkpoint_age, *labels)
-            scrape.add("relay_position", state.relay_position, *labels)
-            scrape.add("open_conflicts", conflicts.get(state.binding, 0), *labels)
+    async def _read_ledger(self, scrape: _Scrape) -> None:
+        """Add the ledger's metrics. One cheap query decides ``database_up``, so that slowness is not an outage."""
+        deadline = asyncio.get_running_loop().time() + _SCRAPE_TIMEOUT
+        try:
+            async with asyncio.timeout_at(deadline):
+                ledger = await self._get_ledger()
+                states = await ledger.list_binding_states()
+        except (ApplyLedgerError, TimeoutError):
+            scrape.add("database_up", 0)
+            return
+        scrape.add("database_up", 1)
+        _add_bindings(scrape, states)
 
-            counts = await self._count_events(ledger, state.id, state.head_position)
-            for kind, (name, label) in _COUNTED_EVENTS.items():
-                scrape.add(name, counts[kind], *labels, label)
-        self._is_first_scrape = False
+        if self._events is None:
+            self._events = _EventCounter(states)
+        try:
+            async with asyncio.timeout_at(deadline):
+                await _add_counters(scrape, ledger, states, self._events)
+                await _add_syncs(scrape, ledger)
+                await _add_conflicts(scrape, ledger, states)
+        except (ApplyLedgerError, TimeoutError) as error:
+            _log.warning("some metrics could not be read", error=str(error) or "timeout")
+            scrape.add("scrape_complete", 0)
+        else:
+            scrape.add("scrape_complete", 1)
 
-    async def _count_events(self, ledger: Ledger, binding_id: int, head_position: int) -> Counter[str]:
-        """Count a binding's events by kind. Only those since the last scrape are read, however long the log is."""
-        if self._is_first_scrape:  # A binding that appears later is counted from its first event.
-            self._counted_up_to[binding_id] = head_position
-        after = self._counted_up_to.get(binding_id, 0)
-        counts = self._event_counts.setdefault(binding_id, Counter())
-        counts.update(await ledger.count_events_by_kind(binding_id, after=after, until=head_position))
-        self._counted_up_to[binding_id] = head_position
-        return counts
+
+def _add_bindings(scrape: _Scrape, states: Sequence[BindingState]) -> None:
+    for state in states:
+        labels = (state.binding.url, state.binding.branch)
+        scrape.add("head_position", state.head_position, *labels)
+        scrape.add("lease_held", state.lease_held, *labels)
+        scrape.add("open_commands", state.open_commands, *labels)
+        scrape.add("oldest_open_command_age_seconds", state.oldest_open_command_age, *labels)
+        scrape.add("checkpoint_position", state.checkpoint_position, *labels)
+        scrape.add("checkpoint_age_seconds", state.checkpoint_age, *labels)
+        scrape.add("relay_position", state.relay_position, *labels)
+
+
+# Each function below reads everything before it adds a sample, because a part of a metric would look like the whole.
+
+
+async def _add_counters(scrape: _Scrape, ledger: Ledger, states: Sequence[BindingState], events: _EventCounter) -> None:
+    by_binding = {state.binding: await events.count(ledger, state) for state in states}
+    scrape.add("refused_messages_total", await ledger.count_refused_messages())
+    for binding, counts in by_binding.items():
+        for (name, label), kinds in _COUNTED_EVENTS.items():
+            scrape.add(name, sum(counts[kind] for kind in kinds), binding.url, binding.branch, label)
 
 
 async def _add_syncs(scrape: _Scrape, ledger: Ledger) -> None:
@@ -238,3 +270,9 @@ async def _add_syncs(scrape: _Scrape, ledger: Ledger) -> None:
         scrape.add("sync_problems", len(sync.problems), *labels)
         for state in get_args(SyncState):
             scrape.add("sync_state", state == sync.state, *labels, state)
+
+
+async def _add_conflicts(scrape: _Scrape, ledger: Ledger, states: Sequence[BindingState]) -> None:
+    conflicts = await ledger.count_open_conflicts()
+    for state in states:
+        scrape.add("open_conflicts", conflicts.get(state.binding, 0), state.binding.url, state.binding.branch)

@@ -16,12 +16,9 @@ from ledger.core.errors import UnavailableError, UsageError
 from ledger.core.text import with_close_match
 from ledger.events.catalog import OwnershipTransferred, Precedence, new_event
 from ledger.ownership import Ownership
-from ledger.store.errors import StoreError
+from ledger.store.errors import HEAD_MOVED, StoreError
 from ledger.store.ledger import Ledger
 from ledger.store.log import BindingRow
-
-_HEAD_MOVED = "LG005"
-"""The SQLSTATE of an append whose ``expected_head`` is no longer the head of the log."""
 
 
 async def read_ownership(
@@ -137,7 +134,7 @@ async def transfer_ownership(
     try:
         appended = await ledger.append_control(row.id, [event], expected_head=row.head_hash)
     except StoreError as exc:
-        if exc.sqlstate != _HEAD_MOVED:
+        if exc.sqlstate != HEAD_MOVED:
             raise
         raise _build_busy_error("the ledger has changed in the meantime") from exc
     await ledger.catch_up(row.id)

@@ -79,7 +79,7 @@ async def run_service(context: Context, options: ServiceOptions, stop: asyncio.E
         monitor = Monitor(context.get_ledger, tuple(components))
         listener = open_listener(options.metrics_host, options.metrics_port)
         context.reporter.info(f"Exposing metrics and health at {get_listener_url(listener)}")
-        serve = partial(serve_until, app=monitor.build_app(), listener=listener, name="monitor", shutdown_timeout=1)
+        serve = partial(serve_until, app=monitor.build_app(), listener=listener, shutdown_timeout=1)
         components.append(Component("monitor", serve))
     await run_components(components, stop)
 

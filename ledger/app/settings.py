@@ -168,13 +168,17 @@ class DestinationSettings(BaseModel):
         if self.token_file is not None:
             token = read_secret_file("token_file", self.token_file)
             if not token:
-                raise _build_token_error(f"{self.token_file} is empty", "write the destination's API token to it")
+                raise ConfigurationError(
+                    f"There is no API token for the destination: {self.token_file} is empty.",
+                    next_action="write the destination's API token to it",
+                )
             return SecretStr(token)
         name = self.token_env or "INFRAHUB_API_TOKEN"
         value = environ.get(name, "").strip()
         if not value:
-            raise _build_token_error(
-                f"the variable {name} is unset or empty", f"export {name} with the destination's API token"
+            raise ConfigurationError(
+                f"There is no API token for the destination: the variable {name} is unset or empty.",
+                next_action=f"export {name} with the destination's API token",
             )
         return SecretStr(value)
 
@@ -189,13 +193,6 @@ class ImplicitDestination(DestinationSettings):
         if self.fallback_token and not environ.get("INFRAHUB_API_TOKEN", "").strip():
             return self.fallback_token
         return super().read_token(environ)
-
-
-def _build_token_error(found: str, next_action: str) -> ConfigurationError:
-    return ConfigurationError(
-        f"There is no API token for the destination: {found}.",
-        next_action=next_action,
-    )
 
 
 class ApiSettings(BaseModel):
@@ -295,7 +292,7 @@ class Settings(BaseSettings):
     @property
     def restricts_destinations(self) -> bool:
         """Whether destinations are declared explicitly, so that a sync's file cannot name another one."""
-        return not all(isinstance(destination, ImplicitDestination) for destination in self.destination)
+        return any(not isinstance(destination, ImplicitDestination) for destination in self.destination)
 
     def find_destination(self, binding: DestinationBinding) -> DestinationSettings | None:
         """Return the destination that has ``binding`` as its address or as an alias, or else covers it."""

@@ -14,7 +14,7 @@ from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from enum import Enum, StrEnum
-from typing import TYPE_CHECKING, Literal
+from typing import TYPE_CHECKING
 
 from pydantic import SecretStr
 
@@ -139,20 +139,6 @@ class TokenVerifier:
         return Caller(token.name, Role(token.role), token.token_id)
 
 
-@dataclass(frozen=True, slots=True)
-class TokenInfo:
-    """The public details of a stored token."""
-
-    token_id: str
-    name: str
-    role: str
-    state: Literal["active", "revoked", "expired"]
-    created_by: str
-    created_at: datetime
-    expires_at: datetime | None
-    last_used_at: datetime | None
-
-
 async def create_token(context: Context, name: str, role: Role, *, days: float | None = None) -> NewToken:
     """Create a token that expires after ``days``, or never. Its text cannot be retrieved later.
 
@@ -178,39 +164,21 @@ async def create_token(context: Context, name: str, role: Role, *, days: float |
     return replace(token, expires_at=expires_at)
 
 
-async def revoke_token(context: Context, id_or_name: str) -> list[TokenInfo]:
+async def revoke_token(context: Context, id_or_name: str) -> list[StoredToken]:
     """Revoke a token, or all active tokens of a name, and return them. Raise ``NotFoundError`` if there is none."""
     matches = [token for token in await list_tokens(context) if id_or_name in (token.token_id, token.name)]
     if not matches:
         # The argument is not quoted, because it may be the token itself.
         raise NotFoundError("No token has this ID or name.", next_action="list the tokens: `apply-ledger token list`")
-    active = [token for token in matches if token.state == "active"]
+    active = [token for token in matches if token.active]
     selected = active or matches[-1:]  # If none is active, revoke the newest match all the same.
     ledger = await context.get_ledger()
     for token in selected:
         await ledger.revoke_token(token.token_id)
-    return [replace(token, state="revoked") for token in selected]
+    return selected
 
 
-async def list_tokens(context: Context) -> list[TokenInfo]:
+async def list_tokens(context: Context) -> list[StoredToken]:
     """Return all tokens, including revoked and expired ones, oldest first."""
     ledger = await context.get_existing_ledger()
-    return [
-        TokenInfo(
-            token_id=token.token_id,
-            name=token.name,
-            role=token.role,
-            state=_get_state(token),
-            created_by=token.created_by,
-            created_at=token.created_at,
-            expires_at=token.expires_at,
-            last_used_at=token.last_used_at,
-        )
-        for token in await ledger.list_tokens()
-    ]
-
-
-def _get_state(token: StoredToken) -> Literal["active", "revoked", "expired"]:
-    if token.active:
-        return "active"
-    return "revoked" if token.revoked_at else "expired"
+    return await ledger.list_tokens()

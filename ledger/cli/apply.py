@@ -42,10 +42,6 @@ from ledger.events.commit import FreshnessMode, Policy, PolicyChanges
 from producers.config.loader import find_configuration
 
 _AS_COMMITTED = "See `apply`. Default: as committed."
-_APPROVER_EPILOG = (
-    "If an approval rule holds the plan, set APPLY_LEDGER_APPROVER_TOKEN or APPLY_LEDGER_APPROVER_TOKEN_FILE to an"
-    " approver's token. Otherwise anyone who may commit can decide."
-)
 
 OnUnknown = Literal["stop", "converge"]
 OnCrash = Literal["resume", "stop"]
@@ -134,16 +130,6 @@ def _build_target(
 PolicyOptions = Annotated[Policy, OptionGroup(_build_policy)]
 PolicyChangeOptions = Annotated[PolicyChanges, OptionGroup(_build_policy_changes)]
 TargetOptions = Annotated[Target, OptionGroup(_build_target)]
-
-
-def register(app: typer.Typer) -> None:
-    """Add the commands of this module."""
-    app.command("commit")(commit)
-    app.command("apply")(apply)
-    app.command("resume")(resume)
-    app.command("stop")(stop)
-    app.command("approve", epilog=_APPROVER_EPILOG)(approve)
-    app.command("reject", epilog=_APPROVER_EPILOG)(reject)
 
 
 @with_option_groups
@@ -273,7 +259,11 @@ def approve(
     wait_timeout: WaitTimeoutOption = None,
     output: OutputOption = OutputFormat.TABLE,
 ) -> int:
-    """Approve a waiting plan, or lift a rejection. Without a worker, this process applies the plan if it can."""
+    """Approve a waiting plan, or lift a rejection. Without a worker, this process applies the plan if it can.
+
+    If an approval rule holds the plan, set APPLY_LEDGER_APPROVER_TOKEN or APPLY_LEDGER_APPROVER_TOKEN_FILE to an
+    approver's token. Otherwise anyone who may commit can decide.
+    """
     if wait_timeout is not None and not wait:
         raise build_unused_option_error("--wait-timeout", "with --no-wait")
 
@@ -315,8 +305,11 @@ def reject(
     expected_checksum: ChecksumOption = None,
     output: OutputOption = OutputFormat.TABLE,
 ) -> None:
-    """Reject a waiting plan, or some of its changes. Later passes skip them while the source asks for them."""
+    """Reject a waiting plan, or some of its changes. Later passes skip them while the source asks for them.
 
+    If an approval rule holds the plan, set APPLY_LEDGER_APPROVER_TOKEN or APPLY_LEDGER_APPROVER_TOKEN_FILE to an
+    approver's token. Otherwise anyone who may commit can decide.
+    """
     submit = partial(
         reject_plan, run=run, reason=reason, only=only or (), expected_checksum=expected_checksum, target=target
     )

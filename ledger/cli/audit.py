@@ -27,14 +27,6 @@ key_commands = typer.Typer(help="Manage the keys that sign checkpoints.")
 checkpoint_commands.add_typer(key_commands, name="key")
 
 
-def register(app: typer.Typer) -> None:
-    """Add the commands of this module."""
-    app.command("verify")(verify)
-    app.command("export")(export)
-    app.command("rebuild")(rebuild)
-    app.add_typer(checkpoint_commands, name="checkpoint")
-
-
 def verify(
     context: typer.Context,
     url: UrlOption = None,

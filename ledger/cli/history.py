@@ -57,12 +57,6 @@ SPARE_COLUMNS = ("merged_at", "position", "source", "run_id", "action")
 FOLDED_COLUMNS = ("field", "value", "changes", "reason", "in_doubt")
 
 
-def register(app: typer.Typer) -> None:
-    """Add the commands of this module."""
-    app.command("history")(history)
-    app.command("blame")(blame)
-
-
 def history(
     context: typer.Context,
     terms: ObjectArgument,

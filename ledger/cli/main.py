@@ -12,10 +12,10 @@ import platform
 import sys
 import textwrap
 from collections.abc import Sequence
-from importlib import import_module
 from importlib.metadata import version
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from pkgutil import resolve_name
+from typing import TYPE_CHECKING, Annotated, NamedTuple
 
 import typer
 from typer.core import TyperGroup
@@ -39,54 +39,62 @@ _EPILOG = "\b\nExit codes:\n" + "\n".join(
 """The leading ``\\b`` stops the help formatter from joining the lines."""
 
 
+class Entry(NamedTuple):
+    """A command. ``target`` is the ``module:name`` in this package of its function, or of its group of subcommands."""
+
+    name: str
+    target: str
+    summary: str
+
+
 SECTIONS = {
     "Plan and apply": (
-        ("sync", "sync", "Plan, ask for confirmation, and apply."),
-        ("plan", "plan", "Compare a source with its destination and save the changes."),
-        ("diff", "plan", "Another name for `plan`."),
-        ("show", "plan", "Review a saved plan."),
-        ("apply", "apply", "Apply a reviewed plan and wait for the result."),
-        ("commit", "apply", "Queue a reviewed plan without waiting."),
-        ("snapshot", "plan", "Print the objects of a destination as a document."),
+        Entry("sync", "sync:sync", "Plan, ask for confirmation, and apply."),
+        Entry("plan", "plan:plan", "Compare a source with its destination and save the changes."),
+        Entry("diff", "plan:plan", "Another name for `plan`."),
+        Entry("show", "plan:show", "Review a saved plan."),
+        Entry("apply", "apply:apply", "Apply a reviewed plan and wait for the result."),
+        Entry("commit", "apply:commit", "Queue a reviewed plan without waiting."),
+        Entry("snapshot", "plan:snapshot", "Print the objects of a destination as a document."),
     ),
     "Manage runs": (
-        ("runs", "runs", "List runs, or show one."),
-        ("approve", "apply", "Approve a waiting plan."),
-        ("reject", "apply", "Reject a waiting plan."),
-        ("stop", "apply", "Stop a run after the current operation."),
-        ("resume", "apply", "Continue a run that stopped, failed or was refused."),
-        ("revert", "plan", "Save the plan that undoes a run."),
-        ("ownership", "ownership", "Release or transfer everything that a source claims."),
+        Entry("runs", "runs:runs", "List runs, or show one."),
+        Entry("approve", "apply:approve", "Approve a waiting plan."),
+        Entry("reject", "apply:reject", "Reject a waiting plan."),
+        Entry("stop", "apply:stop", "Stop a run after the current operation."),
+        Entry("resume", "apply:resume", "Continue a run that stopped, failed or was refused."),
+        Entry("revert", "plan:revert", "Save the plan that undoes a run."),
+        Entry("ownership", "ownership:ownership", "Release or transfer everything that a source claims."),
     ),
     "Audit": (
-        ("history", "history", "Show every recorded change to an object."),
-        ("blame", "history", "Show which run last set each field of an object."),
-        ("conflicts", "ownership", "List the fields on which sources disagree."),
-        ("drift", "ownership", "List the values that were changed outside the ledger."),
-        ("replay", "replay", "Read the event log, or the state at a position."),
-        ("verify", "audit", "Check that the ledger has not been altered."),
-        ("checkpoint", "audit", "Sign the state of the ledger, and manage the keys."),
-        ("export", "audit", "Export the ledger for offline verification."),
+        Entry("history", "history:history", "Show every recorded change to an object."),
+        Entry("blame", "history:blame", "Show which run last set each field of an object."),
+        Entry("conflicts", "ownership:conflicts", "List the fields on which sources disagree."),
+        Entry("drift", "ownership:drift", "List the values that were changed outside the ledger."),
+        Entry("replay", "replay:replay", "Read the event log, or the state at a position."),
+        Entry("verify", "audit:verify", "Check that the ledger has not been altered."),
+        Entry("checkpoint", "audit:checkpoint_commands", "Sign the state of the ledger, and manage the keys."),
+        Entry("export", "audit:export", "Export the ledger for offline verification."),
     ),
     "Run the service": (
-        ("work", "service", "Run scheduled syncs and apply committed plans."),
-        ("syncs", "schedules", "Show the state of each sync, or trigger or pause one."),
-        ("serve", "service", "Serve the dashboard and the HTTP API."),
-        ("up", "service", "Run the database, a worker and the dashboard."),
-        ("down", "service", "Stop the embedded database."),
+        Entry("work", "service:work", "Run scheduled syncs and apply committed plans."),
+        Entry("syncs", "schedules:syncs", "Show the state of each sync, or trigger or pause one."),
+        Entry("serve", "service:serve", "Serve the dashboard and the HTTP API."),
+        Entry("up", "service:up", "Run the database, a worker and the dashboard."),
+        Entry("down", "service:down", "Stop the embedded database."),
     ),
     "Set up and maintain": (
-        ("init", "setup", "Write the configuration of a sync from its source and Infrahub."),
-        ("doctor", "setup", "Check the destinations, the ledger and Kafka."),
-        ("migrate", "service", "Update the database schema."),
-        ("rebuild", "audit", "Rebuild the projections from the event log."),
-        ("token", "service", "Create, list and revoke API tokens."),
-        ("kafka", "service", "Create and check the Kafka topics."),
+        Entry("init", "setup:init", "Write the configuration of a sync from its source and Infrahub."),
+        Entry("doctor", "setup:doctor", "Check the destinations, the ledger and Kafka."),
+        Entry("migrate", "service:migrate", "Update the database schema."),
+        Entry("rebuild", "audit:rebuild", "Rebuild the projections from the event log."),
+        Entry("token", "service:token_commands", "Create, list and revoke API tokens."),
+        Entry("kafka", "service:kafka_commands", "Create the Kafka topics."),
     ),
 }
-"""The name, module and summary of each command, by section of the help."""
+"""All commands, by section of the help."""
 
-COMMANDS = {name: (module, summary) for commands in SECTIONS.values() for name, module, summary in commands}
+COMMANDS = {entry.name: entry for entries in SECTIONS.values() for entry in entries}
 
 
 class LazyGroup(TyperGroup):
@@ -102,19 +110,23 @@ class LazyGroup(TyperGroup):
             if ctx.resilient_parsing:
                 return None
             ctx.fail(f"No such command: {with_close_match(cmd_name, COMMANDS)}")
-        module, summary = COMMANDS[cmd_name]
+        entry = COMMANDS[cmd_name]
+        target = resolve_name(f"ledger.cli.{entry.target}")
         app = typer.Typer(rich_markup_mode=None)
-        import_module(f"ledger.cli.{module}").register(app)
-        command = get_group(app).commands[cmd_name]
-        command.short_help = summary
+        if isinstance(target, typer.Typer):
+            app.add_typer(target, name=entry.name)
+        else:
+            app.command(entry.name)(target)
+        command = get_group(app).commands[entry.name]
+        command.short_help = entry.summary
         return command
 
     def format_commands(self, ctx: Context, formatter: HelpFormatter) -> None:  # noqa: ARG002
         """Write the sections of the help."""
         width = max(map(len, COMMANDS))
-        for title, commands in SECTIONS.items():
+        for title, entries in SECTIONS.items():
             with formatter.section(title):
-                formatter.write_dl([(name.ljust(width), summary) for name, _, summary in commands])
+                formatter.write_dl([(entry.name.ljust(width), entry.summary) for entry in entries])
 
 
 def build_cli() -> typer.Typer:
@@ -217,28 +229,13 @@ def _discard_output() -> None:
     sys.stdout = open(os.devnull, "w", encoding="utf-8")  # noqa: SIM115 - open until the process ends
 
 
-class BestEffortOutput(io.RawIOBase):
+class BestEffortOutput(io.FileIO):
     """Writes to a file descriptor and ignores errors, so that a full disk or a closed pipe cannot interrupt a run."""
-
-    def __init__(self, descriptor: int) -> None:
-        self._descriptor = descriptor
-
-    def fileno(self) -> int:
-        """Return the file descriptor."""
-        return self._descriptor
-
-    def isatty(self) -> bool:
-        """Return whether the descriptor is a terminal."""
-        return os.isatty(self._descriptor)
-
-    def writable(self) -> bool:
-        """Return True."""
-        return True
 
     def write(self, data: bytes | bytearray | memoryview) -> int:  # type: ignore[override] # Buffer needs Python 3.12
         """Write ``data``, or discard it if the write fails."""
         try:
-            return os.write(self._descriptor, data)
+            return os.write(self.fileno(), data)
         except OSError:
             return len(data)
 
@@ -253,7 +250,7 @@ def _prepare_streams() -> None:
         sys.stderr = open(os.devnull, "w", encoding="utf-8")  # noqa: SIM115 - open until the process ends
         return
     sys.stderr = io.TextIOWrapper(
-        io.BufferedWriter(BestEffortOutput(sys.stderr.fileno())),
+        io.BufferedWriter(BestEffortOutput(sys.stderr.fileno(), "w", closefd=False)),
         encoding=sys.stderr.encoding,
         errors="backslashreplace",
         line_buffering=True,

@@ -59,9 +59,9 @@ def get_stdout_console() -> Console:
     return Console(highlight=False, markup=False, width=None if sys.stdout.isatty() else PIPE_WIDTH)
 
 
-def format_time(time: datetime | None) -> str:
+def format_time(value: datetime | None) -> str:
     """Return a time in UTC as ISO 8601, to the second. None becomes a question mark."""
-    return "?" if time is None else f"{time.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}"
+    return "?" if value is None else f"{value.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 
 def shorten_timestamp(timestamp: str | None) -> str:

@@ -9,20 +9,20 @@ from typing import Annotated
 import typer
 
 from ledger.app.conflicts import ConflictView, find_conflicts
-from ledger.app.destinations import Target
 from ledger.app.drift import DriftView, check_drift
 from ledger.app.ownership import Transfer, transfer_ownership
 from ledger.cli.invocation import call_app
 from ledger.cli.options import (
     ActorOption,
     BranchOption,
-    MovedConfigOption,
+    DestinationAndFileOptions,
     OutputOption,
     ReasonOption,
     UrlOption,
     YesOption,
     ask,
     require_terminal,
+    with_option_groups,
 )
 from ledger.cli.output import OutputFormat, print_line, print_table, stderr, write_result, write_rows
 from ledger.core.exit_codes import ExitCode
@@ -33,13 +33,6 @@ _DRIFT_COLUMNS = ("object", "status", "field", "written", "current", "source", "
 _FOLDED = ("object", "owner_value", "value", "written", "current")
 
 ownership = typer.Typer(help="Release or transfer everything that a source claims.", no_args_is_help=True)
-
-
-def register(app: typer.Typer) -> None:
-    """Add the commands of this module."""
-    app.add_typer(ownership, name="ownership")
-    app.command("conflicts")(conflicts)
-    app.command("drift")(drift)
 
 
 @ownership.command("release", short_help="Release the claims of a retired source.")
@@ -132,19 +125,19 @@ def conflicts(
         stderr.print("There are no open conflicts.")
 
 
+@with_option_groups
 def drift(
     context: typer.Context,
+    *,
     kind: Annotated[str | None, typer.Option("--kind", help="Read only the objects of this kind.")] = None,
-    url: UrlOption = None,
-    branch: BranchOption = None,
-    config_file: MovedConfigOption = None,
+    target: DestinationAndFileOptions,
     output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Read the destination and list what differs from the values that the ledger last wrote.
 
     The list includes deleted objects, and fields that are not converging because every run writes them again.
     """
-    found = call_app(context, lambda app: check_drift(app, Target(url, branch, config_file), kind=kind))
+    found = call_app(context, lambda app: check_drift(app, target, kind=kind))
     if output is not OutputFormat.TABLE:
         write_rows([item.model_dump() for item in found], output, stream="drift")
     elif found:

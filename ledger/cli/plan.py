@@ -172,15 +172,6 @@ SourceOptions = Annotated[SourceSelection, OptionGroup(SourceSelection)]
 PlanningOptions = Annotated[PlanFlags, OptionGroup(PlanFlags)]
 
 
-def register(app: typer.Typer) -> None:
-    """Add the commands of this module."""
-    app.command("plan")(plan)
-    app.command("diff")(plan)
-    app.command("show")(show)
-    app.command("snapshot")(snapshot)
-    app.command("revert")(revert)
-
-
 @with_option_groups
 def plan(
     context: typer.Context,

@@ -68,11 +68,6 @@ LimitOption = Annotated[
 ]
 
 
-def register(app: typer.Typer) -> None:
-    """Add the commands of this module."""
-    app.command("replay")(replay)
-
-
 def replay(
     context: typer.Context,
     run: RunOption = None,

@@ -58,11 +58,6 @@ MAX_ITEMS = 20
 runs = typer.Typer(help="List runs, newest first; `runs show RUN` shows one.", invoke_without_command=True)
 
 
-def register(app: typer.Typer) -> None:
-    """Add the commands of this module."""
-    app.add_typer(runs, name="runs")
-
-
 @runs.callback()
 def show_runs(
     context: typer.Context,
@@ -70,7 +65,8 @@ def show_runs(
     output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """List runs, newest first."""
-    if context.invoked_subcommand is not None:
+    if context.invoked_subcommand is not None:  # Pass on an --output that came before the subcommand.
+        context.default_map = {"show": {"output": output}}
         return
 
     async def load(app: Context) -> tuple[Sequence[Run], int, Sequence[BindingView]]:

@@ -49,11 +49,6 @@ syncs = typer.Typer(
 )
 
 
-def register(app: typer.Typer) -> None:
-    """Add the commands of this module."""
-    app.add_typer(syncs, name="syncs")
-
-
 @syncs.callback()
 @syncs.command("list")
 def list_syncs(context: typer.Context, output: OutputOption = OutputFormat.TABLE) -> None:

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from dataclasses import asdict
 from datetime import datetime
 from functools import partial
 from pathlib import Path
@@ -29,10 +28,14 @@ from ledger.cli.output import (
     write_rows,
 )
 from ledger.core.errors import UsageError
+from ledger.store.migrate import get_schema_state
 
 if TYPE_CHECKING:
     from ledger.core.http_server import Certificate
 
+HostOption = Annotated[str, typer.Option("--host", help="Address of the dashboard and the API.")]
+PortOption = Annotated[int, typer.Option("--port", min=0, max=65535, help="Port; 0 selects a free one.")]
+LocalOption = Annotated[bool, typer.Option("--local", help="Disable authentication. Requires a loopback host.")]
 MetricsPortOption = Annotated[
     int | None,
     typer.Option("--metrics-port", min=0, max=65535, help="Port for /metrics, /healthz and /readyz. 0 picks one."),
@@ -42,21 +45,10 @@ MetricsHostOption = Annotated[str, typer.Option("--metrics-host", help="Address 
 DEFAULT_PORT = 8400
 MAX_TOKEN_DAYS = 3650
 TOKEN_COLUMNS = ("token_id", "name", "role", "state", "created_at", "expires_at", "last_used_at", "created_by")
+"""All that is shown of a token, in any format."""
 
+kafka_commands = typer.Typer(help="Manage the topics for plan commits and ledger events.", no_args_is_help=True)
 token_commands = typer.Typer(help="Create, list and revoke tokens of the HTTP API.", no_args_is_help=True)
-
-
-def register(app: typer.Typer) -> None:
-    """Add the commands of this module."""
-    app.command("work")(work)
-    app.command("up")(up)
-    app.command("serve")(serve)
-    app.command("down")(down)
-    app.command("migrate")(migrate)
-    kafka = typer.Typer(no_args_is_help=True, help="Manage the topics for plan commits and ledger events.")
-    kafka.command("init")(init_kafka)
-    app.add_typer(kafka, name="kafka")
-    app.add_typer(token_commands, name="token")
 
 
 def work(
@@ -80,16 +72,23 @@ def work(
     """
     from ledger.app.service import ServiceOptions, run_service
 
-    options = ServiceOptions(writers, intake, relay, schedules, metrics_port, metrics_host)
+    options = ServiceOptions(
+        writers=writers,
+        intake=intake,
+        relay=relay,
+        schedules=schedules,
+        metrics_port=metrics_port,
+        metrics_host=metrics_host,
+    )
     call_app(context, lambda app: run_service(app, options, create_stop_event()), traced=True)
     stderr.print("The service has stopped; open runs are left for the next writer.")
 
 
 def up(
     context: typer.Context,
-    host: Annotated[str, typer.Option("--host", help="Address of the dashboard.")] = "127.0.0.1",
-    port: Annotated[int, typer.Option("--port", min=0, max=65535, help="Port; 0 selects a free one.")] = DEFAULT_PORT,
-    local: Annotated[bool, typer.Option("--local", help="Disable the login. Requires a loopback host.")] = False,
+    host: HostOption = "127.0.0.1",
+    port: PortOption = DEFAULT_PORT,
+    local: LocalOption = False,
     metrics_port: MetricsPortOption = None,
     metrics_host: MetricsHostOption = "127.0.0.1",
 ) -> None:
@@ -144,14 +143,15 @@ async def _migrate(app: Context) -> None:
         stderr.print(f"Applied {name}")
     stderr.print("The database is up to date.")
     if app.settings.admin_dsn is not None:
-        print_next("grant ledger_writer to the login role of APPLY_LEDGER_DSN")
+        print_next("grant ledger_writer to the login role of APPLY_LEDGER_DSN, unless it has that role")
 
 
 async def _print_status(app: Context) -> None:
-    schema = await database.read_schema_state(app.settings)
-    if schema is None:
+    dsn = app.settings.admin_dsn or app.settings.dsn
+    if dsn is None:
         _print_embedded_status(app)
         return
+    schema = await get_schema_state(dsn.get_secret_value())
     stderr.print(f"The database is at schema {schema.applied[-1] if schema.applied else 'none'}.")
     for name in schema.missing:
         stderr.print(f"  missing: {name}")
@@ -172,6 +172,7 @@ def _print_embedded_status(app: Context) -> None:
         stderr.print(f"The password is the value of 'reader' in {server.credentials}")
 
 
+@kafka_commands.command("init")
 def init_kafka(context: typer.Context) -> None:
     """Create the missing topics. It is safe to run this again."""
     from ledger.kafka.topics import create_topics
@@ -188,10 +189,10 @@ def init_kafka(context: typer.Context) -> None:
 
 def serve(
     context: typer.Context,
-    host: Annotated[str, typer.Option("--host", help="Address to listen on.")] = "127.0.0.1",
-    port: Annotated[int, typer.Option("--port", min=0, max=65535, help="Port; 0 selects a free one.")] = DEFAULT_PORT,
-    local: Annotated[bool, typer.Option("--local", help="Disable authentication. Requires a loopback host.")] = False,
-    read_only: Annotated[bool, typer.Option("--read-only", help="Reject commit, resume and stop requests.")] = False,
+    host: HostOption = "127.0.0.1",
+    port: PortOption = DEFAULT_PORT,
+    local: LocalOption = False,
+    read_only: Annotated[bool, typer.Option("--read-only", help="Reject all commands and decisions.")] = False,
     certificate: Annotated[
         Path | None, typer.Option("--tls-certificate", help="PEM file with the certificate chain.")
     ] = None,
@@ -234,7 +235,7 @@ async def _run_server(
         stderr.print(f"Dashboard: {url}/")
         if tls is None and not settings.api.secure_cookies and not is_loopback(listener.getsockname()[0]):
             reporter.warning(
-                "Tokens and pages are sent unencrypted. Pass --tls-certificate and --tls-key, or set"
+                "Tokens and pages are sent unencrypted. Use `serve` with --tls-certificate and --tls-key, or set"
                 " api.secure_cookies if a proxy terminates TLS."
             )
         if local:
@@ -244,7 +245,7 @@ async def _run_server(
             stderr.print("Log in with a token. To create one, run this in another terminal:")
             stderr.print("  apply-ledger token create NAME --role operator  # or reader, or approver")
         stderr.print("Press Ctrl-C to stop.")
-        await serve_until(stop, web_app, listener, name="api", shutdown_timeout=5, certificate=tls)
+        await serve_until(stop, web_app, listener, shutdown_timeout=5, certificate=tls)
 
 
 @token_commands.command("create", short_help="Create a token and print it once.")
@@ -285,7 +286,7 @@ def create_token(
 def list_tokens(context: typer.Context, output: OutputOption = OutputFormat.TABLE) -> None:
     """List tokens, including revoked and expired ones. Their secrets are not stored and cannot be shown."""
     stored = call_app(context, tokens.list_tokens)
-    rows = [{name: _format_value(value) for name, value in asdict(token).items()} for token in stored]
+    rows = [{name: _format_value(getattr(token, name)) for name in TOKEN_COLUMNS} for token in stored]
     write_rows(rows, output, stream="tokens", columns=TOKEN_COLUMNS, spare=("created_by", "created_at"))
     if not rows:
         stderr.print("There are no tokens.")

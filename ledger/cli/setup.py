@@ -37,12 +37,6 @@ from producers.scaffold.report import Report
 _LABELS = {"ok": ("ok    ", "green"), "warning": ("warn  ", "yellow"), "failed": ("FAIL  ", "bold red")}
 
 
-def register(app: typer.Typer) -> None:
-    """Add the commands of this module."""
-    app.command("init")(init)
-    app.command("doctor")(doctor)
-
-
 def init(
     context: typer.Context,
     source: Annotated[

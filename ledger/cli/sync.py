@@ -51,11 +51,6 @@ MAX_LISTED = 50
 """The summary names the objects to write if there are at most this many."""
 
 
-def register(app: typer.Typer) -> None:
-    """Add the command of this module."""
-    app.command("sync")(sync)
-
-
 @with_option_groups
 def sync(
     context: typer.Context,

@@ -43,32 +43,23 @@ class ShieldedResult(Generic[T]):
 async def run_shielded(work: Coroutine[Any, Any, T]) -> ShieldedResult[T]:
     """Run ``work`` to completion, even if the calling task is cancelled.
 
-    Unlike ``asyncio.shield``, this keeps waiting after a cancellation. The task signals completion itself, because a
-    done callback would cost another loop iteration on every append.
+    Unlike ``asyncio.shield``, this keeps waiting after a cancellation.
     """
-    loop = asyncio.get_running_loop()
     outcome: ShieldedResult[T] = ShieldedResult()
-    finished = loop.create_future()
 
     async def run() -> None:
         try:
             outcome.value = await work
         except BaseException as exc:  # noqa: BLE001 - passed on to the caller
             outcome.error = exc
-        if not finished.done():
-            finished.set_result(None)
 
-    task = loop.create_task(run())
-    while not finished.done() or finished.cancelled():
-        if finished.cancelled():  # Cancelling the caller also cancels the future that it awaits.
-            finished = loop.create_future()
+    task = asyncio.create_task(run())
+    while not task.done():
         try:
-            await finished
+            await asyncio.wait([task])  # Unlike awaiting the task, this does not pass a cancellation on to it.
         except asyncio.CancelledError as exc:
             outcome.cancelled = exc
-            if task.done():
-                break
     if task.cancelled():  # the loop shut down before the task started
         work.close()
-        outcome.error = outcome.cancelled
+        outcome.error = outcome.cancelled or asyncio.CancelledError()
     return outcome

@@ -166,7 +166,7 @@ class ErrorGroup(ApplyLedgerError):
         super().__init__(message, next_action=next_action, findings=findings)
 
     def __str__(self) -> str:
-        lines = [f"{self.message} {format_sentence(self.next_action)}"]
+        lines = [super().__str__()]
         lines += [f"  - {finding}" for finding in self.findings[:MAX_LISTED_FINDINGS]]
         omitted = len(self.findings) - MAX_LISTED_FINDINGS
         if omitted > 0:

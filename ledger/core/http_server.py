@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import ipaddress
 import socket
+import ssl
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -20,10 +21,23 @@ _BACKLOG = 1024
 
 @dataclass(frozen=True, slots=True)
 class Certificate:
-    """Paths of a TLS certificate and its private key."""
+    """Paths of a TLS certificate and its private key.
+
+    Raises:
+        ConfigurationError: A file cannot be read, or the key is not that of the certificate.
+    """
 
     certificate: Path
     key: Path
+
+    def __post_init__(self) -> None:
+        try:
+            ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(self.certificate, self.key)
+        except OSError as exc:
+            raise ConfigurationError(
+                f"Cannot load the certificate {self.certificate} with the key {self.key}: {exc.strerror or exc}.",
+                next_action="pass a readable certificate chain and its private key, both in PEM format",
+            ) from exc
 
 
 def open_listener(host: str, port: int) -> socket.socket:
@@ -88,7 +102,6 @@ async def serve_until(
     app: Any,
     listener: socket.socket,
     *,
-    name: str,
     shutdown_timeout: int,
     certificate: Certificate | None = None,
 ) -> None:
@@ -98,7 +111,6 @@ async def serve_until(
         stop: Starts a graceful shutdown.
         app: The ASGI application.
         listener: The listening socket, which is closed on shutdown.
-        name: The name of the server task.
         shutdown_timeout: Seconds to wait for running requests.
         certificate: Enables TLS.
     """
@@ -116,8 +128,8 @@ async def serve_until(
             ssl_keyfile=certificate.key if certificate else None,
         )
     )
-    server_task = asyncio.create_task(server.serve(sockets=[listener]), name=name)
-    stop_task = asyncio.create_task(stop.wait(), name=f"{name}: stop")
+    server_task = asyncio.create_task(server.serve(sockets=[listener]))
+    stop_task = asyncio.create_task(stop.wait())
     await asyncio.wait([server_task, stop_task], return_when=asyncio.FIRST_COMPLETED)
     stop_task.cancel()
     server.should_exit = True

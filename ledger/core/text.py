@@ -1,4 +1,4 @@
-"""Escaping, truncation, rates and spelling suggestions for displayed text.
+"""Displayed text: escaping, truncation, redaction of URLs, spelling suggestions, and counts and durations.
 
 Text from a source, a file or a destination is never printed raw. Control characters, bidirectional overrides,
 zero-width characters and unusual spaces are escaped, so that a value cannot pass for another or overwrite the output.
@@ -7,6 +7,7 @@ zero-width characters and unusual spaces are escaped, so that a value cannot pas
 from __future__ import annotations
 
 import difflib
+import json
 import re
 import unicodedata
 from collections.abc import Iterable
@@ -95,13 +96,7 @@ def escape_json(text: str) -> str:
 
 def _escape_json_char(match: re.Match[str]) -> str:
     char = match.group()
-    if not _is_invisible(char):
-        return char
-    code = ord(char)
-    if code <= 0xFFFF:
-        return f"\\u{code:04x}"
-    high, low = divmod(code - 0x10000, 0x400)  # JSON writes a larger code point as a UTF-16 surrogate pair.
-    return f"\\u{0xD800 + high:04x}\\u{0xDC00 + low:04x}"
+    return json.dumps(char).strip('"') if _is_invisible(char) else char
 
 
 _MIN_SIMILARITY = 0.75

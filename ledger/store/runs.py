@@ -54,9 +54,6 @@ class RunFilter:
         run_ids: Runs with one of these IDs.
         active_since: Runs whose latest outcome was recorded at or after this time.
         active_until: Runs whose latest outcome was recorded before this time.
-        has_writes: Only runs that have applied an operation, or whose proposal was merged.
-        was_accepted: Only runs that were applied or proposed in full, or that passed admission and asked for approval.
-        is_whole: Only runs that were not narrowed with ``--only``.
     """
 
     binding_id: int | None = None
@@ -68,9 +65,6 @@ class RunFilter:
     run_ids: Sequence[str] | None = None
     active_since: datetime | None = None
     active_until: datetime | None = None
-    has_writes: bool = False
-    was_accepted: bool = False
-    is_whole: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import json
+from collections import defaultdict
 from collections.abc import Sequence
-from dataclasses import replace
+from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Any, Literal, NamedTuple, Self, get_args
+from typing import Any, Literal, NamedTuple, Self
 
 from pydantic import AwareDatetime, BaseModel, ConfigDict, Field, TypeAdapter, ValidationError
 
@@ -15,10 +16,11 @@ from ledger.core.exit_codes import ExitCode
 from ledger.plan.report import Problem
 from ledger.projections.plan_lines import parse_operation
 from ledger.projections.run import Run, RunState
+from ledger.projections.run_fold import decode_run, encode_runs
 from ledger.proposals import Proposal
 from ledger.retries import MIN_REPEATS, Attempts, FailedWrite, UnstableWrite, build_repeat_key
 from ledger.store.proposals import ProposalQueries
-from ledger.store.runs import RunFilter, RunQueries
+from ledger.store.runs import RunQueries
 
 SyncState = Literal["paused", "failing", "syncing", "waiting", "proposed", "problems", "pending", "in_sync"]
 SyncAction = Literal["trigger", "retry", "pause", "unpause", "forget"]
@@ -27,7 +29,6 @@ _MAX_WARNINGS = 20
 _MAX_REJECTED_RUNS = 100
 _MAX_PROBLEMS = 100
 _FAILURES = {"refused": "was refused", "failed": "failed", "interrupted": "was interrupted", "stopped": "was stopped"}
-_NOT_SUPERSEDED = tuple(state for state in get_args(RunState) if state != "superseded")
 
 
 class SyncTarget(NamedTuple):
@@ -105,55 +106,67 @@ class SyncStatus(BaseModel):
         return self.model_copy(update=texts)
 
 
+@dataclass(slots=True)
+class _NotableRuns:
+    """The runs of one source that determine its status. Each is the newest of its kind, or None if there is none.
+
+    Attributes:
+        latest: A run that was not superseded.
+        latest_whole: Such a run that was also not narrowed with ``--only``.
+        change: A run that has applied an operation, or whose proposal was merged.
+        success: A run without ``--only`` that was applied or proposed, or that passed admission and asked for approval.
+        waiting: A run that waits for approval.
+        rejected: The latest rejected runs, newest first.
+    """
+
+    latest: Run | None = None
+    latest_whole: Run | None = None
+    change: Run | None = None
+    success: Run | None = None
+    waiting: Run | None = None
+    rejected: list[Run] = field(default_factory=list)
+
+
 class SyncQueries(RunQueries, ProposalQueries):
     """The schedule methods of ``Ledger``. Durations are in seconds."""
 
     async def list_syncs(self, name: str | None = None) -> list[SyncStatus]:
-        """Return the status of every source, or of those called ``name``, the scheduled one first."""
+        """Return the status of every source, or of those called ``name``, the scheduled one first.
+
+        The number of queries grows with the destinations, but not with their sources.
+        """
         statuses = []
+        sources: dict[int, set[str]] = defaultdict(set)
         for row in await self._session.fetch_all("sync_states", name):
             values = {**row, "problems": _parse_problems(row["problems"])}
-            statuses.append(await self._add_runs(SyncStatus(**values)))
-        return statuses
+            statuses.append(SyncStatus(**values))
+            if row["binding_id"] is not None:
+                sources[row["binding_id"]].add(row["source"])
 
-    async def _add_runs(self, status: SyncStatus) -> SyncStatus:
-        """Complete the status of a schedule and its last pass with what the log says about the source's runs."""
-        if status.binding_id is None:
-            return _add_state(status, last_result=None)
-        runs = RunFilter(status.binding_id, status.source)
-        latest = await self._find_latest_run(replace(runs, states=_NOT_SUPERSEDED))
-        if latest is None:
-            return _add_state(status, last_result=None)
+        runs = {binding_id: await self._find_notable_runs(binding_id, names) for binding_id, names in sources.items()}
+        proposals = {binding_id: await self._find_open_proposals(binding_id) for binding_id in sources}
+        completed = []
+        for status in statuses:
+            if status.binding_id is None:
+                completed.append(_add_state(status, last_result=None))
+            else:
+                proposal = proposals[status.binding_id].get(status.source)
+                completed.append(_add_runs(status, runs[status.binding_id][status.source], proposal))
+        return completed
 
-        # The decisive run is the one whose result gives the sync its state. A run with --only cannot be that.
-        decisive = await self._find_latest_run(replace(runs, states=_NOT_SUPERSEDED, is_whole=True))
-        if decisive is not None and not _is_decisive(decisive, status):
-            decisive = None
-        is_applying = await self._session.fetch_value("has_open_run", status.binding_id, status.source)
-        facts = {"last_run": latest.run_id, "applying": is_applying}
-        facts["proposal"] = await self.get_open_proposal(status.binding_id, status.source)
+    async def _find_notable_runs(self, binding_id: int, sources: set[str]) -> dict[str, _NotableRuns]:
+        recent = encode_runs(await self._fold_recent_events(binding_id))
+        by_source = {source: _NotableRuns() for source in sources}
+        for row in await self._session.fetch_all("notable_runs", recent, binding_id, list(sources), _MAX_REJECTED_RUNS):
+            runs = by_source[row["source"]]
+            if row["role"] == "rejected":
+                runs.rejected.append(decode_run(row["run"]))
+            else:
+                setattr(runs, row["role"], decode_run(row["run"]))
+        return by_source
 
-        change = await self._find_latest_run(replace(runs, has_writes=True))
-        if change is not None:
-            changed_at = change.proposal.ended_at if change.proposal else change.last_outcome_at
-            facts.update(last_change=changed_at, last_change_run=change.run_id)
-        success = await self._find_latest_run(replace(runs, was_accepted=True, is_whole=True))
-        if success is not None:
-            facts["last_success"] = max(success.committed_at, status.last_success or success.committed_at)
-        waiting = await self._find_latest_run(replace(runs, states=("waiting",)))
-        if waiting is not None:
-            facts["waiting_run"] = waiting.run_id
-        rejected = await self._find_runs(replace(runs, states=("rejected",)), before=None, limit=_MAX_REJECTED_RUNS)
-        facts["rejected_runs"] = [run.run_id for run in rejected if run.approval and run.approval.state == "rejected"]
-
-        if decisive is not None and _has_failed(decisive, status) and not status.error and not is_applying:
-            facts["error"] = _describe_failure(decisive)
-        last_result = None if decisive is None else decisive.state
-        return _add_state(SyncStatus(**(dict(status) | facts)), last_result=last_result)
-
-    async def _find_latest_run(self, filters: RunFilter) -> Run | None:
-        runs = await self._find_runs(filters, before=None, limit=1)
-        return runs[0] if runs else None
+    async def _find_open_proposals(self, binding_id: int) -> dict[str, Proposal]:
+        return {proposal.source: proposal for proposal in await self.list_proposals(binding_id) if proposal.is_open}
 
     async def list_schedule_names(self, target: SyncTarget) -> list[str]:
         """Return the names of the schedules of a source."""
@@ -267,6 +280,29 @@ def _parse_attempts(row: Any) -> Attempts:
         planned_at=datetime.fromisoformat(row["planned_at"]),
         is_retry_requested=row["is_retry_requested"],
     )
+
+
+def _add_runs(status: SyncStatus, runs: _NotableRuns, proposal: Proposal | None) -> SyncStatus:
+    """Complete the status of a schedule and its last pass with what the log says about the source's runs."""
+    if runs.latest is None:
+        return _add_state(status, last_result=None)
+
+    facts: dict[str, Any] = {"last_run": runs.latest.run_id, "proposal": proposal}
+    if runs.change is not None:
+        changed_at = runs.change.proposal.ended_at if runs.change.proposal else runs.change.last_outcome_at
+        facts.update(last_change=changed_at, last_change_run=runs.change.run_id)
+    if runs.success is not None:
+        facts["last_success"] = max(runs.success.committed_at, status.last_success or runs.success.committed_at)
+    if runs.waiting is not None:
+        facts["waiting_run"] = runs.waiting.run_id
+    facts["rejected_runs"] = [run.run_id for run in runs.rejected if run.approval and run.approval.state == "rejected"]
+
+    last_result = None
+    if runs.latest_whole is not None and _is_decisive(runs.latest_whole, status):
+        last_result = runs.latest_whole.state
+        if _has_failed(runs.latest_whole, status) and not status.error and not status.applying:
+            facts["error"] = _describe_failure(runs.latest_whole)
+    return _add_state(SyncStatus(**(dict(status) | facts)), last_result=last_result)
 
 
 def _is_decisive(run: Run, status: SyncStatus) -> bool:

@@ -26,6 +26,13 @@ class StoredToken:
     last_used_at: datetime | None
     active: bool
 
+    @property
+    def state(self) -> Literal["active", "revoked", "expired"]:
+        """Whether the token is valid, or else why it is not."""
+        if self.active:
+            return "active"
+        return "revoked" if self.revoked_at else "expired"
+
 
 class TokenQueries:
     """The token methods of ``Ledger``."""

@@ -14,7 +14,7 @@ from typing import Annotated, Any
 from fastapi import APIRouter, Depends, Header, Query, Request, Response
 from pydantic import BaseModel, Field
 
-from ledger.app import bindings, decisions, schedules, submit
+from ledger.app import bindings, decisions, schedules
 from ledger.app.bindings import BindingView
 from ledger.app.conflicts import ConflictView, list_conflicts
 from ledger.app.destinations import Target
@@ -50,6 +50,7 @@ from ledger.web.pagination import (
 from ledger.web.parameters import (
     MAX_BIGINT,
     MAX_IDENTITY_LENGTH,
+    RUN_PATH,
     ApiQuery,
     BindingFilter,
     BindingId,
@@ -67,7 +68,6 @@ from ledger.web.parameters import (
     SourceName,
     StopRequest,
     SyncName,
-    derive_command_id,
     reject_repeated_keys,
 )
 from ledger.web.problems import MEDIA_TYPE, ProblemDetails
@@ -209,7 +209,7 @@ async def list_syncs(service: Service, caller: CurrentCaller) -> Sequence[SyncSt
 # Object search, history, blame, conflicts and drift
 
 
-_objects = APIRouter(tags=["objects"])
+_objects = APIRouter(tags=["objects"], dependencies=[CAN_READ])
 
 
 MAX_ITEMS = 1000
@@ -260,7 +260,7 @@ class DriftQuery(ApiQuery):
     kind: KindName | None = None
 
 
-@_objects.get("/objects", dependencies=[CAN_READ])
+@_objects.get("/objects")
 async def find_objects(service: Service, query: Annotated[ObjectQuery, Query()]) -> list[Node]:
     """Return the objects that have or had a name or an identity, best match first."""
     if (query.name is None) == (query.identity is None):
@@ -302,7 +302,7 @@ async def get_blame(
     return await history.get_blame(service.ledger, node, at=query.at)
 
 
-@_objects.get("/bindings/{binding_id}/conflicts", dependencies=[CAN_READ])
+@_objects.get("/bindings/{binding_id}/conflicts")
 async def get_conflicts(
     service: Service, binding_id: BindingId, query: Annotated[ConflictQuery, Query()]
 ) -> Page[ConflictView]:
@@ -312,7 +312,7 @@ async def get_conflicts(
     return paginate_list(conflicts, query.cursor, query.limit, scope=["conflicts", binding_id, query.resolved])
 
 
-@_objects.get("/bindings/{binding_id}/not-converging", dependencies=[CAN_READ])
+@_objects.get("/bindings/{binding_id}/not-converging")
 async def get_not_converging(
     service: Service, binding_id: BindingId, query: Annotated[Pagination, Query()]
 ) -> Page[WriteView]:
@@ -450,20 +450,11 @@ def _serialize_event(event: StoredEvent) -> str:
 
     The body is inserted verbatim, because parsing and serializing it could change the format of numbers.
     """
-    head = {
-        "position": event.position,
-        "event_id": str(event.event_id),
-        "kind": event.kind,
-        "schema_version": event.schema_version,
-        "run_id": event.run_id,
-        "operation_id": event.operation_id,
-        "ordinal": event.ordinal,
-        "attempt": event.attempt,
-        "writer_epoch": event.writer_epoch,
-        "recorded_at": format_utc(event.recorded_at.astimezone(UTC)),
-        "prev_hash": event.prev_hash.hex(),
-        "hash": event.hash.hex(),
-    }
+    head = {name: getattr(event, name) for name in EventView.model_fields if name != "body"}
+    head["event_id"] = str(event.event_id)
+    head["recorded_at"] = format_utc(event.recorded_at.astimezone(UTC))
+    head["prev_hash"] = event.prev_hash.hex()
+    head["hash"] = event.hash.hex()
     text = json.dumps(head, ensure_ascii=False, separators=(",", ":"))
     return text.removesuffix("}") + ',"body":' + event.body.decode() + "}"
 
@@ -482,7 +473,6 @@ IdempotencyKey = Annotated[
 ]
 Traceparent = Annotated[str, Header(description="A W3C trace context to store with the run.")]
 
-_RUN = "/bindings/{binding_id}/runs/{run_id}"
 _TRACEPARENT = re.compile(r"00-(?!0{32})[0-9a-f]{32}-(?!0{16})[0-9a-f]{16}-[0-9a-f]{2}", re.ASCII)
 
 
@@ -492,14 +482,13 @@ async def commit_plan(
 ) -> Receipt:
     """Queue a reviewed plan, like `apply-ledger commit`. Committing the same run again has no effect."""
     # The W3C specification requires that an invalid trace context is ignored.
-    context = service.act_as(caller, traceparent if _TRACEPARENT.fullmatch(traceparent) else None)
-    receipt = await body.submit(context)
+    receipt = await service.commit(caller, body, traceparent if _TRACEPARENT.fullmatch(traceparent) else None)
     if receipt.binding_id is not None:
         response.headers["Location"] = f"/api/v1/bindings/{receipt.binding_id}/runs/{receipt.run_id}"
     return receipt
 
 
-@_commands.post(f"{_RUN}/resume", status_code=202, dependencies=[CAN_OPERATE])
+@_commands.post(f"{RUN_PATH}/resume", status_code=202, dependencies=[CAN_OPERATE])
 async def resume_run(
     service: Service,
     caller: CurrentCaller,
@@ -509,14 +498,10 @@ async def resume_run(
     idempotency_key: IdempotencyKey = None,
 ) -> Receipt:
     """Continue from the first operation that has not succeeded, like `apply-ledger resume --no-wait`."""
-    target = Target(binding_id=binding_id)
-    command_id = derive_command_id(caller.token_id, idempotency_key)
-    return await submit.resume_run(
-        service.act_as(caller), run_id, reason=body.reason, policy=body.policy, target=target, command_id=command_id
-    )
+    return await service.control_run(caller, binding_id, run_id, body, idempotency_key)
 
 
-@_commands.post(f"{_RUN}/stop", status_code=202, dependencies=[CAN_OPERATE])
+@_commands.post(f"{RUN_PATH}/stop", status_code=202, dependencies=[CAN_OPERATE])
 async def stop_run(
     service: Service,
     caller: CurrentCaller,
@@ -526,14 +511,10 @@ async def stop_run(
     idempotency_key: IdempotencyKey = None,
 ) -> Receipt:
     """Stop after the operation in flight, like `apply-ledger stop`. Completed writes are not undone."""
-    target = Target(binding_id=binding_id)
-    command_id = derive_command_id(caller.token_id, idempotency_key)
-    return await submit.stop_run(
-        service.act_as(caller), run_id, reason=body.reason, target=target, command_id=command_id
-    )
+    return await service.control_run(caller, binding_id, run_id, body, idempotency_key)
 
 
-@_commands.post(f"{_RUN}/approve", dependencies=[CAN_DECIDE])
+@_commands.post(f"{RUN_PATH}/approve", dependencies=[CAN_DECIDE])
 async def approve_plan(
     service: Service, caller: CurrentCaller, binding_id: BindingId, run_id: RunId, body: DecisionRequest
 ) -> Approval:
@@ -543,7 +524,7 @@ async def approve_plan(
     )
 
 
-@_commands.post(f"{_RUN}/reject", dependencies=[CAN_DECIDE])
+@_commands.post(f"{RUN_PATH}/reject", dependencies=[CAN_DECIDE])
 async def reject_plan(
     service: Service, caller: CurrentCaller, binding_id: BindingId, run_id: RunId, body: RejectionRequest
 ) -> Approval:

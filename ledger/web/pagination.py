@@ -63,7 +63,7 @@ def build_page(items: list[T], limit: int, scope: Sequence[Any], get_key: Callab
 
 def paginate_list(items: Sequence[T], cursor: str | None, limit: int, scope: Sequence[Any]) -> Page[T]:
     """Return a page of a list that is in memory as a whole. Its cursor is an offset."""
-    start = 0 if cursor is None else decode_cursor(cursor, scope, (int,))[0]
+    start = decode_cursor(cursor, scope, (int,))[0] if cursor else 0
     end = start + limit
     return Page(items=list(items[start:end]), next=encode_cursor(scope, (end,)) if end < len(items) else None)
 
@@ -116,7 +116,7 @@ def _decode_part(value: Any, kind: type[Part]) -> Part:
     """Return one part of a key. Raise ``ValueError`` if PostgreSQL would refuse it as a parameter."""
     if kind is datetime:
         return to_utc(datetime.fromisoformat(value))
-    if type(value) is not kind or (isinstance(value, int) and not -1 <= value <= _MAX_INTEGER):
+    if type(value) is not kind or (isinstance(value, int) and not 0 <= value <= _MAX_INTEGER):
         raise ValueError(value)
     if isinstance(value, str) and b"\0" in value.encode():  # encode() raises ValueError for a lone surrogate.
         raise ValueError(value)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import uuid
 from collections import Counter
 from collections.abc import Iterable
 from contextlib import suppress
@@ -12,14 +11,10 @@ from typing import Annotated
 from fastapi import Path, Request
 from pydantic import BaseModel, ConfigDict, Field
 
-from ledger.app.context import Context
 from ledger.app.decisions import MAX_DECISION_REASON
-from ledger.app.destinations import Target
-from ledger.app.submit import Receipt, commit_plan
 from ledger.app.tokens import redact_tokens
 from ledger.core.errors import UsageError
-from ledger.events.commit import NAMESPACE, Policy, PolicyChanges
-from ledger.plan.canonical import canonical_json_bytes
+from ledger.events.commit import Policy, PolicyChanges
 
 MAX_BIGINT = 2**63 - 1
 MAX_PAGE_SIZE = 500
@@ -27,6 +22,8 @@ MAX_IDENTITY_LENGTH = 16_384
 """Maximum length of an identity in a URL. An object with a longer one can be addressed by its key."""
 
 _NAME = r"^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$"
+
+RUN_PATH = "/bindings/{binding_id}/runs/{run_id}"
 
 BindingId = Annotated[int, Path(ge=1, le=MAX_BIGINT, description="An ID from GET /api/v1/bindings.", examples=[1])]
 RunId = Annotated[str, Path(pattern=_NAME, examples=["20261129T1900-0a1b2c3d"])]
@@ -69,12 +66,12 @@ async def reject_repeated_input(request: Request) -> None:
     _reject_repeated_names(request.query_params.multi_items())
     if request.method != "POST":
         return
-    content_type = request.headers.get("content-type", "").lower()
-    if "form" in content_type:
-        form = await request.form()
-        _reject_repeated_names(form.multi_items())
-    elif "json" in content_type:
+    media_type = request.headers.get("content-type", "").partition(";")[0].strip().lower()
+    if media_type.endswith("json"):
         reject_repeated_keys(await request.body())
+    else:
+        form = await request.form()  # It is empty for any other type of body.
+        _reject_repeated_names(form.multi_items())
 
 
 def reject_repeated_keys(document: bytes | str) -> None:
@@ -127,17 +124,6 @@ class CommitRequest(_Request):
     )
     branch: _Line | None = Field(default=None, description="The branch to write to. Defaults to the plan's.")
 
-    async def submit(self, context: Context) -> Receipt:
-        """Commit the plan."""
-        return await commit_plan(
-            context,
-            self.run,
-            expected_checksum=self.expected_checksum,
-            reason=self.reason,
-            policy=self.policy,
-            target=Target(self.url, self.branch),
-        )
-
 
 class ResumeRequest(_Request):
     """Continue a run, optionally with changes to the policy of its commit."""
@@ -166,10 +152,3 @@ class RejectionRequest(DecisionRequest):
 
 class PauseRequest(_Request):
     """Stop scheduling a sync. The reason is kept until it is unpaused."""
-
-
-def derive_command_id(token_id: str | None, key: str | None) -> uuid.UUID | None:
-    """Return the command ID for an idempotency key. Keys of different tokens do not collide."""
-    if key is None:
-        return None
-    return uuid.uuid5(NAMESPACE, canonical_json_bytes(["idempotency-key", token_id, key]).decode())

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import uuid
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Annotated
@@ -12,20 +13,24 @@ from fastapi import Depends, Request
 
 from ledger.app.audit import verify_on_server
 from ledger.app.context import Context
-from ledger.app.destinations import read_destination
+from ledger.app.destinations import Target, read_destination
 from ledger.app.drift import DriftView, find_drift
 from ledger.app.reviews import Reviews
 from ledger.app.schedules import list_syncs
 from ledger.app.settings import Settings
+from ledger.app.submit import Receipt, commit_plan, resume_run, stop_run
 from ledger.app.tokens import Caller
 from ledger.audit.verify import VerifyReport
 from ledger.core.errors import ForbiddenError, NotFoundError, TamperingError
 from ledger.events.catalog import StoredEvent
+from ledger.events.commit import NAMESPACE
+from ledger.plan.canonical import canonical_json_bytes
 from ledger.projections.run import Run
 from ledger.store.ledger import Ledger
 from ledger.store.log import BindingRow
 from ledger.store.runs import Operation
 from ledger.store.syncs import SyncStatus
+from ledger.web.parameters import CommitRequest, ResumeRequest, StopRequest
 
 _log = structlog.get_logger(__name__)
 
@@ -113,6 +118,33 @@ class WebService:
         """Return the context for a caller's command. Raise ``ForbiddenError`` if the server is read-only."""
         return self.require_writable().on_behalf_of(
             caller.actor, authenticated=caller.token_id is not None, traceparent=traceparent
+        )
+
+    async def commit(self, caller: Caller, body: CommitRequest, traceparent: str | None = None) -> Receipt:
+        """Commit a saved plan."""
+        return await commit_plan(
+            self.act_as(caller, traceparent),
+            body.run,
+            expected_checksum=body.expected_checksum,
+            reason=body.reason,
+            policy=body.policy,
+            target=Target(body.url, body.branch),
+        )
+
+    async def control_run(
+        self, caller: Caller, binding_id: int, run_id: str, body: ResumeRequest | StopRequest, key: str | None
+    ) -> Receipt:
+        """Resume or stop a run. Repeating this with the same idempotency ``key`` and token has no effect."""
+        context = self.act_as(caller)
+        target = Target(binding_id=binding_id)
+        command_id = None
+        if key is not None:
+            name = canonical_json_bytes(["idempotency-key", caller.token_id, key]).decode()
+            command_id = uuid.uuid5(NAMESPACE, name)
+        if isinstance(body, StopRequest):
+            return await stop_run(context, run_id, reason=body.reason, target=target, command_id=command_id)
+        return await resume_run(
+            context, run_id, reason=body.reason, policy=body.policy, target=target, command_id=command_id
         )
 
     async def verify(self, binding_id: int) -> VerifyReport:

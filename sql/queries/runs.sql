@@ -34,10 +34,6 @@ from (
       and ($12::text[] is null or run_id = any($12))
       and ($13::timestamptz is null or last_outcome_at >= $13)
       and ($14::timestamptz is null or last_outcome_at < $14)
-      and (not $15 or applied > 0 or details #>> '{proposal,state}' = 'merged')
-      and (not $16 or state in ('applied', 'proposed') or details -> 'approval' <> 'null')
-      and (not $17 or not exists (select from ledger.artifact a
-                                  where (a.binding_id, a.run_id) = (r.binding_id, r.run_id) and a.is_partial))
     order by committed_at desc, binding_id desc, run_id desc
     limit $2
 ) r

@@ -45,6 +45,10 @@ with committed as (
     from ledger.inbox i join ledger.binding b on b.id = i.binding_id
     where i.kind = 'commit' and b.branch <> 'apply-ledger-' || i.run_id collate "default"  -- Not a proposal's branch.
     group by i.source, b.url, b.branch
+), unfinished as (  -- The sources of which a run is queued or in progress.
+    select distinct binding_id, c.source as run_source
+    from ledger.inbox queued join ledger.inbox c using (binding_id, run_id)
+    where queued.state = 'open' and queued.kind <> 'stop' and c.kind = 'commit'
 )
 select coalesce(s.name, source) as name, source, url, branch, b.id as binding_id,
        s.cron as schedule,
@@ -52,6 +56,7 @@ select coalesce(s.name, source) as name, source, url, branch, b.id as binding_id
        s.triggered is true as triggered,
        s.paused_by is not null as paused, s.paused_by, s.pause_reason,
        (s.lease_expires_at > clock_timestamp()) is true as running,
+       u.binding_id is not null as applying,
        (s.polled_at > clock_timestamp() - interval '1 minute') is true as served,
        case when not p.forgotten then p.checked_at end as last_check,
        case when not p.forgotten then p.warnings else '{}' end as warnings,
@@ -61,6 +66,7 @@ from ledger.schedule s
 full join ledger.last_pass p using (source, url, branch)
 full join committed c using (source, url, branch)
 left join ledger.binding b using (url, branch)
+left join unfinished u on (u.binding_id, u.run_source) = (b.id, source)
 where (s.name is not null or url <> '' and (p.forgotten is not true or c.committed_at > p.checked_at))
   and (s.name is not null or not exists (select from ledger.finished_branch f where f.binding_id = b.id))
   and ($1::text is null or $1 = coalesce(s.name, source))
@@ -69,11 +75,32 @@ order by 1, s.name nulls last, url, branch;
 -- name: schedules_of_source
 select name from ledger.schedule where source = $1 and url = $2 and branch = $3 order by name;
 
--- name: has_open_run
--- Whether a run of source $2 is queued or in progress.
-select exists (
-    select from ledger.inbox queued join ledger.inbox c using (binding_id, run_id)
-    where binding_id = $1 and queued.state = 'open' and queued.kind <> 'stop' and c.kind = 'commit' and c.source = $2);
+-- name: notable_runs
+-- The runs that determine the status of the sources $3 of binding $2, newest first. The roles are the fields of
+-- _NotableRuns, and $4 limits the rejected runs. $1 has the runs that replace stored ones, as in find_runs.
+with recent as (select * from jsonb_populate_recordset(null::ledger.run, $1))
+select s.source, wanted.role, to_jsonb(r) - 'details' - 'is_stored' || r.details as run
+from unnest($3::text[]) as s (source)
+cross join (values ('latest', 1), ('latest_whole', 1), ('change', 1), ('success', 1), ('waiting', 1),
+                   ('rejected', $4::integer)) as wanted (role, max_runs)
+cross join lateral (
+    select * from (select *, true as is_stored from ledger.run union all select *, false from recent) r
+    where r.binding_id = $2 and r.source = s.source
+      and (not is_stored or run_id not in (select run_id from recent))
+      and case wanted.role
+              when 'change' then applied > 0 or details #>> '{proposal,state}' = 'merged'
+              when 'success' then state in ('applied', 'proposed') or details -> 'approval' <> 'null'
+              when 'waiting' then state = 'waiting'
+              when 'rejected' then state = 'rejected'
+              else state <> 'superseded'
+          end
+      and (wanted.role not in ('latest_whole', 'success')
+           or not exists (select from ledger.artifact a
+                          where (a.binding_id, a.run_id) = (r.binding_id, r.run_id) and a.is_partial))
+    order by committed_at desc, run_id desc
+    limit wanted.max_runs
+) r
+order by r.committed_at desc, r.run_id desc;
 
 -- name: open_problems
 -- The problems that the last pass of source $1 found at the destination with URL $2 and branch $3.

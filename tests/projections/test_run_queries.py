@@ -69,8 +69,6 @@ async def test_runs_are_filtered_and_searched(ledger: Ledger) -> None:
         (RunFilter(states=("applied", "refused")), ["run-refused", "run-empty", "run-applied"]),
         (RunFilter(active_since=LONG_AGO), ["run-rejected", "run-applied"]),
         (RunFilter(active_until=LONG_AGO), []),
-        (RunFilter(source="netbox", has_writes=True), ["run-applied"]),
-        (RunFilter(was_accepted=True), ["run-empty", "run-applied"]),
         (RunFilter(binding_id=2), []),
     ]
     for filters, expected in cases:

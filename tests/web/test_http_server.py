@@ -27,7 +27,7 @@ async def test_serves_until_stopped_then_closes_socket(host: str) -> None:
     address = get_listener_url(listener)
     before = signal.getsignal(signal.SIGTERM)
 
-    serving = asyncio.create_task(serve_until(stop, _echo_path, listener, name="tests", shutdown_timeout=60))
+    serving = asyncio.create_task(serve_until(stop, _echo_path, listener, shutdown_timeout=60))
     async with httpx.AsyncClient(trust_env=False) as client:
         response = await client.get(f"{address}/a/path")
     assert (response.status_code, response.text) == (200, "/a/path")

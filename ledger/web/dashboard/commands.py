@@ -14,50 +14,35 @@ from fastapi import APIRouter, Form, Request
 from pydantic import BaseModel, Field, ValidationError
 from starlette.responses import RedirectResponse, Response
 
-from ledger.app.destinations import Target
-from ledger.app.submit import IdempotencyConflictError, resume_run, stop_run
+from ledger.app.submit import IdempotencyConflictError
 from ledger.core.errors import ApplyLedgerError
 from ledger.events.commit import Policy
 from ledger.projections.run import Run
 from ledger.web.auth import CAN_OPERATE, CSRF_CHECK, get_caller
 from ledger.web.dashboard.rendering import build_run_url, href, render
-from ledger.web.parameters import BindingId, CommitRequest, ResumeRequest, RunId, StopRequest, derive_command_id
+from ledger.web.parameters import RUN_PATH, BindingId, CommitRequest, ResumeRequest, RunId, StopRequest
 from ledger.web.problems import build_problem, build_validation_error, get_http_status
 from ledger.web.service import Service, WebService
 
 router = APIRouter(dependencies=[CAN_OPERATE])
 
-_RUN = "/bindings/{binding_id}/runs/{run_id}"
 RequestT = TypeVar("RequestT", bound=BaseModel)
+CommandKey = Annotated[str, Field(pattern=r"^[A-Za-z0-9_-]{1,64}$")]
 
 
 class PolicyForm(BaseModel):
-    """The policy fields of a form."""
+    """The policy fields of a form. Browsers omit unchecked boxes, and an empty ``freshness`` selects the default."""
 
     on_unknown: str = Policy().on_unknown
     on_crash: str = Policy().on_crash
-    allow_destination_change: str = ""
-    allow_stale: str = ""
-    allow_deletes: str = ""
+    allow_destination_change: bool = False
+    allow_stale: bool = False
+    allow_deletes: bool = False
     freshness: str = ""
 
-    @classmethod
-    def from_policy(cls, policy: Policy) -> PolicyForm:
-        """Return a form with this policy selected."""
-        fields = {}
-        for name, value in policy.model_dump().items():
-            if value is True:
-                fields[name] = "yes"
-            elif value:
-                fields[name] = value
-        return cls(**fields)
-
     def to_policy_fields(self) -> dict[str, Any]:
-        """Return the fields of a ``Policy``. Browsers omit unchecked boxes."""
-        checkboxes = {"allow_destination_change", "allow_stale", "allow_deletes"}
-        choices = self.model_dump(include=PolicyForm.model_fields.keys() - checkboxes)
-        choices["freshness"] = self.freshness or None
-        return choices | {name: getattr(self, name) == "yes" for name in checkboxes}
+        """Return the fields of a ``Policy``."""
+        return self.model_dump(include=set(PolicyForm.model_fields)) | {"freshness": self.freshness or None}
 
 
 class CommitForm(PolicyForm):
@@ -75,14 +60,14 @@ class ResumeForm(PolicyForm):
     """The fields of the resume form."""
 
     reason: str = ""
-    command_key: Annotated[str, Field(pattern=r"^[A-Za-z0-9_-]{1,64}$")]
+    command_key: CommandKey
 
 
 class StopForm(BaseModel):
     """The fields of the stop form."""
 
     reason: str = ""
-    command_key: Annotated[str, Field(pattern=r"^[A-Za-z0-9_-]{1,64}$")]
+    command_key: CommandKey
 
 
 @router.post("/commit", dependencies=[CSRF_CHECK])
@@ -98,7 +83,7 @@ async def commit(request: Request, service: Service, form: Annotated[CommitForm,
             reason=form.reason,
             policy=form.to_policy_fields() | {"deliver": form.deliver},
         )
-        receipt = await body.submit(service.act_as(get_caller(request)))
+        receipt = await service.commit(get_caller(request), body)
     except ApplyLedgerError as exc:
         return render_form(
             request,
@@ -113,55 +98,41 @@ async def commit(request: Request, service: Service, form: Annotated[CommitForm,
     return _redirect_to_run(receipt.binding_id, receipt.run_id, "commit")
 
 
-@router.get(_RUN + "/resume")
+@router.get(RUN_PATH + "/resume")
 async def show_resume_form(request: Request, service: Service, binding_id: BindingId, run_id: RunId) -> Response:
     """Show the resume form, with the policy of the run's commit selected."""
     committed = (await service.get_run(binding_id, run_id)).policy
-    form = ResumeForm(command_key=_generate_key(), **PolicyForm.from_policy(committed).model_dump())
+    form = ResumeForm(command_key=_generate_key(), **committed.model_dump(exclude_none=True))
     return await _render_run_form(service, request, binding_id, run_id, form)
 
 
-@router.post(_RUN + "/resume", dependencies=[CSRF_CHECK])
+@router.post(RUN_PATH + "/resume", dependencies=[CSRF_CHECK])
 async def resume(
     request: Request, service: Service, binding_id: BindingId, run_id: RunId, form: Annotated[ResumeForm, Form()]
 ) -> Response:
     """Resume a run from the first operation that has not succeeded."""
-    caller = get_caller(request)
     try:
         body = _validate(ResumeRequest, reason=form.reason, policy=form.to_policy_fields())
-        await resume_run(
-            service.act_as(caller),
-            run_id,
-            reason=body.reason,
-            policy=body.policy,
-            target=Target(binding_id=binding_id),
-            command_id=derive_command_id(caller.token_id, form.command_key),
-        )
+        await service.control_run(get_caller(request), binding_id, run_id, body, form.command_key)
     except ApplyLedgerError as exc:
         return await _render_run_form(service, request, binding_id, run_id, form, exc)
     return _redirect_to_run(binding_id, run_id, "resume")
 
 
-@router.get(_RUN + "/stop")
+@router.get(RUN_PATH + "/stop")
 async def show_stop_form(request: Request, service: Service, binding_id: BindingId, run_id: RunId) -> Response:
     """Show the stop form."""
     return await _render_run_form(service, request, binding_id, run_id, StopForm(command_key=_generate_key()))
 
 
-@router.post(_RUN + "/stop", dependencies=[CSRF_CHECK])
+@router.post(RUN_PATH + "/stop", dependencies=[CSRF_CHECK])
 async def stop(
     request: Request, service: Service, binding_id: BindingId, run_id: RunId, form: Annotated[StopForm, Form()]
 ) -> Response:
     """Stop a run after the operation in flight."""
-    caller = get_caller(request)
     try:
-        await stop_run(
-            service.act_as(caller),
-            run_id,
-            reason=_validate(StopRequest, reason=form.reason).reason,
-            target=Target(binding_id=binding_id),
-            command_id=derive_command_id(caller.token_id, form.command_key),
-        )
+        body = _validate(StopRequest, reason=form.reason)
+        await service.control_run(get_caller(request), binding_id, run_id, body, form.command_key)
     except ApplyLedgerError as exc:
         return await _render_run_form(service, request, binding_id, run_id, form, exc)
     return _redirect_to_run(binding_id, run_id, "stop")

@@ -20,12 +20,10 @@ from ledger.projections.run import Run
 from ledger.web.auth import CAN_DECIDE, CAN_OPERATE, CAN_READ, CSRF_CHECK, get_caller
 from ledger.web.dashboard.commands import CommitForm, render_form
 from ledger.web.dashboard.rendering import PageQuery, build_run_url, render
-from ledger.web.parameters import BindingId, RunId, SyncName
+from ledger.web.parameters import RUN_PATH, BindingId, RunId, SyncName
 from ledger.web.service import Service, WebService
 
 router = APIRouter(dependencies=[CAN_READ])
-
-_RUN = "/bindings/{binding_id}/runs/{run_id}"
 
 
 class ReviewQuery(ReviewFilter, PageQuery):
@@ -45,7 +43,7 @@ class DecisionForm(BaseModel):
     token: SecretStr | None = None
 
 
-@router.get(_RUN + "/review")
+@router.get(RUN_PATH + "/review")
 async def show_review(
     request: Request, service: Service, binding_id: BindingId, run_id: RunId, query: Filters
 ) -> Response:
@@ -53,7 +51,7 @@ async def show_review(
     return await _render_review(service, request, binding_id, run_id, query)
 
 
-@router.post(_RUN + "/review", dependencies=[CAN_DECIDE, CSRF_CHECK])
+@router.post(RUN_PATH + "/review", dependencies=[CAN_DECIDE, CSRF_CHECK])
 async def decide(
     request: Request,
     service: Service,
@@ -149,7 +147,7 @@ async def show_plan(request: Request, service: Service, source: SyncName, run_id
     ledger = service.ledger
     for row in await ledger.list_bindings():
         if await ledger.get_run_commit(row.id, run_id):
-            return RedirectResponse(f"/bindings/{row.id}/runs/{run_id}/review", status_code=303)
+            return RedirectResponse(build_run_url(row.id, run_id) + "/review", status_code=303)
     review = await service.reviews.get_saved(source, run_id, query)
     return render_form(
         request,
@@ -164,7 +162,7 @@ async def show_plan(request: Request, service: Service, source: SyncName, run_id
     )
 
 
-@router.post(_RUN + "/revert", dependencies=[CAN_OPERATE, CSRF_CHECK])
+@router.post(RUN_PATH + "/revert", dependencies=[CAN_OPERATE, CSRF_CHECK])
 async def plan_revert(request: Request, service: Service, binding_id: BindingId, run_id: RunId) -> Response:
     """Save the plan that undoes a run, and show its review. Nothing is written until it is committed."""
     plan = await revert.plan_revert(service.act_as(get_caller(request)), run_id, Target(binding_id=binding_id))

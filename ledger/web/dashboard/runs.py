@@ -19,7 +19,7 @@ from ledger.store.runs import OperationFilter, RunFilter
 from ledger.web.auth import CAN_READ, CurrentCaller
 from ledger.web.dashboard.rendering import PageQuery, SearchText, render
 from ledger.web.pagination import paginate_operations, paginate_runs, to_utc
-from ledger.web.parameters import BindingFilter, BindingId, Cursor, KindName, Ordinal, RunId, SourceName
+from ledger.web.parameters import RUN_PATH, BindingFilter, BindingId, Cursor, KindName, Ordinal, RunId, SourceName
 from ledger.web.service import Service
 
 router = APIRouter(dependencies=[CAN_READ])
@@ -28,8 +28,6 @@ RUNS_PER_PAGE = 50
 OPERATIONS_PER_PAGE = 100
 LISTED_CHANGES = 10
 MAX_ATTEMPTS = 100
-
-_RUN = "/bindings/{binding_id}/runs/{run_id}"
 
 
 def _assume_utc(value: datetime) -> datetime:
@@ -88,7 +86,7 @@ async def list_runs(request: Request, service: Service, query: Annotated[RunsQue
     )
 
 
-@router.get(_RUN)
+@router.get(RUN_PATH)
 async def show_run(
     request: Request,
     service: Service,
@@ -119,7 +117,7 @@ async def show_run(
     )
 
 
-@router.get(_RUN + "/operations")
+@router.get(RUN_PATH + "/operations")
 async def list_operations(
     request: Request, service: Service, binding_id: BindingId, run_id: RunId, query: Annotated[OperationsQuery, Query()]
 ) -> Response:
@@ -138,7 +136,7 @@ async def list_operations(
     )
 
 
-@router.get(_RUN + "/operations/{ordinal}")
+@router.get(RUN_PATH + "/operations/{ordinal}")
 async def show_operation(
     request: Request, service: Service, caller: CurrentCaller, binding_id: BindingId, run_id: RunId, ordinal: Ordinal
 ) -> Response:

@@ -73,7 +73,7 @@ async def listening(server: Served) -> AsyncIterator[str]:
     """Serve on a real port and yield the URL."""
     listener = listen("127.0.0.1", 0, local=True)
     stop = asyncio.Event()
-    task = asyncio.create_task(serve_until(stop, server.app, listener, name="api", shutdown_timeout=5))
+    task = asyncio.create_task(serve_until(stop, server.app, listener, shutdown_timeout=5))
     try:
         yield get_listener_url(listener)
     finally:
