@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import os
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -11,6 +12,7 @@ from typing import Any
 
 import yaml
 
+from ledger.app.context import ProgressCallback
 from ledger.app.destinations import build_infrahub_settings, select_destination
 from ledger.app.settings import Settings
 from ledger.core.binding import DestinationBinding
@@ -63,7 +65,7 @@ class InitResult:
     scaffold: Scaffold
 
 
-async def write_scaffold(settings: Settings, options: InitOptions) -> InitResult:
+async def write_scaffold(settings: Settings, options: InitOptions, report_progress: ProgressCallback) -> InitResult:
     """Read the source and the destination, and create the configuration and its schema extension.
 
     Raises:
@@ -74,6 +76,11 @@ async def write_scaffold(settings: Settings, options: InitOptions) -> InitResult
     extension_file = options.config_file.with_name(EXTENSION_FILE)
     _require_new(options.config_file)
     destination = select_destination(settings, options.url, options.branch)
+    row_numbers = itertools.count(1)
+
+    def count_row() -> None:
+        report_progress("reading the source", next(row_numbers), None)
+
     source = _open_source(options)
     try:
         infrahub = build_infrahub_settings(settings, destination)
@@ -86,7 +93,7 @@ async def write_scaffold(settings: Settings, options: InitOptions) -> InitResult
                     "extensions that you need with `infrahubctl schema load`, and run init again",
                 )
             header = _build_header(options, source, destination.binding)
-            inventory = await asyncio.to_thread(Inventory, source, load_catalog(options.source))
+            inventory = await asyncio.to_thread(Inventory, source, load_catalog(options.source), count_row)
             scaffold = await build_scaffold(header, inventory, schema, gateway, can_extend=options.can_extend)
             is_checked = False
             if scaffold.extension is not None:

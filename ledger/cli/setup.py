@@ -20,12 +20,12 @@ from ledger.cli.invocation import call_app, get_settings
 from ledger.cli.options import OutputOption, with_option_groups
 from ledger.cli.output import (
     OutputFormat,
+    TerminalReporter,
     get_stdout_console,
     print_line,
     print_next,
     print_problem,
     print_warning,
-    stderr,
     write_rows,
 )
 from ledger.cli.plan import SourceOptions, SourceSelection, parse_source_settings
@@ -68,8 +68,8 @@ def init(
         branch=branch,
         can_extend=not no_extension,
     )
-    with stderr.status("Reading the source and Infrahub"):
-        result = asyncio.run(write_scaffold(get_settings(context), options))
+    with TerminalReporter().progress("rows") as report_progress:
+        result = asyncio.run(write_scaffold(get_settings(context), options, report_progress))
     _print_report(result.scaffold.report)
     _print_made_up(result.scaffold.made_up)
     _print_next_steps(result, config_file)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
@@ -27,7 +27,7 @@ class Inventory:
     """A source whose endpoints are read at most once, and only when they are needed. Methods block.
 
     It also acts as a ``Source`` for the report: that protocol defines ``count``, ``rows`` and the upper-case flags.
-    ``count`` reads the rows, and does not use ``counts``.
+    ``count`` reads the rows, and does not use ``counts``. ``on_row`` is called for each row that is read.
 
     Attributes:
         counts: The number of objects in each endpoint that the source lists, or 0 if the source cannot tell.
@@ -36,12 +36,13 @@ class Inventory:
 
     VERIFIES_READS = True
 
-    def __init__(self, source: Source, catalog: Catalog) -> None:
+    def __init__(self, source: Source, catalog: Catalog, on_row: Callable[[], None] = lambda: None) -> None:
         self.catalog = catalog
         self.counts: dict[str, int] = {}
         self.unreadable: dict[str, str] = {}
         self.YIELDS_TEXT: bool = getattr(source, "YIELDS_TEXT", False)
         self._source = source
+        self._on_row = on_row
         self._rows: dict[str, list[Row]] = {}
         list_endpoints = getattr(source, "list_endpoints", None)
         self._endpoints: list[str] = sorted(list_endpoints()) if list_endpoints else []
@@ -64,7 +65,11 @@ class Inventory:
     def read(self, endpoint: str) -> Sequence[Row]:
         """Return all rows of an endpoint."""
         if endpoint not in self._rows:
-            self._rows[endpoint] = list(self._source.rows(endpoint))
+            rows = []
+            for row in self._source.rows(endpoint):
+                rows.append(row)
+                self._on_row()
+            self._rows[endpoint] = rows
         return self._rows[endpoint]
 
     def read_if_possible(self, endpoint: str) -> Sequence[Row]:

@@ -120,6 +120,7 @@ def test_lost_response_exits_5_and_can_be_resumed(cli: CommandLine, planned: dic
     assert "resume by ana" in cli.expect(0, "runs")
     assert "already requested" in cli.expect(0, "resume", planned["run"])
 
+    assert cli.run("runs", "--output", "json", "show", planned["run_id"]).stdout.startswith("{")
     shown = cli.expect(0, "runs", "show", planned["run_id"])
     for text in ("by jo: CHG-1007", "by ana: ok", "attempt 1 unknown", "attempt 2 applied"):
         assert text in shown

@@ -87,6 +87,14 @@ def test_missing_permissions_fail_only_for_a_login_that_writes(
     assert "can only read and plan" in text
 
 
+def test_permissions_are_checked_for_a_document(cli: CommandLine, monkeypatch: pytest.MonkeyPatch) -> None:
+    report_permissions(monkeypatch, create="DENY", global_permission="edit_default_branch")
+    document = {"@type": "upsert", "object": "BuiltinTag", "value": {"a": {"name": "a"}}}
+    (cli.folder / "tags.yml").write_text(json.dumps(document))
+    problems = find_problems(cli, 1, "doctor", "--document", "tags.yml", "--name", "sites")
+    assert problems == ["Sync: The account may not create BuiltinTag."]
+
+
 @pytest.mark.parametrize(("version", "code", "text"), [("1.12.0", 0, "not been tested"), ("1.0.9", 1, "not supported")])
 def test_other_version_is_reported(
     cli: CommandLine, monkeypatch: pytest.MonkeyPatch, version: str, code: int, text: str

@@ -76,6 +76,13 @@ async def test_runs_are_filtered_and_searched(ledger: Ledger) -> None:
     assert [len(await ledger.search_runs(text)) for text in ("SOMEBODY", "n-emp", "%")] == [4, 1, 0]
 
 
+async def test_status_of_each_source_comes_from_its_own_runs(ledger: Ledger) -> None:
+    library, netbox = await ledger.list_syncs()
+    assert (library.last_run, library.last_change_run, library.last_success) == ("run-rejected", "run-rejected", None)
+    assert (netbox.last_run, netbox.last_change_run) == ("run-refused", "run-applied")
+    assert netbox.last_success == (await get_run(ledger, "run-empty")).committed_at
+
+
 async def test_operations_are_filtered_by_outcome(ledger: Ledger) -> None:
     run = await get_run(ledger, "run-rejected")
     cases = [

@@ -42,6 +42,13 @@ def test_extension_of_an_earlier_run_may_stay_if_it_is_the_same(trial: Trial) ->
     assert trial.read("second.yml") == trial.read()
 
 
+def test_progress_is_shown_without_a_terminal(trial: Trial, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("ledger.cli.output.LINE_INTERVAL", 0)
+    trial.serve_source({"dcim.sites": [AMS]})
+    trial.serve_kinds(kind("Site"))
+    assert "reading the source: 1 rows" in trial.run("init")
+
+
 def test_nautobot_behind_the_address_of_netbox_is_noticed(trial: Trial) -> None:
     trial.serve_source({"extras.statuses": []})
     trial.serve_kinds(kind("Site"))

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
+from typing import NoReturn
 
 import httpx
 import pytest
@@ -12,11 +14,25 @@ from ledger.app.monitoring import Component, Monitor, run_components
 from ledger.core.errors import ConfigurationError, UnavailableError
 from ledger.store.ledger import Ledger
 from scripts.servers.kafka_broker import free_ports
+from tests.projections.scenario import record_runs
 from tests.service.span_collector import span_collector
 from tests.service.workers import run_worker
 from tests.support.harness.cli import CommandLine
+from tests.support.ledgers.recorded_runs import copy_scenario
+from tests.support.servers.postgres import PostgresServer
 
 OUTAGE = UnavailableError("The database is down.", next_action="wait")
+
+
+@pytest.fixture(scope="module")
+def dsns(postgres: PostgresServer) -> Iterator[dict[str, str]]:
+    yield from copy_scenario(postgres, record_runs)
+
+
+@pytest.fixture
+async def ledger(dsns: dict[str, str]) -> AsyncIterator[Ledger]:
+    async with await Ledger.open(dsns["writer"], allow_unsafe_fsync=True) as opened:
+        yield opened
 
 
 @pytest.mark.slow
@@ -55,6 +71,31 @@ async def test_database_outage_is_a_metric() -> None:
         response = await client.get("http://worker/metrics")
     samples = [line for line in response.text.splitlines() if not line.startswith("#")]
     assert samples == ["apply_ledger_database_up 0.0"]
+
+
+async def scrape(ledger: Ledger) -> list[str]:
+    async def get_ledger() -> Ledger:
+        return ledger
+
+    async with httpx.AsyncClient(transport=httpx.ASGITransport(Monitor(get_ledger, []).build_app())) as client:
+        response = await client.get("http://worker/metrics")
+    return [line for line in response.text.splitlines() if not line.startswith("#")]
+
+
+async def test_each_series_has_one_sample(ledger: Ledger) -> None:
+    samples = await scrape(ledger)
+    series = [sample.rpartition(" ")[0] for sample in samples]
+    assert "apply_ledger_scrape_complete 1.0" in samples
+    assert any(name.startswith("apply_ledger_runs_total") for name in series)
+    assert len(series) == len(set(series))
+
+
+async def test_slow_query_is_not_an_outage(ledger: Ledger, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def time_out(_ledger: Ledger) -> NoReturn:
+        raise TimeoutError
+
+    monkeypatch.setattr(Ledger, "list_syncs", time_out)
+    assert {"apply_ledger_database_up 1.0", "apply_ledger_scrape_complete 0.0"} <= set(await scrape(ledger))
 
 
 async def test_outage_restarts_a_component_and_any_other_error_stops_all(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -67,12 +67,13 @@ async def test_reviewed_plan_is_committed_once(saved: SavedPlan) -> None:
 
 
 @pytest.mark.rules("G1")
-async def test_commit_with_two_checksums_is_rejected(writable: WritableSite) -> None:
+@pytest.mark.parametrize("json_type", ["application/json", "application/json; x=form", "application/form+json"])
+async def test_commit_with_two_checksums_is_rejected(writable: WritableSite, json_type: str) -> None:
     fields = {"run": "sync/run-twice", "expected_checksum": "1" * 64}
     pairs = [("expected_checksum", "0" * 64), *fields.items()]
     document = "{" + ",".join(f'"{name}":"{value}"' for name, value in pairs) + "}"
     async with writable.server.client() as client, visitor(writable.server, Role.OPERATOR) as user:
-        as_json = await client.post(f"{BASE}/commits", content=document, headers={"Content-Type": "application/json"})
+        as_json = await client.post(f"{BASE}/commits", content=document, headers={"Content-Type": json_type})
         form = urlencode([*pairs, *(await user.form("/status")).items()])
         headers = {"Content-Type": "application/x-www-form-urlencoded"}
         as_form = await user.client.post("/commit", content=form, headers=headers)

@@ -117,3 +117,8 @@ def test_local_mode_requires_loopback_address(cli: CommandLine) -> None:
     assert (done.returncode, "loopback" in done.stderr) == (1, True)
     without_key = cli.run("serve", "--tls-certificate", "chain.pem")
     assert without_key.returncode == 64
+
+
+def test_unusable_certificate_is_reported_before_the_server_starts(cli: CommandLine) -> None:
+    text = cli.expect(1, "serve", "--port", "0", "--tls-certificate", "chain.pem", "--tls-key", "key.pem")
+    assert text.startswith("error: Cannot load the certificate chain.pem")
