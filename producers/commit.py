@@ -12,19 +12,13 @@ from pydantic import ValidationError
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import RefusalError, Remedy
 from ledger.events.commit import PlanCommit, Policy, commit_id, format_utc
-from ledger.plan.describe import short_repr
-from ledger.plan.errors import REPLAN, DeletesNotAllowedError, InvalidPlanError
+from ledger.plan.errors import REPLAN, DeletesNotAllowedError, InvalidPlanError, raise_for_findings
 from ledger.plan.files import SOURCE_SIDE, resolve_inside
-from ledger.plan.manifest import (
-    PlanManifest,
-    decode_manifest,
-    parse_manifest,
-    plan_checksum,
-    require_canonical_manifest,
-)
+from ledger.plan.manifest import PlanManifest, decode_manifest, parse_manifest
 from ledger.plan.model import collect_removed
 from ledger.plan.read import PlanArtifact, parse_artifact, read_raw_artifact, require_applicable
 from ledger.plan.remote import ObjectStore
+from ledger.plan.verify import check_canonical_manifest, check_checksum, check_run_id
 from producers.config.loader import load_configuration
 from producers.documents.reader import compute_digest, read_files
 from producers.errors import UnexpectedChecksumError
@@ -108,26 +102,13 @@ def _require_checksum(manifest: PlanManifest, expected_checksum: str | None) -> 
 
 def _require_unaltered(artifact: PlanArtifact) -> None:
     """Verify the manifest before using any of its values. The writer verifies it again (G1)."""
-    require_canonical_manifest(artifact.raw.manifest_bytes, artifact.manifest_document)
-    computed = plan_checksum(artifact.manifest_document, artifact.raw.operations_bytes)
-    if computed != artifact.manifest.plan_checksum:
-        raise InvalidPlanError(
-            f"The plan of run {artifact.manifest.run_id} was modified after it was saved.",
-            checked=f"the checksum over manifest and operations of run {artifact.manifest.run_id}",
-            expected=artifact.manifest.plan_checksum,
-            found=computed,
-            next_action=REPLAN,
-        )
-    # The checksum excludes the run id, so compare it with the directory.
-    run_id = artifact.raw.run_dir.name
-    if artifact.manifest.run_id != run_id:
-        raise InvalidPlanError(
-            f"The plan in run {run_id} belongs to run {short_repr(artifact.manifest.run_id)}.",
-            checked="the run id in the manifest",
-            expected=run_id,
-            found=short_repr(artifact.manifest.run_id),
-            next_action="use the original run directory, or make a fresh plan",
-        )
+    raw, document = artifact.raw, artifact.manifest_document
+    findings = [
+        *check_canonical_manifest(raw, document),
+        *check_checksum(raw, document),
+        *check_run_id(document, raw.run_dir.name),
+    ]
+    raise_for_findings(findings)
 
 
 @contextmanager

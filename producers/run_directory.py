@@ -22,7 +22,7 @@ from ledger.events.commit import LedgerPosition
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.files import generate_run_id, write_durably
 from ledger.plan.manifest import SourceSnapshotRecord
-from ledger.plan.report import Problem, SelectedObject
+from ledger.plan.report import EndpointRows, Problem, SelectedObject
 from producers.errors import RunDirectoryError, SyncBusyError
 
 CACHE_VARIABLE = "INFRAHUB_SYNC_CACHE_DIR"
@@ -33,15 +33,6 @@ ROWCOUNTS_FILE = "last-successful-rowcounts.json"
 RUN_FILE = "run.json"
 SHORTCUT_FILE = "last-pass.json"
 STDIN_COPY = "stdin"
-
-
-class EndpointRows(BaseModel):
-    """The number of rows read from an endpoint, and how many of them no entry selected."""
-
-    model_config = ConfigDict(extra="allow", strict=True, frozen=True)
-
-    read: int
-    left_out: int
 
 
 class RunRecord(BaseModel):

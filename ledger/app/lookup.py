@@ -13,7 +13,7 @@ from ledger.core.text import escape_text, with_close_match
 from ledger.plan.files import MANIFEST_FILE, PLAN_DIRECTORY, require_run_id, unreadable_error
 from ledger.plan.manifest import PlanManifest, decode_manifest, parse_manifest
 from ledger.proposals import BRANCH_PREFIX
-from ledger.review.context import EndpointCount, PlanOrigin
+from ledger.review.context import PlanOrigin
 from producers.errors import RunDirectoryError
 from producers.run_directory import read_run_record
 
@@ -99,7 +99,7 @@ def read_plan_origin(run_dir: Path) -> PlanOrigin:
         selected=tuple(record.selected),
         source_read=record.source_read,
         destination_read=record.destination_read,
-        rows={name: EndpointCount(rows.read, rows.left_out) for name, rows in record.source_rows.items()},
+        rows=record.source_rows,
     )
 
 

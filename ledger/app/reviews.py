@@ -20,9 +20,9 @@ from ledger.core.errors import ApplyLedgerError, ConflictError, NotFoundError
 from ledger.core.models import View
 from ledger.plan import read_saved_plan
 from ledger.plan.coverage import CoverageLine
+from ledger.plan.errors import raise_for_findings
 from ledger.plan.manifest import Hold, PlanManifest
 from ledger.plan.model import PlannedOperation
-from ledger.plan.read import raise_for_findings
 from ledger.projections.run import Run
 from ledger.review.changes import ChangeGroup
 from ledger.review.listing import CATEGORIES, Category, Change, ChangeList

@@ -138,10 +138,8 @@ class BranchClient:
 
     async def list_proposed_changes(self, names: Collection[str]) -> list[ProposedChange]:
         """Return the Proposed Changes of the branches with these names, in any state."""
-        subject = "the Proposed Changes"
-        data = await self._gateway.fetch(_PROPOSED_CHANGES, {"branches": sorted(names)}, subject)
         changes = []
-        with self._gateway.parsing(subject):
+        async with self._gateway.fetch(_PROPOSED_CHANGES, {"branches": sorted(names)}, "the Proposed Changes") as data:
             for edge in data["CoreProposedChange"]["edges"]:
                 node, account = edge["node"], edge["node_metadata"]["updated_by"]
                 updated_by = self._gateway.redact(account["display_label"]) if account else None
@@ -167,8 +165,7 @@ class BranchClient:
                 raise
 
     async def _read_open_description(self, change_id: str) -> str | None:
-        data = await self._gateway.fetch(_DESCRIPTION, {"id": change_id}, "the Proposed Change")
-        with self._gateway.parsing("the Proposed Change"):
+        async with self._gateway.fetch(_DESCRIPTION, {"id": change_id}, "the Proposed Change") as data:
             for edge in data["CoreProposedChange"]["edges"]:
                 if edge["node"]["state"]["value"] == "open":
                     return str(edge["node"]["description"]["value"] or "")
@@ -182,8 +179,7 @@ class BranchClient:
         subject = f"the events of branch '{name}'"
         try:
             # A merge after a deletion would be that of another branch with the same name.
-            data = await self._gateway.fetch(_FIRST_ENDING, {"name": name, "since": since}, subject)
-            with self._gateway.parsing(subject):
+            async with self._gateway.fetch(_FIRST_ENDING, {"name": name, "since": since}, subject) as data:
                 events = [edge["node"] for edge in data["InfrahubEvent"]["edges"]]
                 if not events or events[0]["event"] != "infrahub.branch.merged":
                     return None
@@ -201,8 +197,7 @@ class BranchClient:
         """
         subject = f"the last update of branch '{branch.name}'"
         try:
-            data = await self._gateway.fetch(_LAST_UPDATE, {"name": branch.name}, subject)
-            with self._gateway.parsing(subject):
+            async with self._gateway.fetch(_LAST_UPDATE, {"name": branch.name}, subject) as data:
                 update = data["InfrahubBranch"]["edges"][0]["node_metadata"]
                 account = update["updated_by"] and self._gateway.redact(update["updated_by"]["name"]["value"])
                 merged_at = _format_time(update["updated_at"])
@@ -214,14 +209,13 @@ class BranchClient:
     async def _find_account(self, account_id: str | None) -> str | None:
         if account_id is not None:
             # The account may be deleted, or hidden from ours.
-            with suppress(DestinationReadError), self._gateway.parsing("the account"):
-                data = await self._gateway.fetch(_ACCOUNT, {"id": account_id}, "the account")
-                return self._gateway.redact(data["CoreGenericAccount"]["edges"][0]["node"]["name"]["value"])
+            with suppress(DestinationReadError):
+                async with self._gateway.fetch(_ACCOUNT, {"id": account_id}, "the account") as data:
+                    return self._gateway.redact(data["CoreGenericAccount"]["edges"][0]["node"]["name"]["value"])
         return None
 
     async def _fetch(self, query: str, variables: Mapping[str, Any]) -> list[Branch]:
-        data = await self._gateway.fetch(query, variables, "the branches")
-        with self._gateway.parsing("the branches"):
+        async with self._gateway.fetch(query, variables, "the branches") as data:
             return [self._parse_branch(row) for row in data["Branch"]]
 
     def _parse_branch(self, row: Mapping[str, Any]) -> Branch:

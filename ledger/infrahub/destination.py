@@ -38,13 +38,11 @@ from ledger.infrahub.peers import InfrahubPeerResolver
 from ledger.infrahub.reader import InfrahubReader
 from ledger.infrahub.responses import REJECTIONS, Cause, Exchange, classify
 from ledger.infrahub.server import SchemaCache, fetch_schema
-from ledger.plan.canonical import canonical_value
 from ledger.plan.describe import SecretFields, format_object
-from ledger.plan.errors import PlanArtifactError, UnserializablePayloadValueError
-from ledger.plan.keys import check_key_coverage, check_key_values
+from ledger.plan.errors import UnserializablePayloadValueError
 from ledger.plan.manifest import Lineage
 from ledger.plan.model import NODE_ID, PartialUpdate, PlannedOperation, RemovedObject, is_placeholder
-from ledger.plan.validate import check_operation_values, require_known_kind
+from ledger.plan.validate import find_unsent_nulls, validate_operation
 
 _log = structlog.get_logger(__name__)
 
@@ -106,7 +104,8 @@ class InfrahubWriteSurface(PlannedWriteDestination):
 
     async def apply_planned_operation(self, *, operation: PlannedOperation, peers: PeerResolver) -> str:
         """Write one operation. See :meth:`PlannedWriteDestination.apply_planned_operation`."""
-        kind = _validate(operation, self._schema)
+        _validate(operation, self._schema)
+        kind = self._schema.kinds[operation.kind]
         if operation.cascade is not None:
             # A new object may take the key of a deleted one. Remembering that one by id makes the cache drop its key.
             for item in operation.cascade:
@@ -151,7 +150,7 @@ class InfrahubWriteSurface(PlannedWriteDestination):
 
         cause = classify(exchange, mutation.expected)
         if cause is Cause.CONFIRMED:
-            return str(exchange.body.data[mutation.expected.field]["object"]["id"])
+            return str(exchange.body.data[mutation.expected.field_name]["object"]["id"])
         if cause in (Cause.STALE_ID, Cause.ID_OF_OTHER_KIND):
             raise self._build_stale_id_error(operation, exchange, cause)
         if cause is Cause.CLIENT_ID_IN_USE:
@@ -164,8 +163,7 @@ class InfrahubWriteSurface(PlannedWriteDestination):
         query = mutations.build_client_id_query(operation.kind)
         subject = f"the new {operation.kind}"
         try:
-            data = await self._gateway.fetch(query, {"ids": [client_id]}, subject)
-            with self._gateway.parsing(subject):
+            async with self._gateway.fetch(query, {"ids": [client_id]}, subject) as data:
                 count = mutations.count_objects_with_id(client_id, data, operation.kind)
         except DestinationReadError as error:
             reason = f"its id is in use, but reading it back failed. {error.message}"
@@ -264,39 +262,23 @@ async def _resolve_peers(operation: PlannedOperation, peers: PeerResolver) -> di
 def _warn_about_null_peers(operation: PlannedOperation, kind: Kind) -> None:
     if operation.action != "update":
         return
-    for name, value in (operation.payload or {}).items():
-        if value is None and name in kind.relationships:
-            _log.warning(
-                "null relationship omitted, the existing peer is kept",
-                operation_id=operation.operation_id,
-                kind=operation.kind,
-                field=name,
-            )
+    for name in find_unsent_nulls(operation, kind):
+        _log.warning(
+            "null relationship omitted, the existing peer is kept",
+            operation_id=operation.operation_id,
+            kind=operation.kind,
+            field=name,
+        )
 
 
-def _validate(operation: PlannedOperation, schema: DestinationSchema) -> Kind:
-    """Check an operation against the live schema before anything is sent, and return its kind.
+def _validate(operation: PlannedOperation, schema: DestinationSchema) -> None:
+    """Check an operation against the live schema before anything is sent.
 
     The checks are the planner's own, so a hand-written or outdated plan is rejected for the same reasons.
     """
     _require_target(operation)
-    try:
-        kind = require_known_kind(operation, schema)
-        for name, value in (operation.payload or {}).items():
-            canonical_value(value, kind=operation.kind, field=name)  # Raises if the value has no canonical form.
-    except PlanArtifactError as error:
-        raise _build_refusal([error]) from error
-
-    problems: list[ApplyLedgerError] = []
-    try:
-        check_key_coverage(operation, kind, schema=schema)
-        check_key_values(operation, kind, schema=schema)
-    except PlanArtifactError as error:
-        problems.append(error)
-    problems += check_operation_values(operation, kind, schema=schema)
-    if problems:
+    if problems := validate_operation(operation, schema):
         raise _build_refusal(problems)
-    return kind
 
 
 def _require_target(operation: PlannedOperation) -> None:

@@ -337,17 +337,25 @@ class InfrahubGateway:
             raise ValueError("read() cannot send a document that may write")
         return await self._retry_read(lambda: self._send_query(query, variables))
 
-    async def fetch(self, query: str, variables: Mapping[str, Any], subject: str) -> Mapping[str, Any]:
-        """Send a query and return its ``data``, or raise a ``DestinationReadError`` about ``subject``."""
-        try:
-            return await self.read(query, variables)
-        except FailedExchange as failure:
-            raise self.build_read_error(failure.exchange, subject) from None
+    @asynccontextmanager
+    async def fetch(self, query: str, variables: Mapping[str, Any], subject: str) -> AsyncIterator[Mapping[str, Any]]:
+        """Send a query, and yield its ``data`` to a block that parses it.
 
-    async def get(self, path: str) -> httpx.Response:
-        """Get a JSON object from the REST API, or raise ``FailedExchange``."""
+        Raises:
+            DestinationReadError: The request fails, or the block fails on malformed data. It names ``subject``.
+        """
+        with self._reading(subject):
+            data = await self.read(query, variables)
+        with self.parsing(subject):
+            yield data
+
+    async def get(self, path: str, subject: str) -> Mapping[str, Any]:
+        """Get a JSON object from the REST API, or raise a ``DestinationReadError`` about ``subject``."""
         url, headers = f"{self.settings.url}{path}", self._build_headers()
-        return await self._retry_read(lambda: self.transport(url, "GET", headers))
+        with self._reading(subject):
+            body = await self._retry_read(lambda: self.transport.send("GET", url, headers))
+        document: Mapping[str, Any] = json.loads(body.content)
+        return document
 
     async def post(self, path: str, payload: dict[str, Any]) -> Exchange:
         """Send JSON to a path of the REST API that changes nothing, and return the outcome of the last attempt."""
@@ -381,11 +389,8 @@ class InfrahubGateway:
     async def fetch_schema_document(self) -> Mapping[str, Any]:
         """Fetch the schema in the format of ``GET /api/schema``, or raise ``DestinationReadError``."""
         sdk = self.load_sdk()
-        try:
-            with self.parsing("the schema"):
-                return await self._retry_read(sdk.fetch_schema_document)
-        except FailedExchange as failure:
-            raise self.build_read_error(failure.exchange, "the schema") from None
+        with self._reading("the schema"), self.parsing("the schema"):
+            return await self._retry_read(sdk.fetch_schema_document)
 
     async def _retry_read(self, send: Callable[[], Awaitable[T]]) -> T:
         return await self._retry(send, when=lambda exchange: exchange.is_transient, timeout=self._retry_timeout)
@@ -455,6 +460,13 @@ class InfrahubGateway:
             next_action = "check that the server is up and reachable, then try again"
             return DestinationUnavailableError(message, next_action=next_action)
         return DestinationReadError(message, next_action=f"{classify(exchange).advice}, then try again")
+
+    @contextmanager
+    def _reading(self, subject: str) -> Iterator[None]:
+        try:
+            yield
+        except FailedExchange as failure:
+            raise self.build_read_error(failure.exchange, subject) from None
 
     @contextmanager
     def parsing(self, subject: str) -> Iterator[None]:

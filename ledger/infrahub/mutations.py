@@ -74,7 +74,7 @@ def build_upsert(
     if destination_id is not None:
         data["id"] = destination_id
     expected = Expectation(
-        field=f"{kind.kind}{form}",
+        field_name=f"{kind.kind}{form}",
         action="create" if destination_id is None else "update",
         node_id=destination_id,
         data=data,
@@ -85,7 +85,7 @@ def build_upsert(
 def build_create(kind: Kind, payload: Mapping[str, Any], peers: Mapping[str, Peers], *, client_id: str) -> Mutation:
     """Build a create with a client id, for kinds that the server cannot match in an upsert."""
     data = {**build_input(kind, payload, peers), "id": client_id}
-    expected = Expectation(field=f"{kind.kind}Create", action="create", node_id=client_id, data=data)
+    expected = Expectation(field_name=f"{kind.kind}Create", action="create", node_id=client_id, data=data)
     return Mutation(build_mutation_document(kind.kind, "Create"), {"data": data}, expected)
 
 
@@ -93,7 +93,7 @@ def build_delete(kind: Kind, node_id: str) -> Mutation:
     """Build the delete of one node. The server cascades by itself, and answers only ``ok``."""
     field = f"{kind.kind}Delete"
     query = f"mutation Delete($data: DeleteInput!) {{ {field}(data: $data) {{ ok }} }}"
-    return Mutation(query, {"data": {"id": node_id}}, Expectation(field=field, action="delete", node_id=node_id))
+    return Mutation(query, {"data": {"id": node_id}}, Expectation(field_name=field, action="delete", node_id=node_id))
 
 
 def build_input(kind: Kind, payload: Mapping[str, Any], peers: Mapping[str, Peers]) -> dict[str, Any]:

@@ -1,7 +1,7 @@
 """GraphQL queries for pages of objects and their protection, and parsers for their responses.
 
 A parser raises ``KeyError``, ``TypeError`` or ``ValueError`` if a requested field is missing or malformed, so that it
-is never mistaken for an empty one. Call it inside ``InfrahubGateway.parsing``.
+is never mistaken for an empty one. Call it inside ``InfrahubGateway.fetch`` or ``parsing``.
 """
 
 from __future__ import annotations
@@ -193,8 +193,7 @@ class ProtectionQuery:
         )
         query = f"query Owned($ids: [ID!]!, $owner: ID!) {{ {pages} }}"
         variables = {"ids": sorted({item.node_id for item in protected}), "owner": owner}
-        data = await self._gateway.fetch(query, variables, self._subject)
-        with self._gateway.parsing(self._subject):
+        async with self._gateway.fetch(query, variables, self._subject) as data:
             owned = {(edge["node"]["id"], field) for field in attributes for edge in get_edges(data[field])}
         return [item for item in protected if (item.node_id, item.field) not in owned]
 
@@ -210,10 +209,10 @@ class ProtectionQuery:
             fields_by_page[f"page{number}"] = fields
         parameters = ", ".join(f"${page}: [ID!]!" for page in ids_by_page)
         pages = " ".join(self._select_page(page, fields, properties) for page, fields in fields_by_page.items())
-        data = await self._gateway.fetch(f"query Protection({parameters}) {{ {pages} }}", ids_by_page, self._subject)
+        query = f"query Protection({parameters}) {{ {pages} }}"
 
         protections: list[Protection] = []
-        with self._gateway.parsing(self._subject):
+        async with self._gateway.fetch(query, ids_by_page, self._subject) as data:
             for page, fields in fields_by_page.items():
                 for edge in get_edges(data[page]):
                     for field in fields:

@@ -90,8 +90,7 @@ class InfrahubReader:
         counts: dict[str, int] = {}
         for batch in iter_batches(kinds, _COUNT_BATCH_SIZE):
             subject = f"the {', '.join(batch)} objects"
-            data = await self._gateway.fetch(queries.build_count_query(batch), {}, subject)
-            with self._gateway.parsing(subject):
+            async with self._gateway.fetch(queries.build_count_query(batch), {}, subject) as data:
                 counts |= {kind: queries.parse_count(data, kind) for kind in batch}
         return counts
 
@@ -159,8 +158,7 @@ class InfrahubReader:
             return None
         # Selecting only the id needs no view permission.
         query = f"query Account($name: String!) {{ {kind}(name__value: $name) {{ edges {{ node {{ id }} }} }} }}"
-        data = await self._gateway.fetch(query, {"name": name}, f"the {kind} objects")
-        with self._gateway.parsing(f"the {kind} objects"):
+        async with self._gateway.fetch(query, {"name": name}, f"the {kind} objects") as data:
             edges = queries.get_edges(data[kind])
             return Account(id=queries.get_id(edges[0]["node"]), name=name) if edges else None
 

@@ -13,7 +13,6 @@ chooses for a create, as ``destination.py`` explains.
 
 from __future__ import annotations
 
-import dataclasses
 import json
 import re
 from collections.abc import Mapping, Sequence
@@ -196,16 +195,16 @@ class Expectation:
     """The mutation that a response is checked against.
 
     Attributes:
-        field: The mutation's field name in the response.
+        field_name: The mutation's field name in the response.
         action: The planned action.
         node_id: The id that was sent, or None if the server assigns one.
         data: The mutation's input, including peer ids.
     """
 
-    field: str
+    field_name: str
     action: Literal["create", "update", "delete"]
     node_id: str | None = None
-    data: Mapping[str, Any] = dataclasses.field(default_factory=dict)
+    data: Mapping[str, Any] = field(default_factory=dict)
 
 
 class Cause(Enum):
@@ -335,7 +334,7 @@ def classify(exchange: Exchange, expected: Expectation | None = None) -> Cause:
 
 def _confirms(data: Mapping[str, Any], expected: Expectation) -> bool:
     """Return whether the data is just the mutation's result, with ``ok: true`` and the right node id (G6)."""
-    result = data.get(expected.field)
+    result = data.get(expected.field_name)
     if not isinstance(result, dict) or len(data) > 1:
         return False
     if result.get("ok") is not True:
@@ -364,7 +363,7 @@ def _classify_failed_mutation(body: ResponseBody, expected: Expectation) -> Caus
 
     # An error is conclusive only if it is the only one and belongs to the mutation.
     error = body.errors[0]
-    if len(body.errors) == 1 and error.path[:1] == (expected.field,):
+    if len(body.errors) == 1 and error.path[:1] == (expected.field_name,):
         not_found = error.code == "NODE_NOT_FOUND" and error.http_status == 404
         if not_found and _is_about_recorded_id(error, expected):
             return Cause.ID_OF_OTHER_KIND if "exists, but it is a" in error.message else Cause.STALE_ID
@@ -411,7 +410,7 @@ def _is_about_hidden_object(error: ServerError, expected: Expectation) -> bool:
     identifier = error.data.get("identifier")
     return (
         expected.action == "create"
-        and expected.field == f"{error.data.get('node_kind')}Upsert"
+        and expected.field_name == f"{error.data.get('node_kind')}Upsert"
         and is_node_id(identifier)
         and identifier not in _list_peer_ids(expected.data)
     )

@@ -95,8 +95,7 @@ class Watch:
         identifiers = [] if self.branch.is_default else sorted(_list_removable_links(kinds) - revision.links.keys())
         variables = {f"link{number}": identifier for number, identifier in enumerate(identifiers)}
         subject = f"the {', '.join(kind.kind for kind in kinds)} objects"
-        data = await gateway.fetch(_build_query(kinds, list(variables)), variables, subject)
-        with gateway.parsing(subject):
+        async with gateway.fetch(_build_query(kinds, list(variables)), variables, subject) as data:
             for kind in kinds:
                 revision.kinds[kind.kind] = (queries.parse_count(data, kind.kind), _parse_times(data[kind.kind]))
             for alias, identifier in variables.items():

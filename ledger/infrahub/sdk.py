@@ -1,24 +1,20 @@
 """An infrahub-sdk client that ignores the environment. No other module imports the SDK.
 
 By default, the SDK reads every unset option from ``INFRAHUB_*`` variables, including retries, the branch, proxies and a
-recorder that writes tokens to files. This module passes every option explicitly. It also disables the environment as a
-source, because the SDK fails on a malformed variable even if the option is passed.
+recorder that writes tokens to files. This module therefore disables the environment as a source of options.
 """
 
 from __future__ import annotations
 
-import math
 import ssl
 from collections.abc import Mapping
 from typing import Any
 
 from infrahub_sdk import Config, InfrahubClient
 from infrahub_sdk.config import ProxyMountsConfig
-from infrahub_sdk.constants import InfrahubClientMode
 from infrahub_sdk.exceptions import Error as SdkError
-from infrahub_sdk.recorder import NoRecorder, RecorderType
 from infrahub_sdk.schema import GenericSchemaAPI, NodeSchemaAPI, ProfileSchemaAPI, TemplateSchemaAPI
-from infrahub_sdk.types import AsyncRequester, RequesterTransport
+from infrahub_sdk.types import AsyncRequester
 from pydantic import ValidationError
 from pydantic_settings import BaseSettings, PydanticBaseSettingsSource
 
@@ -84,7 +80,18 @@ class _ExplicitConfig(Config):
 
 def _build_config(settings: InfrahubSettings, requester: AsyncRequester) -> Config:
     try:
-        config = _ExplicitConfig(**build_sdk_options(settings, requester))
+        config = _ExplicitConfig(
+            address=settings.url,
+            api_token=settings.token.get_secret_value() if settings.token is not None else None,
+            default_branch=settings.branch,
+            requester=requester,
+            # Only the gateway knows whether a write may be sent again (G5).
+            retry_on_failure=False,
+            rate_limit_retry_enabled=True,  # With 0 retries. Disabled, the SDK reports HTTP 429 as a GraphQL error.
+            rate_limit_max_retries=0,
+            # The default of this option is read from the environment when the SDK is imported.
+            proxy_mounts=ProxyMountsConfig.model_construct(http=None, https=None),
+        )
     except ValidationError as error:
         # The SDK's message is dropped, because it contains the token (G12).
         fields = ", ".join(str(problem["loc"][0]) for problem in error.errors() if problem["loc"])
@@ -96,45 +103,3 @@ def _build_config(settings: InfrahubSettings, requester: AsyncRequester) -> Conf
     # transport. An empty context is cheap, and makes a request that bypasses the transport fail.
     config.set_ssl_context(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
     return config
-
-
-def build_sdk_options(settings: InfrahubSettings, requester: AsyncRequester) -> dict[str, Any]:
-    """Return a value for every SDK option. The result contains the token, so never log it."""
-    return {
-        "address": settings.url,
-        "api_token": settings.token.get_secret_value() if settings.token is not None else None,
-        "username": None,
-        "password": None,
-        "default_branch": settings.branch,
-        "default_branch_from_git": False,
-        "timeout": math.ceil(settings.request_timeout),
-        "retry_on_failure": False,
-        "retry_delay": 5,
-        "retry_max_delay": 60,
-        "retry_status_codes": [],
-        "max_retry_duration": 0,
-        "rate_limit_retry_enabled": True,  # With 0 retries. Disabled, the SDK reports HTTP 429 as a GraphQL error.
-        "rate_limit_max_retries": 0,
-        "rate_limit_backoff_base": 0.5,
-        "rate_limit_backoff_max": 60.0,
-        "mode": InfrahubClientMode.DEFAULT,
-        "update_group_context": False,
-        "insert_tracker": False,
-        "identifier": None,
-        "echo_graphql_queries": False,
-        "recorder": RecorderType.NONE,
-        "custom_recorder": NoRecorder(),
-        "transport": RequesterTransport.HTTPX,
-        "proxy": None,
-        "proxy_mounts": ProxyMountsConfig.model_construct(http=None, https=None),
-        "tls_insecure": False,
-        "tls_ca_file": None,
-        "priority": None,
-        "pagination_size": settings.page_size,
-        "max_concurrent_execution": 1,
-        "schema_converge_timeout": 60,
-        "marketplace_url": "https://marketplace.invalid",
-        "requester": requester,
-        "sync_requester": None,
-        "log": None,
-    }

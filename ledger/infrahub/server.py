@@ -16,9 +16,8 @@ from urllib.parse import urlencode
 from ledger.core.errors import ConfigurationError, format_sentence
 from ledger.core.schema import DestinationSchema, parse_schema
 from ledger.infrahub.branches import Branch
-from ledger.infrahub.errors import DestinationReadError
+from ledger.infrahub.errors import DestinationReadError, DestinationUnavailableError
 from ledger.infrahub.gateway import InfrahubGateway
-from ledger.infrahub.responses import FailedExchange
 
 _CACHE_FORMAT = 3
 """Increase this whenever the cached document changes, so that old files are ignored."""
@@ -120,12 +119,12 @@ async def _fetch_hash(gateway: InfrahubGateway) -> str | None:
     """Fetch the hash of the branch's schema. Return None if the server does not provide one."""
     query = urlencode({"branch": gateway.settings.branch})
     try:
-        response = await gateway.get(f"/api/schema/summary?{query}")
-    except FailedExchange as failure:
-        if failure.exchange.is_transient:
-            raise gateway.build_read_error(failure.exchange, "the schema") from None
+        summary = await gateway.get(f"/api/schema/summary?{query}", "the schema")
+    except DestinationUnavailableError:
+        raise
+    except DestinationReadError:
         return None
-    schema_hash = response.json().get("main")
+    schema_hash = summary.get("main")
     return schema_hash if isinstance(schema_hash, str) else None
 
 
@@ -141,18 +140,14 @@ _ALLOW_DEFAULT = 2
 
 async def read_version(gateway: InfrahubGateway) -> str:
     """Return the server's version, such as ``1.11.9``."""
-    try:
-        response = await gateway.get("/api/info")
-    except FailedExchange as exc:
-        raise gateway.build_read_error(exc.exchange, "the version") from None
+    info = await gateway.get("/api/info", "the version")
     with gateway.parsing("the version"):
-        return gateway.redact(str(response.json()["version"]))
+        return gateway.redact(str(info["version"]))
 
 
 async def may_edit_default_branch(gateway: InfrahubGateway) -> bool:
     """Return whether the account has the global permission that every write to the default branch needs."""
-    data = await gateway.fetch(_GLOBAL_PERMISSIONS_QUERY, {}, "the account's permissions")
-    with gateway.parsing("the account's permissions"):
+    async with gateway.fetch(_GLOBAL_PERMISSIONS_QUERY, {}, "the account's permissions") as data:
         nodes = [edge["node"] for edge in data["InfrahubPermissions"]["global_permissions"]["edges"]]
         granted = {node["action"] for node in nodes if int(node["decision"]) & _ALLOW_DEFAULT}
     return bool(granted & {"super_admin", "edit_default_branch"})
@@ -161,10 +156,9 @@ async def may_edit_default_branch(gateway: InfrahubGateway) -> bool:
 async def read_denied_actions(gateway: InfrahubGateway, kinds: Sequence[str], branch: Branch) -> dict[str, list[str]]:
     """Return which of ``view``, ``create`` and ``update`` the account may not do on a branch, by kind."""
     selections = " ".join(f"{kind} {{ {_KIND_PERMISSIONS} }}" for kind in kinds)
-    data = await gateway.fetch(f"query Rights {{ {selections} }}", {}, "the account's permissions")
     allowed = {"ALLOW", "ALLOW_DEFAULT" if branch.is_default else "ALLOW_OTHER"}
     denied = {}
-    with gateway.parsing("the account's permissions"):
+    async with gateway.fetch(f"query Rights {{ {selections} }}", {}, "the account's permissions") as data:
         for kind in kinds:
             by_kind = {edge["node"]["kind"]: edge["node"] for edge in data[kind]["permissions"]["edges"]}
             denied[kind] = [action for action in ("view", "create", "update") if by_kind[kind][action] not in allowed]

@@ -12,7 +12,7 @@ import json
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass
-from datetime import date, datetime
+from datetime import date
 from decimal import Decimal
 from typing import Any
 
@@ -94,7 +94,7 @@ def _convert_scalar(value: Any) -> Any:
             return str(value)
         case float() | Decimal():
             raise _NotCanonicalError(value, "a finite number")
-        case datetime() | date():
+        case date():  # Includes datetime.
             return value.isoformat()
         case _:
             raise _NotCanonicalError(value, "text, number, boolean, null, date, list or mapping")
@@ -191,13 +191,8 @@ def object_key(kind: str, identity: Mapping[str, Any]) -> bytes:
     return hashlib.sha256(identity_bytes(kind, identity)).digest()
 
 
-def operation_id(action: str, kind: str, identity: Mapping[str, Any], step: int | None = None) -> str:
-    """Return ``op_`` and 16 hex digits derived from action, kind, identity and step, but not from the payload."""
-    return canonical_operation_id(action, kind, canonical_identity(identity, kind=kind), step)
-
-
 def canonical_operation_id(action: str, kind: str, identity: Identity, step: int | None = None) -> str:
-    """Return the operation id for an identity that is already canonical."""
+    """Return ``op_`` and 16 hex digits derived from action, kind, canonical identity and step, but not the payload."""
     return derive_operation_id(action, kind, canonical_json_text(identity), step)
 
 

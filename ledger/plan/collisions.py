@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import unicodedata
 from collections import defaultdict
-from collections.abc import Container, Iterator, Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
@@ -110,8 +110,10 @@ class CollisionIndex:
             self._created_kinds.add(kind)
             self._create_rules.update(self._get_rules(definition))
         item = _Object(kind, identity, origin)
-        for rule, key in self._iter_keys(definition, attributes, peers, origin):
-            rule.objects.setdefault(key, []).append(item)
+        for rule in self._get_rules(definition):
+            key = self._build_key(definition, rule, attributes, peers, origin)
+            if key is not None:
+                rule.objects.setdefault(key, []).append(item)
         folded_names = {self._fold_identity(identity), self._fold_hfid(definition, attributes, peers)}
         for name in folded_names:
             if name:
@@ -168,19 +170,6 @@ class CollisionIndex:
             more = f" ({len(texts) - 1:,} more like this)" if len(texts) > 1 else ""
             warnings.append(min(texts) + more)
         return warnings
-
-    def _iter_keys(
-        self,
-        kind: Kind,
-        attributes: Mapping[str, Any],
-        peers: Mapping[str, Mapping[str, Any] | None],
-        origin: Origin,
-    ) -> Iterator[tuple[_Rule, bytes]]:
-        """Yield each applicable rule with the object's key under it."""
-        for rule in self._get_rules(kind):
-            key = self._build_key(kind, rule, attributes, peers, origin)
-            if key is not None:
-                yield rule, key
 
     def _get_rules(self, kind: Kind) -> tuple[_Rule, ...]:
         if kind.kind not in self._rules_by_kind:

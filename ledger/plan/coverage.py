@@ -29,7 +29,7 @@ from ledger.plan.canonical import (
     derive_operation_id,
     same_bytes,
 )
-from ledger.plan.describe import SecretFields, escape_name, format_object, format_values
+from ledger.plan.describe import escape_name, format_object, format_values
 from ledger.plan.errors import build_finding
 from ledger.plan.files import COVERAGE_FILE
 from ledger.plan.manifest import CoverageRecord, HoldCause
@@ -96,9 +96,9 @@ class FieldConflict(StrictModel):
         """Return the kind and identity of the object that has the field, given those of the coverage line."""
         return (kind, identity) if self.peer is None else (self.peer.peer_kind, self.peer.identity)
 
-    def format_values(self, kind: str, secrets: SecretFields | None = None) -> list[str]:
+    def format_values(self, kind: str) -> list[str]:
         """Format the source's value and the owner's, masking secrets."""
-        return format_values(kind, self.field, [self.value, self.owner_value], secrets=secrets)
+        return format_values(kind, self.field, [self.value, self.owner_value])
 
 
 class MappingEntry(StrictModel):

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any, TypeGuard
 
-from ledger.core.schema import DestinationSchema, Kind
+from ledger.core.schema import DestinationSchema
 from ledger.core.text import escape_text, shorten_text
 
 SENSITIVE = "(sensitive)"
@@ -54,11 +54,6 @@ class SecretFields:
     """
 
     schema: DestinationSchema | None = None
-
-    @classmethod
-    def for_kind(cls, kind: Kind, schema: DestinationSchema | None = None) -> SecretFields:
-        """Return the rule for ``kind`` and, if given, the other kinds in ``schema``."""
-        return cls(DestinationSchema(kinds={**(schema.kinds if schema is not None else {}), kind.kind: kind}))
 
     def is_secret(self, kind: str, field: str) -> bool:
         """Return whether the value of ``kind.field`` must be masked."""

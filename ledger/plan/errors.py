@@ -24,23 +24,26 @@ class InvalidPlanError(PlanArtifactError):
     def __init__(self, message: str, *, checked: str, expected: str, found: str, next_action: str = REPLAN) -> None:
         super().__init__(message, checked=checked, expected=expected, found=found, next_action=next_action)
 
-    @classmethod
-    def from_findings(cls, findings: Sequence[Finding]) -> InvalidPlanError:
-        """Return one error that is worded like the first finding and carries all of them."""
-        first, *others = findings
-        message = first.message
-        if others:
-            message += f" The plan has {format_count(len(others), 'other problem')}."
-        error = cls(
-            message, checked=first.checked, expected=first.expected, found=first.found, next_action=first.next_action
-        )
-        error.findings = tuple(findings)
-        return error
 
-
-def build_finding(message: str, *, checked: str, expected: str, found: str) -> Finding:
+def build_finding(message: str, *, checked: str, expected: str, found: str, next_action: str = REPLAN) -> Finding:
     """Return the finding of an :class:`InvalidPlanError`, for checks that collect problems instead of raising them."""
-    return InvalidPlanError(message, checked=checked, expected=expected, found=found).findings[0]
+    error = InvalidPlanError(message, checked=checked, expected=expected, found=found, next_action=next_action)
+    return error.findings[0]
+
+
+def raise_for_findings(findings: Sequence[Finding]) -> None:
+    """Raise one :class:`InvalidPlanError` that is worded like the first finding and carries all of them, if any."""
+    if not findings:
+        return
+    first, *others = findings
+    message = first.message
+    if others:
+        message += f" The plan has {format_count(len(others), 'other problem')}."
+    error = InvalidPlanError(
+        message, checked=first.checked, expected=first.expected, found=first.found, next_action=first.next_action
+    )
+    error.findings = tuple(findings)
+    raise error
 
 
 class PlanArtifactUnreadableError(PlanArtifactError):

@@ -8,12 +8,12 @@ import os
 import re
 import secrets
 import stat
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from datetime import UTC, datetime
 from pathlib import Path, PurePosixPath
 from typing import IO, Self
 
-from ledger.core.errors import ApplyLedgerError, ConflictError
+from ledger.core.errors import ApplyLedgerError
 from ledger.plan.describe import short_repr
 from ledger.plan.errors import InvalidPlanError, PlanArtifactError, PlanArtifactUnreadableError
 
@@ -63,16 +63,14 @@ class DurableFile:
     Content goes to a temporary file in the same directory, which is removed unless :meth:`commit` is called.
 
     Args:
-        path: The final path. Its directory must exist.
-        replace: Whether an existing file may be replaced.
+        path: The final path. Its directory must exist, and an existing file is replaced.
 
     Raises:
         ApplyLedgerError: The file cannot be created.
     """
 
-    def __init__(self, path: Path, *, replace: bool = True) -> None:
+    def __init__(self, path: Path) -> None:
         self._path = path
-        self._replace = replace
         self._temporary = path.with_name(f".{path.name}.{secrets.token_hex(8)}.tmp")
         with translate_write_errors(path):
             self.file: IO[bytes] = self._temporary.open("xb")
@@ -87,24 +85,13 @@ class DurableFile:
         """Sync the content and move it to the final path.
 
         Raises:
-            ConflictError: The file exists and may not be replaced.
             ApplyLedgerError: The write fails.
         """
         with translate_write_errors(self._path):
             self.file.flush()
             os.fsync(self.file.fileno())
-            if self._replace:
-                self._temporary.replace(self._path)
-            else:
-                self._link()
+            self._temporary.replace(self._path)
             sync_directory(self._path.parent)
-
-    def _link(self) -> None:
-        try:
-            # Unlike a rename, a link fails atomically if the target exists.
-            self._path.hardlink_to(self._temporary)
-        except FileExistsError:
-            raise ConflictError(f"The file {self._path} already exists.", next_action="choose another path") from None
 
     def discard(self) -> None:
         """Close and remove the temporary file. A committed file is kept."""
@@ -114,20 +101,14 @@ class DurableFile:
             self._temporary.unlink(missing_ok=True)
 
 
-def write_durably(path: Path, chunks: bytes | Iterable[bytes], *, replace: bool = True) -> None:
+def write_durably(path: Path, data: bytes) -> None:
     """Write a whole file atomically.
 
     Raises:
-        ConflictError: The file exists and ``replace`` is false.
         ApplyLedgerError: The write fails.
     """
-    if isinstance(chunks, bytes):
-        chunks = [chunks]
-    with DurableFile(path, replace=replace) as durable:
-        for chunk in chunks:
-            # Errors raised by the iterator itself are not write errors.
-            with translate_write_errors(path):
-                durable.file.write(chunk)
+    with DurableFile(path) as durable, translate_write_errors(path):
+        durable.file.write(data)
         durable.commit()
 
 
@@ -223,7 +204,7 @@ def open_regular(path: Path) -> IO[bytes] | None:
     return os.fdopen(descriptor, "rb")
 
 
-def read_regular(path: Path, *, max_size: int | None = None) -> bytes | None:
+def read_regular(path: Path, *, max_size: int) -> bytes | None:
     """Return the content of a regular file, or None if it does not exist.
 
     Raises:
@@ -233,8 +214,7 @@ def read_regular(path: Path, *, max_size: int | None = None) -> bytes | None:
     if file is None:
         return None
     with file:
-        if max_size is not None:
-            require_size(path, os.fstat(file.fileno()).st_size, max_size)
+        require_size(path, os.fstat(file.fileno()).st_size, max_size)
         try:
             return file.read()
         except OSError as exc:

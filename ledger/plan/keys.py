@@ -1,13 +1,13 @@
 """Checks that a create has a complete key, so that repeating it cannot create a duplicate.
 
 The key is the kind's human-friendly id or, without one, any uniqueness constraint. Updates are keyed by id and
-are not checked. Planning, admission and the destination adapter all use these functions.
+are not checked. Planning, admission and the write surface all run these checks, through ``validate.py``.
 
 There are two checks. Coverage asks whether the identity names the fields of a key. The value check asks whether the
 operation gives each of those fields a usable value.
 
-ADR 0025 lists the key parts that an identity may lack. The optional ``schema`` argument is used to find the keys of
-peers, and to mask their secret fields in error messages (G12).
+ADR 0025 lists the key parts that an identity may lack. The ``schema`` that is given to a check must have the
+operation's kind.
 """
 
 from __future__ import annotations
@@ -76,7 +76,7 @@ def _is_within(key: Key, fields: Container[str]) -> bool:
 # Coverage
 
 
-def check_key_coverage(operation: PlannedOperation, kind: Kind, *, schema: DestinationSchema | None = None) -> None:
+def check_key_coverage(operation: PlannedOperation, schema: DestinationSchema) -> None:
     """Check that the identity of a create includes every field of a key.
 
     Read-only and pool-allocated fields do not count, because a create cannot set them.
@@ -86,9 +86,10 @@ def check_key_coverage(operation: PlannedOperation, kind: Kind, *, schema: Desti
     """
     if operation.action != "create" or is_placeholder(operation.identity):
         return
-    if get_covered_keys(operation, kind):
+    kind = schema.kinds[operation.kind]
+    if _get_covered_keys(operation, kind):
         return
-    name = _describe_object(operation, kind, schema)
+    name = format_object(operation.kind, operation.identity, secrets=SecretFields(schema))
     checked = f"the key of create {name} ({operation.operation_id})"
     keys = get_candidate_keys(kind, operation.payload or {})
     if not keys:
@@ -109,7 +110,7 @@ def check_key_coverage(operation: PlannedOperation, kind: Kind, *, schema: Desti
     )
 
 
-def get_covered_keys(operation: PlannedOperation, kind: Kind) -> tuple[Key, ...]:
+def _get_covered_keys(operation: PlannedOperation, kind: Kind) -> tuple[Key, ...]:
     """Return the candidate keys whose fields are all writable and part of the operation's identity."""
     keys = get_candidate_keys(kind, operation.payload or {})
     return tuple(key for key in keys if not _list_uncovered_parts(operation, kind, key))
@@ -158,7 +159,7 @@ def _is_implied(operation: PlannedOperation, kind: Kind, path: KeyPath) -> bool:
 # Values
 
 
-def check_key_values(operation: PlannedOperation, kind: Kind, *, schema: DestinationSchema | None = None) -> None:
+def check_key_values(operation: PlannedOperation, schema: DestinationSchema) -> None:
     """Check that every key field of a create has a usable value.
 
     A direct field is read from the payload. A field across a relationship is read from the peer's identity.
@@ -168,12 +169,13 @@ def check_key_values(operation: PlannedOperation, kind: Kind, *, schema: Destina
     """
     if operation.action != "create" or is_placeholder(operation.identity):
         return
-    keys = get_covered_keys(operation, kind) or get_candidate_keys(kind, operation.payload or {})
+    kind = schema.kinds[operation.kind]
+    keys = _get_covered_keys(operation, kind) or get_candidate_keys(kind, operation.payload or {})
     problems_by_key = [_list_missing_values(operation, key, schema) for key in keys]
     has_usable_key = any(not problems for problems in problems_by_key)
     if has_usable_key or not keys:  # check_key_coverage reports a kind without a key.
         return
-    name = _describe_object(operation, kind, schema)
+    name = format_object(operation.kind, operation.identity, secrets=SecretFields(schema))
     details = _format_problems(problems_by_key)
     raise UnaccountedIdentityComponentError(
         f"Cannot create {name} because its key is incomplete: {details}.",
@@ -184,7 +186,7 @@ def check_key_values(operation: PlannedOperation, kind: Kind, *, schema: Destina
     )
 
 
-def _list_missing_values(operation: PlannedOperation, key: Key, schema: DestinationSchema | None) -> list[str]:
+def _list_missing_values(operation: PlannedOperation, key: Key, schema: DestinationSchema) -> list[str]:
     """Return one phrase for each part of a key that has no usable value, such as "name is blank"."""
     problems = []
     for path in key:
@@ -194,7 +196,7 @@ def _list_missing_values(operation: PlannedOperation, key: Key, schema: Destinat
     return problems
 
 
-def _explain_missing_value(operation: PlannedOperation, path: KeyPath, schema: DestinationSchema | None) -> str | None:
+def _explain_missing_value(operation: PlannedOperation, path: KeyPath, schema: DestinationSchema) -> str | None:
     if path.relationship is None:
         payload = operation.payload or {}
         return "is absent from the payload" if path.field not in payload else _explain_unusable(payload[path.field])
@@ -209,7 +211,7 @@ def _explain_missing_value(operation: PlannedOperation, path: KeyPath, schema: D
 
 
 def _explain_missing_peer_value(
-    reference: RelationshipReference, path: KeyPath, schema: DestinationSchema | None
+    reference: RelationshipReference, path: KeyPath, schema: DestinationSchema
 ) -> str | None:
     """Return why the identity of a peer does not supply a part of the key, or None if it does."""
     identity = reference.peers[0]
@@ -218,7 +220,7 @@ def _explain_missing_peer_value(
     if path.attribute is not None:
         if path.attribute in identity:
             return _explain_unusable(identity[path.attribute])
-        peer_kind = None if schema is None else schema.node(reference.peer_kind)
+        peer_kind = schema.node(reference.peer_kind)
         if peer_kind is None or not is_unique_by(peer_kind, identity):
             return f"is not supplied: the identity of the peer {reference.peer_kind} has no {path.attribute}"
     # The key names the peer as a whole, or the peer is identified by other fields than the one in the key.
@@ -248,15 +250,15 @@ def is_usable(value: Any) -> bool:
 # Both checks
 
 
-def check_create_key(operation: PlannedOperation, kind: Kind, *, schema: DestinationSchema | None = None) -> None:
+def check_create_key(operation: PlannedOperation, schema: DestinationSchema) -> None:
     """Run both key checks for planning, which reports either failure with the same error.
 
     Raises:
         UnkeyedCreateRefusedError: The key is not covered, or one of its fields has no usable value.
     """
-    check_key_coverage(operation, kind, schema=schema)
+    check_key_coverage(operation, schema)
     try:
-        check_key_values(operation, kind, schema=schema)
+        check_key_values(operation, schema)
     except UnaccountedIdentityComponentError as exc:
         raise UnkeyedCreateRefusedError(
             exc.message, checked=exc.checked, expected=exc.expected, found=exc.found, next_action=exc.next_action
@@ -274,7 +276,3 @@ def _format_keys(keys: Sequence[Key]) -> str:
 
 def _format_problems(problems_by_key: Sequence[Sequence[str]]) -> str:
     return "; or ".join(", ".join(problems) for problems in problems_by_key)
-
-
-def _describe_object(operation: PlannedOperation, kind: Kind, schema: DestinationSchema | None) -> str:
-    return format_object(operation.kind, operation.identity, secrets=SecretFields.for_kind(kind, schema))

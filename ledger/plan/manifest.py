@@ -273,24 +273,6 @@ def parse_manifest(document: Mapping[str, Any]) -> PlanManifest:
         raise InvalidPlanError(message, checked=MANIFEST_FILE, expected="valid fields", found=problems) from None
 
 
-def require_canonical_manifest(manifest_bytes: bytes, document: Mapping[str, Any]) -> None:
-    """Check that the bytes of a manifest are the canonical encoding of its decoded ``document`` (G1).
-
-    The plan checksum covers decoded values, so it cannot detect reformatting or a repeated key.
-
-    Raises:
-        InvalidPlanError: The manifest was reformatted.
-    """
-    if manifest_bytes != canonical_json_bytes(document):
-        raise InvalidPlanError(
-            f"The file {MANIFEST_FILE} was reformatted after the plan was saved.",
-            checked=MANIFEST_FILE,
-            expected="canonical JSON without a trailing newline",
-            found="different whitespace, key order, escapes or number format",
-            next_action="restore the original file, or make a fresh plan",
-        )
-
-
 def encode_checksum_body(document: Mapping[str, Any]) -> bytes:
     """Return the canonical manifest without ``plan_checksum``, ``run_id`` and ``created_at``.
 

@@ -33,11 +33,11 @@ from ledger.plan.coverage import (
 from ledger.plan.describe import format_object, short_repr
 from ledger.plan.errors import (
     REPLAN,
-    InvalidPlanError,
     PlanArtifactError,
     PlanFormatApplyUnsupportedError,
     UnserializablePayloadValueError,
     build_finding,
+    raise_for_findings,
 )
 from ledger.plan.files import (
     CLAIMS_FILE,
@@ -253,7 +253,7 @@ def parse_artifact(raw: RawPlanArtifact) -> PlanArtifact:
     """
     document = decode_manifest(raw.manifest_bytes)
     manifest = parse_manifest(document)
-    require_complete_operations(raw, manifest.operations_count)
+    raise_for_findings(list(check_line_count(raw, manifest.operations_count)))
     lines = enumerate(split_lines(raw.operations_bytes), start=1)
     operations, findings = _parse_lines(PlannedOperation, lines, OPERATIONS_FILE)
     raise_for_findings(findings + check_operations(operations, manifest.format_version))
@@ -269,16 +269,12 @@ def load_plan_artifact(run_dir: Path) -> PlanArtifact:
     return parse_artifact(read_raw_artifact(run_dir))
 
 
-def require_complete_operations(raw: RawPlanArtifact, recorded: object) -> None:
-    """Check the number of operation lines against the count that the manifest records.
-
-    Raises:
-        InvalidPlanError: The file is missing or has another number of lines.
-    """
+def check_line_count(raw: RawPlanArtifact, recorded: object) -> Iterator[Finding]:
+    """Check that the operations exist, and have the number of lines that the manifest records."""
     count = len(split_lines(raw.operations_bytes))
     exists = OPERATIONS_FILE in raw.files
     if not exists or count != recorded:
-        raise InvalidPlanError(
+        yield build_finding(
             f"The plan is incomplete or damaged: {OPERATIONS_FILE} is missing or has the wrong number of lines.",
             checked=OPERATIONS_FILE,
             expected=f"{short_repr(recorded)} lines",
@@ -301,12 +297,6 @@ def require_applicable(artifact: PlanArtifact) -> None:
             found=f"format {version}, which can only be reviewed",
             next_action=REPLAN,
         )
-
-
-def raise_for_findings(findings: Sequence[Finding]) -> None:
-    """Raise one ``InvalidPlanError`` with all findings, if there are any (G11)."""
-    if findings:
-        raise InvalidPlanError.from_findings(findings)
 
 
 def _parse_lines(

@@ -1,4 +1,4 @@
-"""What a pass reports besides its changes: its problems, and what became of the objects that ``--only`` names.
+"""What a pass reports besides its changes: its row counts, its problems, and the objects that ``--only`` names.
 
 A *problem* is a difference that cannot be applied until something changes. It is reported once per root cause.
 """
@@ -14,6 +14,15 @@ from ledger.core.errors import Finding, SafeText
 from ledger.core.text import format_count
 
 MAX_EXAMPLES = 3
+
+
+class EndpointRows(BaseModel):
+    """The number of rows read from an endpoint, and how many of them no entry selected."""
+
+    model_config = ConfigDict(extra="allow", strict=True, frozen=True)
+
+    read: int
+    left_out: int
 
 
 class Problem(Finding):

@@ -262,8 +262,7 @@ def read_saved_plan(run_dir: Path) -> SavedPlan:
     """
     artifact = load_plan_artifact(run_dir)
     failures = verify_plan(artifact=artifact.raw, run_id=run_dir.absolute().name, config_version=None)
-    problems = [failure.to_finding() for failure in failures] + check_contents(artifact)
-    return _build_saved_plan(artifact, problems)
+    return _build_saved_plan(artifact, [*failures, *check_contents(artifact)])
 
 
 def verify_stored_plan(artifact: PlanArtifact) -> SavedPlan:

@@ -21,11 +21,12 @@ from typing import IO, Any, Self
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from ledger.core.schema import Attribute
+from ledger.core.schema import BOOLEAN_KINDS, NUMBER_KINDS, Attribute
 from ledger.plan.canonical import canonical_identity, canonical_json_bytes, canonical_json_text
 from ledger.plan.errors import InvalidPlanError, SchemaMismatchError, UnserializablePayloadValueError
 from ledger.plan.files import DurableFile, open_regular, translate_write_errors
 from ledger.plan.manifest import SourceSnapshotRecord
+from ledger.plan.values import TEXT_KINDS
 
 SOURCE_ID_COLUMN = "_source_id"
 TOMBSTONE_COLUMN = "_tombstone"
@@ -48,10 +49,9 @@ class ColumnType(Enum):
 
 
 _COLUMN_TYPES = {
-    **dict.fromkeys(("Number", "NumberPool", "Bandwidth", "Integer"), ColumnType.INTEGER),
-    **dict.fromkeys(("Boolean", "Checkbox"), ColumnType.BOOLEAN),
-    **dict.fromkeys(("ID", "Text", "TextArea", "String", "Dropdown", "Color", "DateTime"), ColumnType.TEXT),
-    **dict.fromkeys(("Email", "URL", "File", "MacAddress", "IPHost", "IPNetwork", "IPAddress"), ColumnType.TEXT),
+    **dict.fromkeys(NUMBER_KINDS, ColumnType.INTEGER),
+    **dict.fromkeys(BOOLEAN_KINDS, ColumnType.BOOLEAN),
+    **dict.fromkeys(TEXT_KINDS, ColumnType.TEXT),
 }
 _ARROW_TYPES = {
     ColumnType.TEXT: pa.string(),

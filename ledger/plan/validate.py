@@ -6,7 +6,7 @@ written the plan. Errors are returned rather than raised, so that one attempt re
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -73,20 +73,29 @@ def validate_operation(
     those whose values the caller has already reported.
     """
     if operation.is_recorded_delete:
-        definition = schema.kinds.get(operation.kind, Kind(kind=operation.kind))
-        return check_operation_values(operation, definition, schema=schema)
+        return list(_check_secrets(_Subject(operation, schema)))
+    if schema.node(operation.kind) is None:
+        return [_build_unknown_kind_error(operation, schema)]
     errors: list[RefusalError] = []
-    try:
-        kind = require_known_kind(operation, schema)
-    except RefusalError as exc:
-        return [exc]
-    checks = (check_create_key,) if planning else (check_key_coverage, check_key_values)
-    for check in checks:
+    key_checks = (check_create_key,) if planning else (check_key_coverage, check_key_values)
+    for check in key_checks:
         try:
-            check(operation, kind, schema=schema)
+            check(operation, schema)
         except RefusalError as exc:
             errors.append(exc)
-    return errors + check_operation_values(operation, kind, schema=schema, ignored_fields=ignored_fields)
+    return errors + check_operation_values(operation, schema, ignored_fields)
+
+
+def _build_unknown_kind_error(operation: PlannedOperation, schema: DestinationSchema) -> SchemaMismatchError:
+    explanation = "a generic" if operation.kind in schema.kinds else "which the schema does not have"
+    return SchemaMismatchError(
+        f"The destination's schema has no writable kind {quote_name(operation.kind)}.",
+        checked=f"the kind of {operation.action} {operation.operation_id}",
+        expected="a concrete kind in the destination's schema",
+        found=f"{quote_name(operation.kind)}, {explanation}",
+        next_action="load the schema that this plan was made for, or make a new plan",
+        remedy=Remedy.RETRY,
+    )
 
 
 def find_unsent_nulls(operation: PlannedOperation, kind: Kind) -> tuple[str, ...]:
@@ -130,21 +139,14 @@ def _is_upsert_an_update(kind: Kind) -> bool:
 
 
 def check_operation_values(
-    operation: PlannedOperation,
-    kind: Kind,
-    *,
-    schema: DestinationSchema | None = None,
-    ignored_fields: Collection[str] = (),
+    operation: PlannedOperation, schema: DestinationSchema, ignored_fields: Collection[str] = ()
 ) -> list[RefusalError]:
-    """Return all errors in an operation's fields and values. A recorded delete is checked only for secrets.
+    """Return all errors in the fields and values of an operation whose kind the schema has.
 
-    Peers are checked only if ``schema`` is given. ``ignored_fields`` are checked only for secrets, and may be absent.
+    ``ignored_fields`` are checked only for secrets, and may be absent.
     """
-    subject = _Subject(operation, kind, schema)
-    secrets = list(_check_secrets(subject))
-    if operation.is_recorded_delete:
-        return secrets
-    errors: list[RefusalError] = list(secrets)
+    subject = _Subject(operation, schema)
+    errors = list(_check_secrets(subject))
     for name, value in sorted((operation.payload or {}).items()):
         if name not in ignored_fields:
             errors += _check_payload_field(subject, name, value)
@@ -175,14 +177,17 @@ class _Subject:
     """An operation under validation, with its schema."""
 
     operation: PlannedOperation
-    kind: Kind
-    schema: DestinationSchema | None
+    schema: DestinationSchema
+
+    @property
+    def kind(self) -> Kind:
+        """The definition of the operation's kind. Only that of a recorded delete can be missing."""
+        return self.schema.kinds[self.operation.kind]
 
     @property
     def label(self) -> str:
         """The kind and identity of the object, with secrets masked."""
-        secrets = SecretFields.for_kind(self.kind, self.schema)
-        return format_object(self.operation.kind, self.operation.identity, secrets=secrets)
+        return format_object(self.operation.kind, self.operation.identity, secrets=SecretFields(self.schema))
 
     def __str__(self) -> str:
         return f"{self.operation.action} {self.label} ({self.operation.operation_id})"
@@ -200,26 +205,6 @@ class _Subject:
             found=found,
             next_action="correct the mapping entry or the source and make a new plan",
         ).about(field)
-
-
-def require_known_kind(operation: PlannedOperation, schema: DestinationSchema) -> Kind:
-    """Return the schema of an operation's kind.
-
-    Raises:
-        SchemaMismatchError: The kind is unknown or is a generic.
-    """
-    kind = schema.node(operation.kind)
-    if kind is not None:
-        return kind
-    explanation = "a generic" if operation.kind in schema.kinds else "which the schema does not have"
-    raise SchemaMismatchError(
-        f"The destination's schema has no writable kind {quote_name(operation.kind)}.",
-        checked=f"the kind of {operation.action} {operation.operation_id}",
-        expected="a concrete kind in the destination's schema",
-        found=f"{quote_name(operation.kind)}, {explanation}",
-        next_action="load the schema that this plan was made for, or make a new plan",
-        remedy=Remedy.RETRY,
-    )
 
 
 def _check_payload_field(subject: _Subject, name: str, value: Any) -> list[RefusalError]:
@@ -272,9 +257,9 @@ def _check_reference(subject: _Subject, reference: RelationshipReference) -> lis
     if reference.cardinality != relationship.cardinality:
         errors.append(subject.mismatch_error(name, f"cardinality {relationship.cardinality}", reference.cardinality))
     errors += _check_peer_count(subject, reference, relationship)
-    if subject.schema is not None and not reference.is_clear:
+    if not reference.is_clear:
         for peer_kind in dict.fromkeys(reference.peer_kinds or [reference.peer_kind]):
-            errors += _check_peer_kind(subject, peer_kind, relationship, subject.schema)
+            errors += _check_peer_kind(subject, peer_kind, relationship)
     return errors
 
 
@@ -292,11 +277,9 @@ def _check_peer_count(
     return errors
 
 
-def _check_peer_kind(
-    subject: _Subject, peer_kind: str, relationship: Relationship, schema: DestinationSchema
-) -> list[RefusalError]:
-    peer = schema.node(peer_kind)
-    if peer is None:
+def _check_peer_kind(subject: _Subject, peer_kind: str, relationship: Relationship) -> list[RefusalError]:
+    schema = subject.schema
+    if schema.node(peer_kind) is None:
         return [subject.mismatch_error(relationship.name, "a concrete peer kind", quote_name(peer_kind))]
     # A saved schema may omit Infrahub's core generics. In that case, accept any known kind.
     if relationship.peer not in schema.kinds or peer_kind in schema.concrete_kinds(relationship.peer):
@@ -306,10 +289,8 @@ def _check_peer_kind(
 
 def _check_mandatory_fields(subject: _Subject, ignored_fields: Collection[str]) -> Iterator[RefusalError]:
     operation, kind = subject.operation, subject.kind
-    present = {*operation.field_values, *ignored_fields}
-    if subject.schema is not None:
-        links = {reference.field for reference in operation.relationships or () if reference.peers}
-        present |= subject.schema.find_suppliable_fields(kind.kind, links)
+    links = {reference.field for reference in operation.relationships or () if reference.peers}
+    present = {*operation.field_values, *ignored_fields, *subject.schema.find_suppliable_fields(kind.kind, links)}
     if "CoreFileObject" in kind.inherit_from:
         yield subject.mismatch_error("file", "an uploaded file, which a plan cannot contain", "none")
     for attribute in kind.attributes.values():
@@ -326,17 +307,14 @@ def _is_mandatory(attribute: Attribute) -> bool:
 
 def _check_secrets(subject: _Subject) -> Iterator[RefusalError]:
     """Yield an error for each password attribute in the payload, the identity, a peer or the cascade (G12)."""
-    operation, kind, schema = subject.operation, subject.kind, subject.schema
-    names = sorted({*(operation.payload or {}), *operation.identity})
-    paths = {f"{kind.kind}.{name}" for name in names if _is_secret(kind, name)}
-    if schema is not None:
-        for value in operation.identity.values():
-            paths |= _find_secret_peer_fields(value, schema)
-        for reference in operation.relationships or ():
-            for peer_kind, peer in reference.typed_peers:
-                paths |= _find_secret_peer_fields({"identity": peer, "peer_kind": peer_kind}, schema)
-        for item in operation.cascade or ():
-            paths |= _find_secret_peer_fields({"identity": item.values | item.identity, "peer_kind": item.kind}, schema)
+    operation, schema = subject.operation, subject.schema
+    own_fields = dict.fromkeys(operation.payload or {}) | operation.identity  # A payload has no peers.
+    paths = _find_secret_fields(schema, operation.kind, own_fields)
+    for reference in operation.relationships or ():
+        for peer_kind, peer in reference.typed_peers:
+            paths |= _find_secret_fields(schema, peer_kind, peer)
+    for item in operation.cascade or ():
+        paths |= _find_secret_fields(schema, item.kind, item.values | item.identity)
     for path in sorted(paths):
         yield SecretValueRefusedError(
             f"The attribute {path} is a password and cannot be stored in a plan.",
@@ -347,20 +325,16 @@ def _check_secrets(subject: _Subject) -> Iterator[RefusalError]:
         )
 
 
-def _is_secret(kind: Kind, name: str) -> bool:
-    attribute = kind.attributes.get(name)
-    return attribute is not None and attribute.is_secret
-
-
-def _find_secret_peer_fields(value: Any, schema: DestinationSchema) -> set[str]:
-    if isinstance(value, list):
-        return {path for item in value for path in _find_secret_peer_fields(item, schema)}
-    if not is_reference(value):
-        return set()
-    peer_kind = schema.kinds.get(value["peer_kind"])
-    paths: set[str] = set()
-    for name, item in value["identity"].items():
-        if peer_kind is not None and _is_secret(peer_kind, name):
-            paths.add(f"{peer_kind.kind}.{name}")
-        paths |= _find_secret_peer_fields(item, schema)
+def _find_secret_fields(schema: DestinationSchema, kind: str, values: Mapping[str, Any]) -> set[str]:
+    """Return ``Kind.field`` for each password among some fields of a kind, and in the identities of their peers."""
+    attributes = schema.kinds[kind].attributes if kind in schema.kinds else {}
+    paths = {f"{kind}.{name}" for name in values if name in attributes and attributes[name].is_secret}
+    for value in values.values():
+        paths |= _find_secret_peer_fields(schema, value)
     return paths
+
+
+def _find_secret_peer_fields(schema: DestinationSchema, value: Any) -> set[str]:
+    if isinstance(value, list):
+        return {path for item in value for path in _find_secret_peer_fields(schema, item)}
+    return _find_secret_fields(schema, value["peer_kind"], value["identity"]) if is_reference(value) else set()

@@ -160,10 +160,13 @@ NUMBER_RANGE = (-(2**63), 2**63 - 1)
 NULL_TEXT = "NULL"
 """Infrahub's internal representation of null. As a value, it reads back as null and breaks merges."""
 
-_FORMATTED_TEXT_KINDS = frozenset({"DateTime", "Email", "URL", "MacAddress", "IPHost", "IPNetwork", "IPAddress"})
-_TEXT_KINDS = _FORMATTED_TEXT_KINDS | {"ID", "Text", "TextArea", "Dropdown", "Color", "File", "String"}
+TEXT_KINDS = frozenset(
+    {"ID", "Text", "TextArea", "String", "Dropdown", "Color", "File", "DateTime", "Email", "URL", *_NORMALISERS}
+)
 UNINDEXED_KINDS = frozenset({"TextArea", "List", "JSON"})
 """Attribute kinds without a size limit."""
+
+_TYPE_NAMES = {bool: "boolean", int: "whole number", float: "fraction", str: "text", list: "list"}
 
 
 class ValueProblem(NamedTuple):
@@ -202,7 +205,7 @@ def check_type(attribute: Attribute, value: Any) -> ValueProblem | None:
         valid, description = isinstance(value, int) and not isinstance(value, bool), "a whole number"
     elif kind in BOOLEAN_KINDS:
         valid, description = isinstance(value, bool), "true or false"
-    elif kind in _TEXT_KINDS:
+    elif kind in TEXT_KINDS:
         valid, description = isinstance(value, str), "text"
     elif kind == "List":
         valid, description = isinstance(_decode_text(value), list), "a list"
@@ -212,7 +215,10 @@ def check_type(attribute: Attribute, value: Any) -> ValueProblem | None:
         valid, description = _is_storable(value), "text, a whole number, true, false, or a list of one of these"
     else:
         return None
-    return None if valid else ValueProblem(f"{description} ({kind})", f"{_describe_type(value)} {format_value(value)}")
+    if valid:
+        return None
+    type_name = _TYPE_NAMES.get(type(value), "mapping")
+    return ValueProblem(f"{description} ({kind})", f"the {type_name} {format_value(value)}")
 
 
 def _decode_text(value: Any) -> Any:
@@ -228,22 +234,6 @@ def _is_storable(value: Any) -> bool:
     items = value if isinstance(value, list) else [value]
     types = {type(item) for item in items}
     return len(types) <= 1 and types <= {str, int, bool}
-
-
-def _describe_type(value: Any) -> str:
-    match value:
-        case bool():
-            return "the boolean"
-        case int():
-            return "the whole number"
-        case float():
-            return "the fraction"
-        case str():
-            return "the text"
-        case list():
-            return "the list"
-        case _:
-            return "the mapping"
 
 
 def _check_text(attribute: Attribute, value: Any) -> list[ValueProblem]:

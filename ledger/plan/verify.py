@@ -6,15 +6,18 @@ can be overridden. The check of the destination binding can be, so it is left to
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from ledger.core.errors import Finding, Remedy
+from pydantic import Field
+
+from ledger.core.errors import Finding
+from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.claims import summarise_claims
 from ledger.plan.coverage import compare_coverage, summarise_coverage
 from ledger.plan.describe import format_value, short_repr
-from ledger.plan.errors import REPLAN, InvalidPlanError, PlanArtifactError, build_finding
+from ledger.plan.errors import InvalidPlanError, PlanArtifactError, build_finding
 from ledger.plan.files import (
     CLAIMS_FILE,
     COVERAGE_FILE,
@@ -24,46 +27,14 @@ from ledger.plan.files import (
     require_run_id,
     resolve_inside,
 )
-from ledger.plan.manifest import decode_manifest, parse_manifest, plan_checksum, require_canonical_manifest
-from ledger.plan.model import StrictModel
-from ledger.plan.read import PlanArtifact, RawPlanArtifact, parse_artifact, require_complete_operations
-
-_CHECKS = {
-    "format_version": f"format_version of {MANIFEST_FILE}",
-    "run_binding": f"run_id of {MANIFEST_FILE}",
-    "manifest": MANIFEST_FILE,
-    "operations": f"the lines of {OPERATIONS_FILE}",
-    "plan_checksum": "the plan checksum",
-    "source_snapshot": "a source snapshot",
-    "config_version": "the configuration version",
-    "coverage": "the coverage report",
-    "claims": "the claims",
-    "write_surface": "the destination",
-}
-"""What each check looks at, by its name."""
+from ledger.plan.manifest import decode_manifest, parse_manifest, plan_checksum
+from ledger.plan.read import PlanArtifact, RawPlanArtifact, check_line_count, parse_artifact
 
 
-class VerificationFailure(StrictModel):
-    """One failed check of a plan."""
+class VerificationFailure(Finding):
+    """The finding of one failed check of a plan. Its ``code`` is the name of the check, such as ``plan_checksum``."""
 
-    name: str
-    run_id: str
-    message: str
-    expected: str
-    found: str
-    next_action: str
-
-    def to_finding(self) -> Finding:
-        """Convert the failure to a finding whose code is the name of the check."""
-        return Finding(
-            code=self.name,
-            message=self.message,
-            checked=f"{_CHECKS[self.name]} of run {self.run_id}",
-            expected=self.expected,
-            found=self.found,
-            next_action=self.next_action,
-            remedy=Remedy.REPLAN,
-        )
+    run_id: str = Field(exclude=True, description="The refused run. It is never serialised.")
 
 
 def check_plan(
@@ -80,7 +51,7 @@ def check_plan(
     failures = verify_plan(
         artifact=raw, run_id=run_id, config_version=config_version, write_surface_missing_on=write_surface_missing_on
     )
-    findings = [failure.to_finding() for failure in failures]
+    findings: list[Finding] = list(failures)
     try:
         artifact = parse_artifact(raw)
     except PlanArtifactError as exc:
@@ -129,122 +100,136 @@ def verify_plan(
         PlanArtifactUnreadableError: A snapshot exists but cannot be read.
         PlanArtifactError: ``run_id`` is not a single path segment.
     """
-    verifier = _Verifier(artifact, require_run_id(run_id))
-    document = verifier.check_format_version()
-    if document is not None:
-        verifier.check_run_id(document)
-        verifier.check_manifest(document)
-        verifier.check_operations(document)
-        verifier.check_snapshots(document)
-        verifier.check_config_version(document, config_version)
-        verifier.check_coverage_and_claims(document)
-    verifier.check_write_surface(write_surface_missing_on)
-    return verifier.failures
+    require_run_id(run_id)
+    findings_by_check = _check_files(artifact, run_id, config_version)
+    findings_by_check["write_surface"] = _check_write_surface(write_surface_missing_on)
+    failures = []
+    for name, findings in findings_by_check.items():
+        for finding in findings:
+            details = {"code": name, "checked": f"{finding.checked} of run {run_id}", "run_id": run_id}
+            failures.append(VerificationFailure(**(dict(finding) | details)))
+    return failures
 
 
-class _Verifier:
-    """Independent checks that each append to ``failures``.
+def _check_files(raw: RawPlanArtifact, run_id: str, config_version: str | None) -> dict[str, Iterable[Finding]]:
+    """Return the findings by the name of their check.
 
-    They read the decoded manifest and not its model, so that one invalid field hides no other failure.
+    The checks read the decoded manifest and not its model, so that one invalid field hides no other failure.
     """
+    try:
+        document = decode_manifest(raw.manifest_bytes)
+    except PlanArtifactError as exc:
+        next_action = f"{exc.next_action}; the other checks were not evaluated"
+        return {"format_version": [exc.findings[0].model_copy(update={"next_action": next_action})]}
+    return {
+        "run_binding": check_run_id(document, run_id),
+        "manifest": [*_check_manifest_fields(document), *check_canonical_manifest(raw, document)],
+        "operations": check_line_count(raw, document.get("operations_count")),
+        "plan_checksum": check_checksum(raw, document),
+        "source_snapshot": _check_snapshots(raw.run_dir, document),
+        "config_version": _check_config_version(document, config_version),
+        "coverage": _check_coverage(raw, document),
+        "claims": _check_claims(raw, document),
+    }
 
-    def __init__(self, raw: RawPlanArtifact, run_id: str) -> None:
-        self._raw = raw
-        self._run_id = run_id
-        self.failures: list[VerificationFailure] = []
 
-    def _fail(self, name: str, message: str, *, expected: str, found: str, next_action: str = REPLAN) -> None:
-        self.failures.append(
-            VerificationFailure(
-                name=name, run_id=self._run_id, message=message, expected=expected, found=found, next_action=next_action
-            )
+def check_run_id(document: Mapping[str, Any], run_id: str) -> Iterator[Finding]:
+    """Check that a decoded manifest belongs to a run. The checksum cannot show this, because it excludes the id."""
+    recorded = document.get("run_id")
+    if recorded != run_id:
+        yield build_finding(
+            f"The plan belongs to run {short_repr(recorded)}, not to run {run_id!r}.",
+            checked=f"run_id of {MANIFEST_FILE}",
+            expected=run_id,
+            found=short_repr(recorded),
+            next_action="use the original run directory, or make a fresh plan",
         )
 
-    def _fail_with(self, name: str, error: PlanArtifactError) -> None:
-        self._fail(name, error.message, expected=error.expected, found=error.found, next_action=error.next_action)
 
-    def check_format_version(self) -> dict[str, Any] | None:
-        try:
-            return decode_manifest(self._raw.manifest_bytes)
-        except PlanArtifactError as exc:
-            next_action = f"{exc.next_action}; the other checks were not evaluated"
-            self._fail("format_version", exc.message, expected=exc.expected, found=exc.found, next_action=next_action)
-            return None
+def _check_manifest_fields(document: Mapping[str, Any]) -> Iterator[Finding]:
+    try:
+        parse_manifest(document)
+    except InvalidPlanError as exc:
+        yield from exc.findings
 
-    def check_run_id(self, document: Mapping[str, Any]) -> None:
-        recorded = document.get("run_id")
-        if recorded != self._run_id:
-            self._fail(
-                "run_binding",
-                f"The plan belongs to run {short_repr(recorded)}, not to run {self._run_id!r}.",
-                expected=self._run_id,
-                found=short_repr(recorded),
-                next_action="use the original run directory, or make a fresh plan",
-            )
 
-    def check_manifest(self, document: Mapping[str, Any]) -> None:
-        try:
-            parse_manifest(document)
-        except InvalidPlanError as exc:
-            self._fail_with("manifest", exc)
-        try:
-            require_canonical_manifest(self._raw.manifest_bytes, document)
-        except InvalidPlanError as exc:
-            self._fail_with("manifest", exc)
+def check_canonical_manifest(raw: RawPlanArtifact, document: Mapping[str, Any]) -> Iterator[Finding]:
+    """Check that the bytes of the manifest are the canonical encoding of its decoded ``document`` (G1).
 
-    def check_operations(self, document: Mapping[str, Any]) -> None:
-        try:
-            require_complete_operations(self._raw, document.get("operations_count"))
-        except InvalidPlanError as exc:
-            self._fail_with("operations", exc)
-        if OPERATIONS_FILE not in self._raw.files:
-            return
-        computed = plan_checksum(document, self._raw.operations_bytes)
-        recorded = document.get("plan_checksum")
-        if computed != recorded:
-            message = "The plan was modified after it was saved."
-            self._fail("plan_checksum", message, expected=short_repr(recorded), found=computed)
+    The plan checksum covers decoded values, so it cannot detect reformatting or a repeated key.
+    """
+    if raw.manifest_bytes != canonical_json_bytes(document):
+        yield build_finding(
+            f"The file {MANIFEST_FILE} was reformatted after the plan was saved.",
+            checked=MANIFEST_FILE,
+            expected="canonical JSON without a trailing newline",
+            found="different whitespace, key order, escapes or number format",
+            next_action="restore the original file, or make a fresh plan",
+        )
 
-    def check_snapshots(self, document: Mapping[str, Any]) -> None:
-        records = document.get("source_snapshot")
-        if not isinstance(records, list):
-            return  # Reported by check_manifest, like a record without a path.
-        for record in records:
-            if not isinstance(record, dict) or not isinstance(record.get("path"), str):
-                continue
-            expected = _describe_rows(record.get("row_count"), record.get("digest"))
-            found = _describe_snapshot(self._raw.run_dir, record["path"])
-            if found != expected:
-                message = f"The source snapshot {short_repr(record['path'])} is missing or was modified."
-                self._fail("source_snapshot", message, expected=expected, found=found)
 
-    def check_config_version(self, document: Mapping[str, Any], current: str | None) -> None:
-        recorded = document.get("config_version")
-        if current is not None and recorded != current:
-            message = "A setting, credential or mapping has changed since the plan was made."
-            self._fail("config_version", message, expected=short_repr(recorded), found=short_repr(current))
+def check_checksum(raw: RawPlanArtifact, document: Mapping[str, Any]) -> Iterator[Finding]:
+    """Check the decoded manifest and the operations against the checksum that the manifest records (G1)."""
+    if OPERATIONS_FILE not in raw.files:
+        return  # Reported by check_line_count.
+    computed = plan_checksum(document, raw.operations_bytes)
+    recorded = document.get("plan_checksum")
+    if computed != recorded:
+        message = "The plan was modified after it was saved."
+        yield build_finding(message, checked="the plan checksum", expected=short_repr(recorded), found=computed)
 
-    def check_coverage_and_claims(self, document: Mapping[str, Any]) -> None:
-        has_coverage, claims = COVERAGE_FILE in self._raw.files, self._raw.claims_lines
-        actual_coverage = summarise_coverage(self._raw.iter_coverage()).model_dump() if has_coverage else None
-        actual_claims = None if claims is None else summarise_claims(claims).model_dump()
-        self._compare_file("coverage", COVERAGE_FILE, document.get("coverage"), actual_coverage)
-        self._compare_file("claims", CLAIMS_FILE, document.get("claims"), actual_claims)
 
-    def _compare_file(self, name: str, path: str, recorded: Any, actual: Any) -> None:
-        if recorded != actual:
-            message = f"The file {path} is missing or does not match the manifest."
-            self._fail(name, message, expected=_describe_file(recorded), found=_describe_file(actual))
+def _check_snapshots(run_dir: Path, document: Mapping[str, Any]) -> Iterator[Finding]:
+    records = document.get("source_snapshot")
+    if not isinstance(records, list):
+        return  # Reported by _check_manifest_fields, like a record without a path.
+    for record in records:
+        if not isinstance(record, dict) or not isinstance(record.get("path"), str):
+            continue
+        expected = _describe_rows(record.get("row_count"), record.get("digest"))
+        found = _describe_snapshot(run_dir, record["path"])
+        if found != expected:
+            message = f"The source snapshot {short_repr(record['path'])} is missing or was modified."
+            yield build_finding(message, checked="a source snapshot", expected=expected, found=found)
 
-    def check_write_surface(self, missing_on: str | None) -> None:
-        if missing_on is not None:
-            self._fail(
-                "write_surface",
-                f"The destination {missing_on} does not support planned writes.",
-                expected="a destination that supports planned writes",
-                found=missing_on,
-                next_action="write to this destination with sync, or choose another destination",
-            )
+
+def _check_config_version(document: Mapping[str, Any], current: str | None) -> Iterator[Finding]:
+    recorded = document.get("config_version")
+    if current is not None and recorded != current:
+        yield build_finding(
+            "A setting, credential or mapping has changed since the plan was made.",
+            checked="the configuration version",
+            expected=short_repr(recorded),
+            found=short_repr(current),
+        )
+
+
+def _check_coverage(raw: RawPlanArtifact, document: Mapping[str, Any]) -> Iterator[Finding]:
+    actual = summarise_coverage(raw.iter_coverage()).model_dump() if COVERAGE_FILE in raw.files else None
+    return _compare_file(COVERAGE_FILE, document.get("coverage"), actual)
+
+
+def _check_claims(raw: RawPlanArtifact, document: Mapping[str, Any]) -> Iterator[Finding]:
+    lines = raw.claims_lines
+    actual = None if lines is None else summarise_claims(lines).model_dump()
+    return _compare_file(CLAIMS_FILE, document.get("claims"), actual)
+
+
+def _compare_file(path: str, recorded: Any, actual: Any) -> Iterator[Finding]:
+    if recorded != actual:
+        message = f"The file {path} is missing or does not match the manifest."
+        yield build_finding(message, checked=path, expected=_describe_file(recorded), found=_describe_file(actual))
+
+
+def _check_write_surface(missing_on: str | None) -> Iterator[Finding]:
+    if missing_on is not None:
+        yield build_finding(
+            f"The destination {missing_on} does not support planned writes.",
+            checked="the destination",
+            expected="a destination that supports planned writes",
+            found=missing_on,
+            next_action="write to this destination with sync, or choose another destination",
+        )
 
 
 def _describe_file(summary: Any) -> str:

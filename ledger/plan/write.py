@@ -15,7 +15,7 @@ from typing import Any
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.claims import ClaimChange, check_claims, summarise_claims
 from ledger.plan.coverage import CoverageLine, UnchangedLine, check_unique_resources, summarise_coverage
-from ledger.plan.errors import PlanArtifactError
+from ledger.plan.errors import PlanArtifactError, raise_for_findings
 from ledger.plan.files import (
     CLAIMS_FILE,
     COVERAGE_FILE,
@@ -40,7 +40,7 @@ from ledger.plan.manifest import (
     plan_checksum,
 )
 from ledger.plan.model import PlannedOperation
-from ledger.plan.read import check_operations, raise_for_findings
+from ledger.plan.read import check_operations
 
 
 def write_plan_artifact(

@@ -7,12 +7,13 @@ from __future__ import annotations
 
 import difflib
 import re
+from bisect import bisect
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from ledger.core.text import format_count, shorten_text
+from ledger.core.text import escape_text, format_count, shorten_text
 from ledger.plan.canonical import canonical_json_bytes, same_bytes
 from ledger.plan.coverage import FieldConflict
 from ledger.plan.describe import (
@@ -40,21 +41,15 @@ _CONTEXT_LENGTH = 40
 MAX_EXCERPT_LINES = 40
 """The maximum number of diff lines per field. JSON output has the full values."""
 
-MAX_LINE = 1_000
+MAX_LINE_LENGTH = 1_000
 """The maximum length of a diff line."""
 
 MAX_COMPARED_LINES = 2_000
 """Longer texts are not diffed, because diffing can take quadratic time."""
 
 
-class _NotRecorded:
-    """A sentinel for a value that the plan does not record."""
-
-    def __repr__(self) -> str:
-        return "not recorded"
-
-
-NOT_RECORDED = _NotRecorded()
+NOT_RECORDED = object()
+"""Stands for a value that the plan does not record."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -192,7 +187,7 @@ def _format_new_value(kind: str, field: str, value: Any) -> ChangeText:
     if not _is_long_text(value):
         return ChangeText(format_field(kind, field, value))
     lines = value.split("\n")
-    visible = tuple(f"  {shorten_text(line, MAX_LINE)}" for line in lines[:MAX_EXCERPT_LINES])
+    visible = tuple(f"  {shorten_text(line, MAX_LINE_LENGTH)}" for line in lines[:MAX_EXCERPT_LINES])
     return ChangeText(f"text of {_describe_size(value)}", (*visible, *_format_omitted(len(lines) - len(visible))))
 
 
@@ -207,28 +202,55 @@ def _format_text_diff(observed: Any, desired: Any) -> ChangeText:
     size = f"{len(old)} → {len(new)} lines" if len(old) != len(new) else format_count(len(new), "line")
     if len(old) == len(new) == 1:
         summary = f"differs ({size}, {len(observed):,} → {len(desired):,} characters)"
-        return ChangeText(summary, _format_line_excerpts(observed, desired))
+        return ChangeText(summary, _format_single_line_diff(observed, desired))
     if max(len(old), len(new)) > MAX_COMPARED_LINES:
         return ChangeText(f"differs ({size}; too many to compare here, --output json shows all)")
     delta = list(difflib.unified_diff(old, new, lineterm="", n=1))[2:]  # The first two lines would name files.
-    excerpt = []
-    for line in delta[:MAX_EXCERPT_LINES]:
-        sign, text = line[0], line[1:]
-        excerpt.append(line if sign == "@" else f"{sign} {shorten_text(text, MAX_LINE)}")
+    excerpt = _format_diff_lines(delta)
     return ChangeText(f"differs ({size})", (*excerpt, *_format_omitted(len(delta) - len(excerpt))))
 
 
-def _format_line_excerpts(observed: str, desired: str) -> tuple[str, str]:
-    """Return the old and the new line, each from shortly before their first difference."""
-    common = 0
-    while common < min(len(observed), len(desired)) and observed[common] == desired[common]:
-        common += 1
-    start = common - _CONTEXT_LENGTH if common > MAX_INLINE_LENGTH // 2 else 0
+def _format_single_line_diff(observed: str, desired: str) -> tuple[str, str]:
+    start = _find_excerpt_start(observed, [desired])
     omission = "…" if start else ""
     return (
         f"- {omission}{format_value(observed[start:], limit=MAX_INLINE_LENGTH)}",
         f"+ {omission}{format_value(desired[start:], limit=MAX_INLINE_LENGTH)}",
     )
+
+
+def _format_diff_lines(delta: Sequence[str]) -> list[str]:
+    """Return the first lines of a unified diff. A changed line that is too long is cut around its first change."""
+    counterparts = {
+        "-": sorted(line[1:] for line in delta if line[0] == "+"),
+        "+": sorted(line[1:] for line in delta if line[0] == "-"),
+    }
+    lines = []
+    for line in delta[:MAX_EXCERPT_LINES]:
+        sign, text = line[0], line[1:]
+        if sign == "@":
+            lines.append(line)
+            continue
+        is_cut = len(escape_text(text)) > MAX_LINE_LENGTH
+        start = _find_excerpt_start(text, counterparts[sign]) if is_cut and sign in counterparts else 0
+        omission = "…" if start else ""
+        lines.append(f"{sign} {omission}{shorten_text(text[start:], MAX_LINE_LENGTH)}")
+    return lines
+
+
+def _find_excerpt_start(line: str, sorted_others: Sequence[str]) -> int:
+    """Return an index shortly before the first place where a line differs from the most similar of some others."""
+    index = bisect(sorted_others, line)
+    neighbours = sorted_others[max(index - 1, 0) : index + 1]  # One of these has the longest start in common with it.
+    common = max((_count_common_start(line, other) for other in neighbours), default=0)
+    return common - _CONTEXT_LENGTH if common > MAX_INLINE_LENGTH // 2 else 0
+
+
+def _count_common_start(left: str, right: str) -> int:
+    count = 0
+    while count < min(len(left), len(right)) and left[count] == right[count]:
+        count += 1
+    return count
 
 
 def _format_peer_diff(kind: str, field: str, observed: list[Any], desired: list[Any]) -> ChangeText:

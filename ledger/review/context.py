@@ -11,7 +11,7 @@ from ledger.approvals import Approval
 from ledger.core.errors import Finding
 from ledger.core.text import sanitize_message
 from ledger.plan.describe import SENSITIVE, escape_name, is_secret_name
-from ledger.plan.report import Problem, SelectedObject
+from ledger.plan.report import EndpointRows, Problem, SelectedObject
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,14 +34,6 @@ class ReviewContext:
 
 
 NO_LEDGER = ReviewContext()
-
-
-@dataclass(frozen=True, slots=True)
-class EndpointCount:
-    """The number of rows read from an endpoint, and the number excluded by filters."""
-
-    read: int
-    left_out: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,7 +62,7 @@ class PlanOrigin:
     configuration: str | None = None
     location: str | None = None
     overrides: Mapping[str, str] = field(default_factory=dict)
-    rows: Mapping[str, EndpointCount] = field(default_factory=dict)
+    rows: Mapping[str, EndpointRows] = field(default_factory=dict)
     warnings: Sequence[str] = ()
     problems: Sequence[Problem] = ()
     document: str | None = None

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from rich.console import Console, RenderableType
 from rich.padding import Padding
 from rich.text import Text
@@ -30,6 +32,14 @@ class Printer:
     def add_blank(self) -> None:
         """Add an empty line."""
         self._pending.append(Text())
+
+    def add_section(self, title: str, style: str, lines: Sequence[Text]) -> None:
+        """Add a title, indented lines and an empty line. Without lines, add nothing."""
+        if lines:
+            self.add_line(Text(title, style=style))
+            for line in lines:
+                self.add_line(line, 2)
+            self.add_blank()
 
     def add_block(self, content: RenderableType, indent: int) -> None:
         """Add an indented block followed by an empty line."""

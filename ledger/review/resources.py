@@ -223,16 +223,9 @@ def _print_delete_group(printer: Printer, deletes: Sequence[Resource], *, detail
 def print_blocked_deletes(printer: Printer, resources: Sequence[Resource], *, detail: bool) -> None:
     """Print each delete that is left out of the plan, with what blocks it."""
     blocked = sorted((format_object(item.kind, item.identity), item.blocker) for item in resources if item.blocker)
-    if not blocked:
-        return
-    title = f"Blocked deletes ({len(blocked):,}): left out of the plan. These objects stay at the destination."
-    printer.add_line(Text(title, style="bold yellow"))
-    visible = blocked if detail else blocked[:SUMMARY_LIMIT]
-    for name, blocker in visible:
-        printer.add_line(Text(f"! {name}: {escape_text(blocker)}"), 2)
-    if len(blocked) > len(visible):
-        printer.add_line(Text(f"! … {len(blocked) - len(visible):,} more; --detail lists all"), 2)
-    printer.add_blank()
+    lines = [f"{name}: {escape_text(blocker)}" for name, blocker in blocked]
+    title = f"Blocked deletes ({len(lines):,}): left out of the plan. These objects stay at the destination."
+    printer.add_section(title, "bold yellow", _format_bullets(lines, detail=detail, sign="!"))
 
 
 def print_executed_deletes(printer: Printer, resources: Sequence[Resource], *, detail: bool) -> None:
@@ -280,14 +273,11 @@ def print_conflicts(printer: Printer, resources: Sequence[Resource], *, detail: 
             descriptions.setdefault(conflict.status, []).append(describe_conflict(resource, conflict))
     for status, (heading, style) in _CONFLICT_HEADINGS.items():
         lines = sorted(descriptions.get(status, ()))
-        if not lines:
-            continue
-        printer.add_line(Text(heading.format(len(lines)), style=style))
-        _print_bullets(printer, lines, limit=len(lines) if detail else SUMMARY_LIMIT, hint="--detail lists all")
-        if status == "open":
+        bullets = _format_bullets(lines, detail=detail)
+        if lines and status == "open":
             hint = "Make the sources agree, give one precedence in the settings, or plan with --force-conflicts."
-            printer.add_line(Text(hint, style="dim"), 2)
-        printer.add_blank()
+            bullets.append(Text(hint, style="dim"))
+        printer.add_section(heading.format(len(lines)), style, bullets)
 
 
 def print_protected(printer: Printer, resources: Sequence[Resource]) -> None:
@@ -297,10 +287,8 @@ def print_protected(printer: Printer, resources: Sequence[Resource]) -> None:
         for field, owners in resource.protected.items():
             name = format_object(resource.kind, resource.identity)
             lines.append(f"{name}: {escape_name(field)} is {describe_protection(owners)}")
-    if lines:
-        printer.add_line(Text(f"Protected values that this plan overwrites ({len(lines):,})", style="bold yellow"))
-        _print_bullets(printer, lines, limit=SUMMARY_LIMIT, hint="--detail marks all")
-        printer.add_blank()
+    bullets = _format_bullets(lines, detail=False, hint="--detail marks all")
+    printer.add_section(f"Protected values that this plan overwrites ({len(lines):,})", "bold yellow", bullets)
 
 
 def print_branch_agnostic(printer: Printer, resources: Sequence[Resource], *, detail: bool) -> None:
@@ -309,10 +297,8 @@ def print_branch_agnostic(printer: Printer, resources: Sequence[Resource], *, de
         f"{item.action} {format_object(item.kind, item.identity)}" for item in resources if item.is_branch_agnostic
     ]
     if lines:
-        printer.add_line(Text(f"Writes that reach every branch ({len(lines):,})", style="bold yellow"))
-        printer.add_line(Text(BRANCH_AGNOSTIC_WARNING), 2)
-        _print_bullets(printer, lines, limit=len(lines) if detail else SUMMARY_LIMIT, hint="--detail lists all")
-        printer.add_blank()
+        body = [Text(BRANCH_AGNOSTIC_WARNING), *_format_bullets(lines, detail=detail)]
+        printer.add_section(f"Writes that reach every branch ({len(lines):,})", "bold yellow", body)
 
 
 def print_undone_edits(printer: Printer, resources: Sequence[Resource], *, detail: bool) -> None:
@@ -322,17 +308,18 @@ def print_undone_edits(printer: Printer, resources: Sequence[Resource], *, detai
         if resource.line is not None and resource.line.undone_edits:
             edits = shorten_text(", ".join(resource.line.undone_edits))
             lines.append(f"{format_object(resource.kind, resource.identity)}: {edits}")
-    if lines:
-        printer.add_line(Text(f"Manual edits that this plan undoes ({len(lines):,})", style="bold yellow"))
-        _print_bullets(printer, sorted(lines), limit=len(lines) if detail else SUMMARY_LIMIT, hint="--detail lists all")
-        printer.add_blank()
+    bullets = _format_bullets(sorted(lines), detail=detail)
+    printer.add_section(f"Manual edits that this plan undoes ({len(lines):,})", "bold yellow", bullets)
 
 
-def _print_bullets(printer: Printer, lines: Sequence[str], *, limit: int, hint: str) -> None:
-    for line in lines[:limit]:
-        printer.add_line(Text(f"* {line}"), 2)
-    if len(lines) > limit:
-        printer.add_line(Text(f"* … {len(lines) - limit:,} more; {hint}"), 2)
+def _format_bullets(
+    lines: Sequence[str], *, detail: bool, sign: str = "*", hint: str = "--detail lists all"
+) -> list[Text]:
+    visible = lines if detail else lines[:SUMMARY_LIMIT]
+    bullets = [Text(f"{sign} {line}") for line in visible]
+    if len(lines) > len(visible):
+        bullets.append(Text(f"{sign} … {len(lines) - len(visible):,} more; {hint}"))
+    return bullets
 
 
 def print_holds(

@@ -98,33 +98,21 @@ def _describe_format(version: int) -> str:
 
 def print_verification_failures(printer: Printer, saved: SavedPlan) -> None:
     """Print the verification failures, if any."""
-    if not saved.problems:
-        return
-    printer.add_line(Text("This plan will be refused: it failed verification", style="bold red"))
-    for finding in saved.problems:
-        printer.add_line(Text(f"!! {finding}", style="red"), 2)
-    printer.add_blank()
+    lines = [Text(f"!! {finding}", style="red") for finding in saved.problems]
+    printer.add_section("This plan will be refused: it failed verification", "bold red", lines)
 
 
 def print_stale(printer: Printer, findings: Sequence[Finding]) -> None:
     """Print a warning if the ledger has changed so that the writer would refuse the plan."""
-    if not findings:
-        return
-    printer.add_line(Text("This plan is stale: `apply` refuses it (exit code 6)", style="bold yellow"))
-    for finding in findings:
-        printer.add_line(Text(f"!! {finding}", style="yellow"), 2)
-    printer.add_blank()
+    lines = [Text(f"!! {finding}", style="yellow") for finding in findings]
+    printer.add_section("This plan is stale: `apply` refuses it (exit code 6)", "bold yellow", lines)
 
 
 def print_warnings(printer: Printer, origin: PlanOrigin | None) -> None:
     """Print the warnings raised during planning."""
     warnings = origin.warnings if origin is not None else ()
-    if not warnings:
-        return
-    printer.add_line(Text(f"Warnings from planning ({len(warnings):,})", style="bold yellow"))
-    for warning in warnings:
-        printer.add_line(Text(f"* {sanitize_message(warning)}"), 2)
-    printer.add_blank()
+    lines = [Text(f"* {sanitize_message(warning)}") for warning in warnings]
+    printer.add_section(f"Warnings from planning ({len(warnings):,})", "bold yellow", lines)
 
 
 def print_table(printer: Printer, saved: SavedPlan, only_kind: str | None) -> None:
@@ -177,13 +165,9 @@ def print_filtered_rows(
     if kind is not None:
         endpoints = {item.line.entry.name for item in resources if item.line and item.line.entry}
         counts = {name: count for name, count in counts.items() if name in endpoints}
-    if not counts:
-        return
     total = sum(count.left_out for count in counts.values())
-    printer.add_line(Text(f"Source rows excluded by filters ({total:,})", style="bold"))
-    for name, count in counts.items():
-        printer.add_line(Text(f"{count.left_out:,} of {count.read:,} rows of {escape_name(name)}"), 2)
-    printer.add_blank()
+    lines = [Text(f"{rows.left_out:,} of {rows.read:,} rows of {escape_name(name)}") for name, rows in counts.items()]
+    printer.add_section(f"Source rows excluded by filters ({total:,})", "bold", lines)
 
 
 def print_shared(printer: Printer, resources: Sequence[Resource]) -> None:
@@ -206,12 +190,9 @@ def print_released(printer: Printer, saved: SavedPlan, kind: str | None) -> None
     removed = collect_removed(saved.operations)
     released = (item for item in saved.claims or () if item.claim is None and item.node not in removed)
     counts = Counter(item.kind for item in released if kind in (None, item.kind))
-    if counts:
-        title = f"No longer mapped by this source ({counts.total():,}). These objects stay at the destination."
-        printer.add_line(Text(title, style="bold"))
-        for name, count in sorted(counts.items()):
-            printer.add_line(Text(f"{count:,} {escape_name(name)}"), 2)
-        printer.add_blank()
+    title = f"No longer mapped by this source ({counts.total():,}). These objects stay at the destination."
+    lines = [Text(f"{count:,} {escape_name(name)}") for name, count in sorted(counts.items())]
+    printer.add_section(title, "bold", lines)
 
 
 def print_notes(printer: Printer, saved: SavedPlan, resources: Sequence[Resource], kind: str | None) -> None:

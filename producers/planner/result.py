@@ -10,10 +10,9 @@ from pydantic import BaseModel, ConfigDict, Field
 from ledger.core.errors import SafeText
 from ledger.plan.files import MANIFEST_FILE
 from ledger.plan.manifest import Hold, PlanManifest, decode_manifest, parse_manifest
-from ledger.plan.report import Problem, SelectedObject
+from ledger.plan.report import EndpointRows, Problem, SelectedObject
 from ledger.proposals import Backlog
 from producers.cache import ReadMode
-from producers.run_directory import EndpointRows
 
 
 class Plan(BaseModel):

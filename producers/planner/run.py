@@ -20,7 +20,7 @@ from ledger.plan.coverage import CoverageLine, Providers, UnchangedLine, count_b
 from ledger.plan.files import DESTINATION_SIDE, SOURCE_SIDE, write_durably
 from ledger.plan.manifest import Lineage, PlanHeader
 from ledger.plan.model import collect_removed
-from ledger.plan.report import Problem, SelectedObject, list_occurrences
+from ledger.plan.report import EndpointRows, Problem, SelectedObject, list_occurrences
 from ledger.plan.table import write_plan_table
 from ledger.plan.write import write_plan_artifact
 from producers.cache import CachePolicy, FullReadRequiredError, ReadMode
@@ -44,7 +44,6 @@ from producers.planner.templates import note_copied_components
 from producers.planner.triage import triage_changes
 from producers.run_directory import (
     SHORTCUT_FILE,
-    EndpointRows,
     RunRecord,
     create_run_directory,
     lock_sync_directory,

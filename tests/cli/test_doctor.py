@@ -31,19 +31,19 @@ def find_problems(cli: CommandLine, code: int, *command: str, **environment: str
 
 def report_permissions(monkeypatch: pytest.MonkeyPatch, *, create: str, global_permission: str) -> None:
     """Answer the queries for permissions, which the sandbox does not know."""
-    fetch = InfrahubGateway.fetch
+    read = InfrahubGateway.read
     tag = {"kind": "BuiltinTag", "view": "ALLOW", "create": create, "update": "ALLOW"}
     granted = {"action": global_permission, "decision": "6"}
 
     async def answer(gateway: InfrahubGateway, query: str, *arguments: Any) -> Mapping[str, Any]:
         if not query.startswith("query Rights"):
-            return await fetch(gateway, query, *arguments)
+            return await read(gateway, query, *arguments)
         return {
             "BuiltinTag": {"permissions": {"edges": [{"node": tag}]}},
             "InfrahubPermissions": {"global_permissions": {"edges": [{"node": granted}]}},
         }
 
-    monkeypatch.setattr(InfrahubGateway, "fetch", answer)
+    monkeypatch.setattr(InfrahubGateway, "read", answer)
 
 
 def test_healthy_installation_passes(cli: CommandLine, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -13,10 +13,10 @@ from hypothesis import strategies as st
 from ledger.infrahub.responses import Cause, Exchange, Expectation, RequestEnd, classify, parse_body
 
 FIELD = "LabSiteUpsert"
-UPDATE = Expectation(field=FIELD, action="update", node_id="id-1")
-CREATE = Expectation(field=FIELD, action="create")
-CREATE_WITH_ID = Expectation(field=FIELD, action="create", node_id="id-1")
-DELETE = Expectation(field=FIELD, action="delete", node_id="id-1")
+UPDATE = Expectation(field_name=FIELD, action="update", node_id="id-1")
+CREATE = Expectation(field_name=FIELD, action="create")
+CREATE_WITH_ID = Expectation(field_name=FIELD, action="create", node_id="id-1")
+DELETE = Expectation(field_name=FIELD, action="delete", node_id="id-1")
 PROOFS = (Cause.CONFIRMED, Cause.STALE_ID, Cause.ID_OF_OTHER_KIND)
 
 

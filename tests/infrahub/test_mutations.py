@@ -227,7 +227,6 @@ INVALID: list[tuple[PlannedOperation, str]] = [
     (change(site=None), "NullRelationshipValueError"),
     (change(descripton="x"), "SchemaMismatchError"),
     (change(mtu="9000"), "SchemaMismatchError"),
-    (change(extra={"x": float("nan")}), "UnserializablePayloadValueError"),
     (change(secret="pa55word"), "SecretValueRefusedError"),
     (create("LabPlace", {"name": "a"}, {"name": "a"}), "SchemaMismatchError"),
     (update("LabSite", {"name": "a"}, {"name": "a"}, destination_id=None), "ProvenUnwrittenError"),

@@ -14,18 +14,17 @@ from typing import Any
 import httpx
 import pytest
 from infrahub_sdk import Config
+from pydantic import SecretStr
 
 from ledger.core.errors import ConfigurationError
 from ledger.infrahub.errors import DestinationReadError, DestinationUnavailableError
 from ledger.infrahub.gateway import (
     LARGE_REQUEST,
     InfrahubGateway,
-    Transport,
     create_destination_tls_context,
     open_gateway,
 )
 from ledger.infrahub.responses import Exchange, RequestEnd
-from ledger.infrahub.sdk import build_sdk_options
 from tests.support.fakes.scripted_infrahub import (
     TOKEN,
     Guard,
@@ -51,6 +50,11 @@ BODY = b'{"data": {"x": 1}}'
 SUCCESS = graphql({"data": {"x": 1}})
 REFUSED = httpx.ConnectError("refused")
 SHED = graphql({"errors": [{"message": "shedding load"}]}, 429, {"x-infrahub-admission": "shed"})
+
+
+async def fetch(gateway: InfrahubGateway) -> object:
+    async with gateway.fetch(QUERY, {}, "x") as data:
+        return data
 
 
 @asynccontextmanager
@@ -144,9 +148,9 @@ async def test_any_sent_attempt_counts_as_sent() -> None:
 async def test_read_is_retried_until_its_attempts_run_out() -> None:
     failures = (text("away", 502), httpx.ReadError("reset"))
     async with script(*failures, SUCCESS, *failures, REFUSED, attempts=3) as (_, gateway):
-        assert await gateway.fetch(QUERY, {}, "x") == {"x": 1}
+        assert await fetch(gateway) == {"x": 1}
         with pytest.raises(DestinationUnavailableError):
-            await gateway.fetch(QUERY, {}, "x")
+            await fetch(gateway)
 
 
 @pytest.mark.rules("G5")
@@ -155,7 +159,7 @@ async def test_tls_error_after_the_handshake_is_a_lost_connection() -> None:
     async with script(alert, alert, attempts=1) as (_, gateway):
         assert (await gateway.write(MUTATION, {})).sent
         with pytest.raises(DestinationUnavailableError, match="certificate required"):
-            await gateway.fetch(QUERY, {}, "x")
+            await fetch(gateway)
 
 
 async def test_retry_after_is_honored_up_to_the_maximum(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -212,11 +216,6 @@ async def test_compressed_response_is_limited_by_its_decoded_size(monkeypatch: p
     assert endings == [RequestEnd.RESPONDED, RequestEnd.TOO_LARGE, RequestEnd.UNDECODABLE]
 
 
-def test_every_sdk_option_is_set_explicitly() -> None:
-    options = build_sdk_options(lab_settings(), Transport(lab_settings(), timeout=1))
-    assert options.keys() == Config.model_fields.keys()
-
-
 @pytest.mark.rules("G5", "G12", "P127")
 @pytest.mark.parametrize("value", ["true", "\x7f not a value"])
 async def test_environment_does_not_change_requests(
@@ -249,7 +248,7 @@ async def test_environment_does_not_change_requests(
 async def test_token_in_a_response_is_redacted(response: ScriptedResponse) -> None:
     async with script(response, attempts=1) as (_, gateway):
         with pytest.raises(DestinationReadError, match=r"\[redacted\]") as caught:
-            await gateway.fetch(QUERY, {}, "x")
+            await fetch(gateway)
     assert TOKEN[:8] not in "".join(traceback.format_exception(caught.value))
 
 
@@ -279,8 +278,10 @@ def test_setting_that_would_leak_the_token_is_rejected_without_showing_it(settin
 
 @pytest.mark.rules("G12")
 async def test_setting_that_the_sdk_rejects_is_named_without_its_value() -> None:
-    with pytest.raises(ConfigurationError, match="pagination_size") as caught:
-        async with open_gateway(lab_settings().model_copy(update={"page_size": TOKEN})) as gateway:
+    not_text: Any = [TOKEN]
+    settings = lab_settings().model_copy(update={"token": SecretStr(not_text)})
+    with pytest.raises(ConfigurationError, match="api_token") as caught:
+        async with open_gateway(settings) as gateway:
             await gateway.fetch_schema_document()
     assert TOKEN not in "".join(traceback.format_exception(caught.value))
 

@@ -15,9 +15,9 @@ from hypothesis import strategies as st
 from ledger.plan.canonical import (
     MAX_VALUE_NESTING,
     canonical_json_bytes,
+    canonical_operation_id,
     canonical_value,
     config_version,
-    operation_id,
     parse_json,
     same_bytes,
 )
@@ -118,7 +118,7 @@ def test_other_spellings_are_json_but_not_canonical(data: bytes) -> None:
 @pytest.mark.rules("A23", "A26", "A48", "A53")
 def test_operation_id_is_derived_from_action_kind_and_sorted_identity() -> None:
     digest = hashlib.sha256(b'["create","Tag",{"a":"x__y","b":1}]').hexdigest()
-    assert operation_id("create", "Tag", {"b": 1, "a": "x__y"}) == f"op_{digest[:16]}"
+    assert canonical_operation_id("create", "Tag", {"b": 1, "a": "x__y"}) == f"op_{digest[:16]}"
 
 
 @pytest.mark.rules("A71", "A72", "A73")

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from ledger.plan.canonical import operation_id
+from ledger.plan.canonical import canonical_operation_id
 from ledger.plan.files import MANIFEST_FILE, OPERATIONS_FILE
 from ledger.plan.manifest import PlanHeader, plan_checksum
 from ledger.plan.read import load_plan_artifact, read_raw_artifact, require_applicable
@@ -69,7 +69,9 @@ def test_golden_snapshot_digest_matches(name: str) -> None:
 def test_operation_id_matches_specification(name: str) -> None:
     first = load_plan_artifact(GOLDEN / name).operations[0]
 
-    assert operation_id("create", "BuiltinTag", {"name": "prod"}) == "op_3531c0d83d698fd1" == first.operation_id
+    assert (
+        canonical_operation_id("create", "BuiltinTag", {"name": "prod"}) == "op_3531c0d83d698fd1" == first.operation_id
+    )
 
 
 @pytest.mark.rules("G1", "A66", "C30", "C52")

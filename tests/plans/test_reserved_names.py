@@ -42,7 +42,7 @@ def rejected_actions(kind: dict[str, Any]) -> set[str]:
     name = kind["kind"]
     actions = set()
     for action, operation in operations(name).items():
-        problems = check_operation_values(operation, schema.kinds[name], schema=schema)
+        problems = check_operation_values(operation, schema)
         assert all(isinstance(problem, SchemaMismatchError) for problem in problems)
         findings = validate_operations([operation], schema)
         assert [finding.found for finding in findings] == [problem.found for problem in problems]
@@ -78,8 +78,9 @@ def test_action_in_kind_name_is_rejected(name: str, hfid: bool, expected: set[st
 
 
 def test_error_names_the_reserved_name() -> None:
-    kind = schema_with(make_kind("FirmwareUpdate", "get")).kinds["OddFirmwareUpdate"]
+    schema = schema_with(make_kind("FirmwareUpdate", "get"))
+    kind = schema.kinds["OddFirmwareUpdate"]
     assert find_reserved_names(kind, "create") == ["a field named 'get'", "a kind with 'Update' in its name"]
-    (problem, _) = check_operation_values(operations("OddFirmwareUpdate")["create"], kind)
+    (problem, _) = check_operation_values(operations("OddFirmwareUpdate")["create"], schema)
     assert "a field named 'get'" in str(problem)
     assert "Change that name in the destination's schema" in str(problem)

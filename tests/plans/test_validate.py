@@ -80,12 +80,11 @@ def test_delete_is_checked_only_for_secrets() -> None:
 @pytest.mark.parametrize("name", ["", "   ", None])
 def test_planning_admission_and_adapter_agree(name: Any) -> None:
     planned = prefix("10.0.0.0/8", {"name": name})
-    kind = SCHEMA.kinds["IpamPrefix"]
     (while_planning,) = validate_operation(planned, SCHEMA, planning=True)
     (at_admission,) = validate_operation(planned, SCHEMA)
-    check_key_coverage(planned, kind)
+    check_key_coverage(planned, SCHEMA)
     with pytest.raises(type(at_admission)) as in_adapter:
-        check_key_values(planned, kind)
+        check_key_values(planned, SCHEMA)
     assert type(while_planning).__name__ == "UnkeyedCreateRefusedError"
     assert type(at_admission).__name__ == "UnaccountedIdentityComponentError"
     assert while_planning.found == at_admission.found == in_adapter.value.found

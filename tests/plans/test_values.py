@@ -8,7 +8,7 @@ import pytest
 
 from ledger.core.schema import Attribute, Relationship
 from ledger.plan.errors import NullRelationshipValueError, SchemaMismatchError, SecretValueRefusedError
-from ledger.plan.validate import check_operation_values, find_unsent_nulls, require_known_kind
+from ledger.plan.validate import check_operation_values, find_unsent_nulls, validate_operation
 from ledger.plan.values import MAX_TEXT_BYTES, check_value
 from tests.support.plans.validation import create, kind, operation, pair, ref, schema, update
 
@@ -43,7 +43,7 @@ ENDS = ref("ends", "DcimEnd", {"name": "a"}, {"name": "b"}, many=True)
 def problems(planned: Any) -> list[str]:
     return [
         f"{type(problem).__name__} {problem.checked}: {problem.expected}; {problem.found}"
-        for problem in check_operation_values(planned, DEVICE, schema=SCHEMA)
+        for problem in check_operation_values(planned, SCHEMA)
     ]
 
 
@@ -92,7 +92,7 @@ def test_field_in_the_wrong_place_is_refused() -> None:
 
 class TestMandatory:
     def test_create_names_every_mandatory_field_that_is_missing(self) -> None:
-        errors = check_operation_values(create("DcimDevice", {"name": "sw1"}), DEVICE)
+        errors = check_operation_values(create("DcimDevice", {"name": "sw1"}), SCHEMA)
         assert all(isinstance(problem, SchemaMismatchError) for problem in errors)
         assert [problem.checked.split('"')[1] for problem in errors] == ["serial", "site", "ends"]
 
@@ -116,7 +116,7 @@ class TestRelationships:
             create("DcimDevice", {"name": "sw1"}, {"serial": "s", "site": None}, ENDS),
             update("DcimDevice", {"name": "sw1"}, {"site": None}),
         ):
-            errors = check_operation_values(planned, DEVICE, schema=SCHEMA)
+            errors = check_operation_values(planned, SCHEMA)
             assert [type(problem) for problem in errors] == [NullRelationshipValueError]
             assert '"site"' in errors[0].checked
 
@@ -163,7 +163,7 @@ class TestRelationships:
         groups = Relationship(name="groups", peer="CoreGroup", cardinality="many")
         member = kind("Member", attributes=[Attribute(name="name", kind="Text")], relationships=[groups])
         planned = update("Member", {"name": "m"}, {}, ref("groups", "BuiltinTag", {"name": "x"}, many=True))
-        assert check_operation_values(planned, member, schema=schema(member, TAG)) == []
+        assert check_operation_values(planned, schema(member, TAG)) == []
 
 
 class TestSecrets:
@@ -173,7 +173,7 @@ class TestSecrets:
         planned = operation(
             action, "DcimDevice", {"name": "sw1"}, {"serial": "s", "password": "hunter2"}, [AT_DC1, ENDS]
         )
-        errors = check_operation_values(planned, DEVICE, schema=SCHEMA)
+        errors = check_operation_values(planned, SCHEMA)
         assert [type(problem) for problem in errors] == [SecretValueRefusedError]
         assert "DcimDevice.password" in errors[0].found
         assert "hunter2" not in str(errors[0])
@@ -182,10 +182,10 @@ class TestSecrets:
     def test_password_value_is_not_validated(self) -> None:
         strict = Attribute(name="code", kind="Password", regex="[0-9]+", min_length=30, optional=False)
         locked = kind("Account", attributes=[strict])
-        (problem,) = check_operation_values(update("Account", {"code": "hunter2"}), locked)
+        (problem,) = check_operation_values(update("Account", {"code": "hunter2"}), schema(locked))
         assert isinstance(problem, SecretValueRefusedError)
         assert "hunter2" not in str(problem)
-        assert len(check_operation_values(update("Account", {"x": 1}, {"code": None}), locked)) == 2
+        assert len(check_operation_values(update("Account", {"x": 1}, {"code": None}), schema(locked))) == 2
 
     @pytest.mark.rules("G12")
     def test_password_in_an_identity_or_a_peer_is_refused_even_in_a_delete(self) -> None:
@@ -196,7 +196,7 @@ class TestSecrets:
             update("DcimDevice", {"name": "sw1"}, {}, in_peer),
             operation("delete", "DcimDevice", nested),
         ):
-            errors = check_operation_values(planned, DEVICE, schema=SCHEMA)
+            errors = validate_operation(planned, SCHEMA)
             assert [type(problem) for problem in errors] == [SecretValueRefusedError]
             assert "hunter2" not in str(errors[0])
             assert "1234" not in str(errors[0]).replace(planned.operation_id, "")
@@ -204,11 +204,11 @@ class TestSecrets:
 
 class TestKnownKind:
     def test_kind_must_be_writable_and_known(self) -> None:
-        assert require_known_kind(device(), SCHEMA) is DEVICE
-        with pytest.raises(SchemaMismatchError, match="does not have"):
-            require_known_kind(create("Nope", {"name": "x"}), SCHEMA)
-        with pytest.raises(SchemaMismatchError, match="a generic"):
-            require_known_kind(create("LocationHosting", {"name": "x"}), SCHEMA)
+        assert validate_operation(device(), SCHEMA) == []
+        for name, explanation in {"Nope": "does not have", "LocationHosting": "a generic"}.items():
+            (error,) = validate_operation(create(name, {"name": "x"}), SCHEMA)
+            assert isinstance(error, SchemaMismatchError)
+            assert explanation in str(error)
 
 
 class TestNumbers:

@@ -74,7 +74,7 @@ def forge(raw: RawPlanArtifact, changed_files: dict[str, bytes], **fields: Any) 
 
 
 def list_failed_checks(raw: RawPlanArtifact) -> list[str]:
-    return [failure.name for failure in verify_plan(artifact=raw, run_id=RUN_ID, config_version=CONFIG_VERSION)]
+    return [failure.code for failure in verify_plan(artifact=raw, run_id=RUN_ID, config_version=CONFIG_VERSION)]
 
 
 def edit(path: Path, old: bytes, new: bytes) -> None:

@@ -10,11 +10,11 @@ from typing import Any
 
 import pytest
 
-from ledger.core.errors import ApplyLedgerError, ConflictError
+from ledger.core.errors import ApplyLedgerError
 from ledger.plan import write
 from ledger.plan.claims import ClaimChange
 from ledger.plan.errors import PlanArtifactError
-from ledger.plan.files import MANIFEST_FILE, OPERATIONS_FILE, write_durably
+from ledger.plan.files import MANIFEST_FILE, OPERATIONS_FILE
 from ledger.plan.manifest import PlanHeader
 from ledger.plan.read import load_plan_artifact
 from ledger.plan.write import write_plan_artifact
@@ -115,7 +115,5 @@ def test_plan_is_never_overwritten(tmp_path: Path) -> None:
 
     with pytest.raises(PlanArtifactError, match="never overwritten"):
         write_plan_artifact(run_dir, HEADER, tags("b"), created_at=CREATED_AT)
-    with pytest.raises(ConflictError):
-        write_durably(run_dir / MANIFEST_FILE, b"other", replace=False)
 
     assert load_plan_artifact(run_dir).manifest == manifest

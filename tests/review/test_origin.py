@@ -8,8 +8,9 @@ from pathlib import Path
 import pytest
 
 from ledger.core.errors import Finding
+from ledger.plan.report import EndpointRows
 from ledger.plan.saved import read_saved_plan
-from ledger.review.context import EndpointCount, PlanOrigin, ReviewContext
+from ledger.review.context import PlanOrigin, ReviewContext
 from ledger.review.document import build_review_document
 from tests.support.plans.reviewed import render_text
 
@@ -21,7 +22,11 @@ class TestOrigin:
         configuration="/etc/sync/netbox.yml",
         location="/data/day0",
         overrides={"directory": "day0", "bearer": "hunter2", "url": "https://me:hunter2@x.example/?token=hunter2"},
-        rows={"dcim.devices": EndpointCount(63, 13), "dcim.racks": EndpointCount(42, 0), "x": EndpointCount(1200, 1)},
+        rows={
+            "dcim.devices": EndpointRows(read=63, left_out=13),
+            "dcim.racks": EndpointRows(read=42, left_out=0),
+            "x": EndpointRows(read=1200, left_out=1),
+        },
     )
 
     @pytest.mark.parametrize("detail", DEPTHS)

@@ -34,6 +34,18 @@ def test_change_at_the_end_of_a_long_line_is_visible(tmp_path: Path) -> None:
     assert 'x deny"' in text
 
 
+@pytest.mark.rules("H21")
+def test_change_at_the_end_of_a_long_line_among_others_is_visible(tmp_path: Path) -> None:
+    old = f"first\n{'x' * 1_500} permit\nlast"
+    new = f"first\ninserted\n{'x' * 1_500} deny\nlast"
+    planned = update("B", {"name": "b"}, {"text": new})
+    differences = {"text": Difference(observed=old, desired=new)}
+    plan = save_plan(tmp_path / "a", [planned], [line("update", "B", {"name": "b"}, differences=differences)])
+    text = render_text(plan, detail=True)
+    assert f"- …{'x' * 39} permit" in text
+    assert f"+ …{'x' * 39} deny" in text
+
+
 def test_very_long_text_is_not_diffed(tmp_path: Path) -> None:
     old, new = ("\n".join(f"{number} {word}" for number in range(2_001)) for word in ("old", "new"))
     planned = update("B", {"name": "b"}, {"text": new})

@@ -14,6 +14,7 @@ from ledger.core.text import escape_text, format_count
 from ledger.infrahub.errors import IncompleteExtractionError
 from ledger.plan.canonical import canonical_value, same_bytes
 from ledger.plan.errors import UnserializablePayloadValueError
+from ledger.plan.report import EndpointRows
 from ledger.plan.values import matches_only_at_start, normal_form
 from producers.config.filters import CompiledFilter
 from producers.config.transforms import apply_transforms
@@ -38,7 +39,6 @@ from producers.planner.extract.references import (
     parse_static_references,
 )
 from producers.planner.extract.snapshots import SnapshotSet
-from producers.run_directory import EndpointRows
 from producers.sources import Source
 from producers.sources.object_types import parse_type_name, parse_url_type
 

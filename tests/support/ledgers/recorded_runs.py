@@ -29,7 +29,7 @@ from ledger.events.catalog import (
     new_outcome,
 )
 from ledger.events.commit import PlanCommit, Policy, commit_id, format_utc
-from ledger.plan.canonical import canonical_json_bytes, object_key, operation_id
+from ledger.plan.canonical import canonical_json_bytes, canonical_operation_id, object_key
 from ledger.plan.coverage import is_changed, summarise_coverage
 from ledger.plan.manifest import Hold, artifact_digest, encode_checksum_body, plan_checksum
 from ledger.plan.model import PlannedOperation
@@ -74,7 +74,7 @@ def make_plan(run_id: str = RUN, *, creates: int = 3, deletes: int = 1, source: 
         for number in range(count):
             identity = {"name": f"{action}-{number}"}
             record: dict[str, Any] = {
-                "operation_id": operation_id(action, "BuiltinTag", identity),
+                "operation_id": canonical_operation_id(action, "BuiltinTag", identity),
                 "action": action,
                 "kind": "BuiltinTag",
                 "identity": identity,

@@ -24,7 +24,7 @@ from ledger.events.catalog import (
 )
 from ledger.events.chain import event_hash
 from ledger.events.commit import PlanCommit, Policy, commit_id
-from ledger.plan.canonical import canonical_json_bytes, object_key, operation_id
+from ledger.plan.canonical import canonical_json_bytes, canonical_operation_id, object_key
 from ledger.store.ledger import Ledger
 from ledger.store.log import Lease
 from ledger.store.writer import WriterStore
@@ -135,7 +135,7 @@ class TinyPlan:
     def of(cls, names: list[str], *, note: str = "") -> TinyPlan:
         """Build a plan that creates these tags. ``note`` changes only the checksum."""
         identities = [{"name": name} for name in names]
-        ids = [operation_id("create", "BuiltinTag", identity) for identity in identities]
+        ids = [canonical_operation_id("create", "BuiltinTag", identity) for identity in identities]
         lines = tuple(
             canonical_json_bytes({"action": "create", "identity": identity, "kind": "BuiltinTag", "operation_id": id_})
             + b"\n"

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from ledger.core.binding import DestinationBinding
-from ledger.plan.canonical import canonical_json_bytes, operation_id
+from ledger.plan.canonical import canonical_json_bytes, canonical_operation_id
 from ledger.plan.claims import ClaimChange
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.files import MANIFEST_FILE, OPERATIONS_FILE
@@ -49,7 +49,7 @@ def record(action: str = "create", kind: str = "BuiltinTag", **changes: Any) -> 
         values["payload"] = dict(identity)
     if action == "update":
         values["destination_id"] = "18d52a8a-7e7d-9bf5-3967-c51149d169da"
-    values["operation_id"] = operation_id(action, kind, identity)
+    values["operation_id"] = canonical_operation_id(action, kind, identity)
     return {**values, **changes}
 
 

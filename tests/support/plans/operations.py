@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from ledger.plan.canonical import operation_id
+from ledger.plan.canonical import canonical_operation_id
 from ledger.plan.model import PlannedOperation, RelationshipReference, RemovedObject
 from scripts.servers.sandbox.model.branch import BranchStore
 
@@ -29,7 +29,7 @@ def create(
 ) -> PlannedOperation:
     """Return a create."""
     return PlannedOperation(
-        operation_id=operation_id("create", kind, identity),
+        operation_id=canonical_operation_id("create", kind, identity),
         action="create",
         kind=kind,
         identity=identity,
@@ -48,7 +48,7 @@ def update(
 ) -> PlannedOperation:
     """Return an update."""
     return PlannedOperation(
-        operation_id=operation_id("update", kind, identity),
+        operation_id=canonical_operation_id("update", kind, identity),
         action="update",
         kind=kind,
         identity=identity,
@@ -62,7 +62,7 @@ def update(
 def step(main: PlannedOperation, payload: dict[str, Any], *references: RelationshipReference) -> PlannedOperation:
     """Return an additional update of the object of ``main``, whose identity must consist of attributes."""
     return PlannedOperation(
-        operation_id=operation_id("update", main.kind, main.identity, 1),
+        operation_id=canonical_operation_id("update", main.kind, main.identity, 1),
         action="update",
         kind=main.kind,
         identity=main.identity,
@@ -78,7 +78,11 @@ def step(main: PlannedOperation, payload: dict[str, Any], *references: Relations
 def delete(kind: str, identity: dict[str, Any]) -> PlannedOperation:
     """Return a recorded delete."""
     return PlannedOperation(
-        operation_id=operation_id("delete", kind, identity), action="delete", kind=kind, identity=identity, tier=0
+        operation_id=canonical_operation_id("delete", kind, identity),
+        action="delete",
+        kind=kind,
+        identity=identity,
+        tier=0,
     )
 
 

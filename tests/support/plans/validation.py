@@ -9,7 +9,7 @@ from typing import Any
 
 from ledger.core.binding import DestinationBinding
 from ledger.core.schema import Attribute, DestinationSchema, KeyPath, Kind, Relationship, parse_key_path, parse_schema
-from ledger.plan.canonical import canonical_json_bytes, operation_id
+from ledger.plan.canonical import canonical_json_bytes, canonical_operation_id
 from ledger.plan.coverage import (
     CoverageLine,
     MappingEntry,
@@ -55,7 +55,7 @@ def operation(
     fields = {reference.field for reference in references}
     own = {name: value for name, value in identity.items() if name not in fields}
     return PlannedOperation(
-        operation_id=operation_id(action, kind, identity),
+        operation_id=canonical_operation_id(action, kind, identity),
         action=action,
         kind=kind,
         identity=identity,
@@ -112,7 +112,7 @@ def coverage_line(action: Any, kind: str, identity: dict[str, Any], *, tier: int
     """Return a valid coverage line, filling in the ids that its action requires."""
     operations = {"create": "create", "update": "update", "remove": "delete"}
     if action in operations:
-        fields.setdefault("operation_id", operation_id(operations[action], kind, identity))
+        fields.setdefault("operation_id", canonical_operation_id(operations[action], kind, identity))
     if action in ("update", "remove", "none"):
         fields.setdefault("destination_id", DESTINATION_ID)
     fields.setdefault("entry", MappingEntry(index=0, name="extras.tags"))
