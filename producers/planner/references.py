@@ -258,13 +258,14 @@ def _diagnose(context: Context, link: _Link, candidates: Sequence[str]) -> _Diag
             detail=f", which is ambiguous among {kinds}: it could be {' or '.join(candidates)}",
             advice="choose identifiers that are unique among the peers",
         )
-    if excluded := _find_excluded_row(context, link):
+    if exclusions := _find_exclusions(context, link):
         is_optional = context.can_drop_link(link.record.kind, field.name)
         otherwise = "remove the link in the source" if is_optional else "filter this row out too"
+        which = "that filter" if len(exclusions) == 1 else "one of these filters"
         return _Diagnosis(
-            cause=f"is excluded by {excluded.filter}",
-            detail=f", which is excluded by {excluded.describe_filter()}",
-            advice=f"change that filter so that it selects the peer, or {otherwise}",
+            cause=f"is excluded by {' and '.join(row.filter for row in exclusions)}",
+            detail=f", which is excluded by {' and '.join(row.describe_filter() for row in exclusions)}",
+            advice=f"change {which} so that it selects the peer, or {otherwise}",
         )
     if isinstance(reference, UniqueId):
         return _Diagnosis(
@@ -291,8 +292,12 @@ def _diagnose(context: Context, link: _Link, candidates: Sequence[str]) -> _Diag
     )
 
 
-def _find_excluded_row(context: Context, link: _Link) -> ExcludedRow | None:
-    """Return the row that a reference would mean if a filter had not excluded it."""
+def _find_exclusions(context: Context, link: _Link) -> list[ExcludedRow]:
+    """Return the row that a reference would mean, once for each of the peer's kinds whose filter has excluded it.
+
+    If filters divide interfaces into LAGs and physical ones, nothing shows which of the two was meant to take a row.
+    """
+    exclusions = []
     reference = link.reference
     untyped = RowId(reference.text) if isinstance(reference, RowId) else reference  # Excluded ids have no types.
     for kind in link.peer_kinds:
@@ -300,8 +305,8 @@ def _find_excluded_row(context: Context, link: _Link) -> ExcludedRow | None:
         if row is None:
             continue
         if isinstance(reference, UniqueId) or reference.accepts(row.url_type, row.entry.endpoint):
-            return row
-    return None
+            exclusions.append(row)
+    return sorted(exclusions, key=lambda row: row.entry.index)
 
 
 # Peers that do not exist yet: if sw1 is created from a template, Infrahub copies components such as sw1__eth0
