@@ -19,7 +19,7 @@ from jinja2.nativetypes import NativeEnvironment
 from jinja2.sandbox import ImmutableSandboxedEnvironment
 
 from ledger.core.errors import ConfigurationError
-from producers.config.model import TransformTable
+from producers.config.model import EntryTable, TransformTable
 from producers.errors import InvalidRowError
 
 FILTER_ENTRY_POINT_GROUP = "apply_ledger.jinja_filters"
@@ -161,6 +161,40 @@ def _find_attribute_argument(call: nodes.Filter) -> str | None:
             case nodes.Keyword(key="attribute", value=nodes.Const(value=str(attribute))):
                 return attribute
     return None
+
+
+def list_indirect_keys(entry: EntryTable) -> list[str]:
+    """Return the keys that an entry may look up in a value whose path in the row is unknown, once for each lookup.
+
+    ``name`` is one in ``{% for tag in tags %}{{ tag.name }}``, in ``tags | selectattr('name')``, in
+    ``(rack or site).name``, and in the mapping ``place.name`` if ``place`` is the result of a transform.
+    """
+    results = {transform.field for transform in entry.transforms}
+    keys = []
+    for mapped in entry.fields:
+        column, *below = (mapped.mapping or "").split(".")
+        if column in results:
+            keys += below
+    for transform in entry.transforms:
+        tree = _load_environment().parse(transform.expression)
+        variables = results | {name.name for name in tree.find_all(nodes.Name) if name.ctx != "load"}
+        for node in tree.find_all((nodes.Getattr, nodes.Getitem, nodes.Filter, nodes.Call)):
+            path = _get_path(node)
+            if not path or path[0] in variables:
+                keys += _list_keys(node)
+    return keys
+
+
+def _list_keys(node: nodes.Node) -> list[str]:
+    """Return the key of a lookup. Of a filter or a call, any argument that is text may be a dotted path."""
+    if isinstance(node, nodes.Getattr):
+        return [node.attr]
+    keys = []
+    for argument in node.iter_child_nodes(only=("arg", "args", "kwargs")):
+        match argument:
+            case nodes.Const(value=str(text)) | nodes.Keyword(value=nodes.Const(value=str(text))):
+                keys += text.split(".")
+    return keys
 
 
 def apply_transforms(transforms: tuple[CompiledTransform, ...], row: Mapping[str, Any]) -> dict[str, Any]:

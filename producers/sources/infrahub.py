@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Awaitable, Collection, Iterator, Mapping, Sequence
 from functools import cached_property
 from pathlib import Path
@@ -13,6 +14,8 @@ from ledger.core.schema import DestinationSchema, Kind
 from ledger.core.text import with_close_match
 from ledger.infrahub.nodes import FieldSelection, PeerPointer
 from ledger.infrahub.reader import InfrahubReader
+from producers.config.model import EntryTable
+from producers.config.transforms import find_transform_paths, list_indirect_keys
 from producers.errors import SourceUnreadableError
 from producers.sources.context import InfrahubSourceSettings, SourceContext
 
@@ -61,8 +64,14 @@ class InfrahubSource:
         return None if watch.revision is None else watch.revision.model_dump_json()
 
     def _find_paths(self, kind: Kind) -> _Paths:
-        every_field = {(name,) for name in (*kind.attributes, *kind.relationships)}
-        return frozenset(self._context.find_paths(kind.kind) or every_field)
+        paths = self._context.find_paths(kind.kind)
+        if paths is None:
+            return frozenset((name,) for name in (*kind.attributes, *kind.relationships))
+        schema = self._wait(self._reader.schema())
+        for entry in self._context.entries:
+            if entry.mapping == kind.kind:
+                paths |= _find_indirect_paths(schema, kind, entry)
+        return frozenset(paths)
 
     @cached_property
     def _reader(self) -> InfrahubReader:
@@ -124,13 +133,46 @@ def _group_by_field(paths: _Paths) -> dict[str, _Paths]:
     return groups
 
 
+def _find_indirect_paths(schema: DestinationSchema, kind: Kind, entry: EntryTable) -> set[tuple[str, ...]]:
+    """Return the paths that an entry may read without spelling them, such as ``tags.name`` in a loop over ``tags``.
+
+    Any peer that a transform mentions may be the one in which a key is looked up. A needless path only costs time.
+    """
+    keys = Counter(list_indirect_keys(entry))
+    paths: set[tuple[str, ...]] = set()
+    for transform in entry.transforms:
+        for path in find_transform_paths(transform) or ():
+            peers = [kind]
+            for name in path:
+                peers = _list_peer_kinds(schema, peers, name)
+            paths.update((*path, *below) for below in _combine_keys(schema, peers, keys))
+    return paths
+
+
+def _combine_keys(schema: DestinationSchema, kinds: Sequence[Kind], keys: Counter[str]) -> Iterator[tuple[str, ...]]:
+    """Yield the paths that start at some kinds and consist of the keys, each used at most as often as it is counted."""
+    for key in keys:
+        if any(key in kind.attributes or key in kind.relationships for kind in kinds):
+            yield (key,)
+            for below in _combine_keys(schema, _list_peer_kinds(schema, kinds, key), keys - Counter([key])):
+                yield (key, *below)
+
+
+def _list_peer_kinds(schema: DestinationSchema, kinds: Sequence[Kind], field: str) -> list[Kind]:
+    """Return the kinds of the peers that a field of some kinds can have. An attribute has none."""
+    peers: set[str] = set()
+    for kind in kinds:
+        if field in kind.relationships:
+            peers.update(schema.concrete_kinds(kind.relationships[field].peer))
+    return [schema.kinds[peer] for peer in peers]
+
+
 def _find_reachable_kinds(schema: DestinationSchema, kind: Kind, paths: _Paths) -> set[str]:
     """Return a kind, and the kinds of the peers along the paths."""
     kinds = {kind.kind}
     for name, peer_paths in _group_by_field(paths).items():
-        if name in kind.relationships:
-            for peer in schema.concrete_kinds(kind.relationships[name].peer):
-                kinds |= _find_reachable_kinds(schema, schema.kinds[peer], peer_paths)
+        for peer in _list_peer_kinds(schema, [kind], name):
+            kinds |= _find_reachable_kinds(schema, peer, peer_paths)
     return kinds
 
 

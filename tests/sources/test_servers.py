@@ -12,7 +12,7 @@ from ledger.app import Application
 from ledger.app.doctor import check_installation
 from producers.errors import SourceUnreadableError
 from scripts.paths import ROOT
-from tests.support.plans.planning import entry, mapped, write_config
+from tests.support.plans.planning import entry, mapped, operations, write_config
 from tests.support.servers.rest_source import RECORDINGS, TOKEN, serve_recording
 from tests.support.servers.sandbox import RunningSandbox
 
@@ -94,6 +94,27 @@ async def test_infrahub_source_copies_a_branch(app: Application, sandbox: Runnin
     config = write_config(tmp_path, {}, mapping, source=source).path
     assert await check_source(app, config) == "warning"  # The report says that a filter leaves out two racks.
     await assert_converges(app, config, 4)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "expression",
+    [
+        "{% for tag in tags %}{{ tag.name }}{% endfor %}",
+        "{{ tags | selectattr('name', 'eq', 'core') | map(attribute='name') | first }}",
+    ],
+)
+async def test_infrahub_source_reads_peers_in_loops_and_filters(
+    app: Application, sandbox: RunningSandbox, tmp_path: Path, expression: str
+) -> None:
+    sandbox.store.create_branch("staging")
+    tag = sandbox.store.create("BuiltinTag", {"name": "core"}, branch="staging")
+    sandbox.store.create("LocationSite", {"name": "ams", "tags": [tag]}, branch="staging")
+    transforms = [{"field": "label", "expression": expression}]
+    mapping = [entry("BuiltinTag", "LocationSite", ["name"], mapped("name", "label"), transforms=transforms)]
+    source = {"name": "infrahub", "settings": {"branch": "staging"}}
+    plan = await app.plan(write_config(tmp_path, {}, mapping, source=source).path)
+    assert [operation.identity for operation in operations(plan)] == [{"name": "core"}]
 
 
 async def test_destination_token_is_not_sent_to_another_infrahub(
