@@ -149,8 +149,8 @@ _PREDICATES: dict[str, _Predicate] = {
     "not in": lambda field, value: field not in value,
     "contains": lambda field, value: field and value in field,
     "not contains": lambda field, value: field and value not in field,
-    "is_empty": lambda field, _: field is None or not field,
-    "is_not_empty": lambda field, _: field is not None and bool(field),
+    "is_empty": lambda field, _: not field,
+    "is_not_empty": lambda field, _: bool(field),
     "regex": lambda field, value: re.match(value, field),
     "is_ip_within": _is_within,
 }

@@ -1,6 +1,6 @@
 """The infrahub-sync 2.0 configuration format, with one pydantic model per table.
 
-The models ignore unknown keys, which :mod:`producers.config.loader` reports. Unlike in infrahub-sync, ``static: false``
+The models ignore unknown keys, which :mod:`producers.config.checks` reports. Unlike in infrahub-sync, ``static: false``
 and ``static: 0`` are valid constants.
 """
 

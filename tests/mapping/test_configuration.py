@@ -113,6 +113,12 @@ def test_token_in_settings_warns_and_is_masked(tmp_path: Path) -> None:
     assert SECRET not in output
 
 
+def test_reference_to_a_token_in_the_environment_gives_no_warning(tmp_path: Path) -> None:
+    document = _make_document()
+    document["destination"]["settings"]["token"] = "${PRODUCTION_TOKEN}"
+    assert load_configuration(_write(tmp_path, document)).warnings == ()
+
+
 @pytest.mark.rules("G12")
 def test_credential_override_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(ConfigurationError) as caught:
