@@ -25,7 +25,7 @@ from producers.cache import CacheFile, CachePolicy, FullReadRequiredError, ReadM
 from producers.sources import side_effects
 from producers.sources.change_log import Changes, Cursor
 from producers.sources.object_types import normalize_type
-from producers.sources.pager import Row
+from producers.sources.pages import Row
 from producers.sources.rest import LoggedSource
 
 _OBJECT_URL = re.compile(r'/api/([a-z_-]+/[a-z0-9_-]+)/([0-9a-f-]+)/"')

@@ -20,7 +20,8 @@ from pydantic import AwareDatetime, BaseModel
 from ledger.core.errors import ApplyLedgerError
 from producers.cache import FullReadRequiredError
 from producers.sources.http import RestClient, RestSettings
-from producers.sources.pager import Pager, Row
+from producers.sources.pager import read_by_id, read_by_offset
+from producers.sources.pages import PagedEndpoint, Row
 
 Changes = Mapping[str, set[str]]
 """The ids of created, edited and deleted objects, by content type, such as ``dcim.interface``."""
@@ -76,7 +77,7 @@ class LogApi:
     until: str
     params: Mapping[str, str]
     order: Mapping[str, str]
-    read: Callable[[Pager], Iterator[Row]]
+    read: Callable[[PagedEndpoint], Iterator[Row]]
     min_version: tuple[int, int]
 
 
@@ -86,7 +87,7 @@ NETBOX_LOG = LogApi(
     until="time_before",
     params={"fields": "id,time,changed_object_type,changed_object_id"},
     order={"ordering": "id"},
-    read=Pager.read_by_id,
+    read=read_by_id,
     min_version=(4, 1),
 )
 
@@ -96,7 +97,7 @@ NAUTOBOT_LOG = LogApi(
     until="time__lte",
     params={},
     order={"sort": "id"},
-    read=Pager.read_by_offset,
+    read=read_by_offset,
     min_version=(3, 2),  # Earlier versions do not log many-to-many links, such as an interface's addresses.
 )
 
@@ -136,9 +137,10 @@ class ChangeLog:
 
         changes: dict[str, set[str]] = defaultdict(set)
         params = self._build_params(start.time + _TICK, end.time) | {"limit": self._settings.page_size}
-        pager = Pager(self._client, self._settings, self._api.path, {**params, **self._api.order}, ["results"])
+        params |= self._api.order
+        endpoint = PagedEndpoint(self._client, self._settings, self._api.path, params, ["results"])
         with _translate_errors():
-            for row in self._api.read(pager):
+            for row in self._api.read(endpoint):
                 entry = _Entry.model_validate(row)
                 changes[entry.changed_object_type].add(str(entry.changed_object_id))
         return dict(changes)

@@ -6,6 +6,7 @@ import re
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Any, ClassVar
 
@@ -17,10 +18,13 @@ from producers.sources.change_log import NAUTOBOT_LOG, NETBOX_LOG, ChangeLog, Lo
 from producers.sources.context import SourceContext
 from producers.sources.http import RestClient, RestSettings
 from producers.sources.object_types import normalize_type
-from producers.sources.pager import Pager, Row, SourcePage
+from producers.sources.pager import read_by_id, read_by_offset, read_in_sequence
+from producers.sources.pages import FIRST_PAGE, PagedEndpoint, PageRequest, Row, SourcePage
 
 _NOT_APPS = ("status", "graphql", "installed-plugins")
 """What the root of a Django REST framework API lists besides the groups of endpoints."""
+
+_ONE_ROW = PageRequest({"limit": 1})
 
 _NOT_FILTERS = re.compile(r"_branch|api_version|brief|depth|exclude.*|fields|format|include|limit|omit|ordering|sort")
 
@@ -59,36 +63,35 @@ class RestSource:
 
     def count(self, endpoint: str) -> int | None:
         """Return the number of rows, if the first page tells it."""
-        page = self._create_pager(endpoint, {}).fetch({})
-        if page.next_query is not None:
+        page = self._open_endpoint(endpoint, {}).fetch(FIRST_PAGE)
+        if page.next_request is not None:
             return page.hints.total
         self._single_pages[endpoint] = page  # Avoid downloading the whole endpoint twice.
         return len(page.rows)
 
     def rows(self, endpoint: str) -> Iterator[Row]:
         """Yield all rows, paging in the way that the first response indicates."""
-        pager = self._create_pager(endpoint, {})
-        page = self._single_pages.pop(endpoint, None) or pager.fetch({})
-        query = page.next_query or {}
-        # Some APIs call an opaque cursor "offset", so check its value. From a link, it is a list of one text.
-        is_offset = query.get(self._settings.offset_param or "offset") in (len(page.rows), [str(len(page.rows))])
-        can_overlap_pages = 1 < len(page.rows) < (page.hints.total or 0)
-        if not page.has_ids:
-            yield from _add_ids(list(pager.read_in_sequence(page)))
-        elif is_offset and can_overlap_pages:
-            yield from self._create_pager(endpoint, query).read_by_offset()  # This starts again from the first row.
+        paged = self._open_endpoint(endpoint, {})
+        first = self._single_pages.pop(endpoint, None) or paged.fetch(FIRST_PAGE)
+        on_doubt = partial(self._note_doubtful_read, endpoint)
+        if not first.has_ids:
+            yield from _add_ids(list(read_in_sequence(paged, first, on_doubt)))
+        elif first.next_request is not None and _can_overlap_pages(first, first.next_request, paged.offset_param):
+            # This starts again from the first row. The query may have more than the offset, such as a page size.
+            yield from read_by_offset(self._open_endpoint(endpoint, first.next_request.query))
         else:
-            yield from pager.read_in_sequence(page)
-        if not pager.is_end_certain:
-            self.incomplete_read = (
-                f"the API gave neither a total nor a last page for {endpoint.partition('?')[0]} (set the source's "
-                "cursor_param, page_param or offset_param, or paged: false if it always sends all rows)"
-            )
+            yield from read_in_sequence(paged, first, on_doubt)
+
+    def _note_doubtful_read(self, endpoint: str) -> None:
+        self.incomplete_read = (
+            f"the API gave neither a total nor a last page for {endpoint.partition('?')[0]} (set the source's "
+            "cursor_param, page_param or offset_param, or paged: false if it always sends all rows)"
+        )
 
     def _build_path(self, endpoint: str) -> str:
         return endpoint.lstrip("/")
 
-    def _create_pager(self, endpoint: str, params: Mapping[str, Any]) -> Pager:
+    def _open_endpoint(self, endpoint: str, params: Mapping[str, Any]) -> PagedEndpoint:
         resource = endpoint.partition("?")[0]
         default = resource.rstrip("/").rpartition("/")[2]
         if pattern := self._settings.response_key_pattern:
@@ -99,7 +102,7 @@ class RestSource:
         is_known_api = bool(self.PRESET)
         if is_known_api or "page_size" in self._settings.model_fields_set:
             params = {self._settings.page_size_param: self._settings.page_size, **params}
-        return Pager(self._client, self._settings, self._build_path(endpoint), params, keys)
+        return PagedEndpoint(self._client, self._settings, self._build_path(endpoint), params, keys)
 
 
 class _DjangoSource(RestSource):
@@ -107,7 +110,7 @@ class _DjangoSource(RestSource):
 
     def count(self, endpoint: str) -> int | None:
         """Return the current number of rows."""
-        return self._create_pager(endpoint, {}).fetch({"limit": 1}).hints.total
+        return self._open_endpoint(endpoint, {}).fetch(_ONE_ROW).hints.total
 
     def list_endpoints(self) -> list[str]:
         """Return the endpoints that the API's root lists, including those of plug-ins, as in ``dcim.sites``."""
@@ -217,7 +220,7 @@ class NetBoxSource(LoggedSource):
 
     def count(self, endpoint: str) -> int | None:
         """Return the current number of rows. Asking for ids alone saves NetBox the queries for related objects."""
-        return self._create_pager(endpoint, {"ordering": "id", "fields": "id"}).fetch({"limit": 1}).hints.total
+        return self._open_endpoint(endpoint, {"ordering": "id", "fields": "id"}).fetch(_ONE_ROW).hints.total
 
     def _read_rows(self, endpoint: str, filters: Mapping[str, Any]) -> Iterator[Row]:
         """Yield rows with only the fields that the mapping or a filter reads."""
@@ -226,7 +229,7 @@ class NetBoxSource(LoggedSource):
         if paths and not self._context.needs_all_columns:
             fields = {"id", "url", *(path[0] for path in paths), *self.find_filtered_fields(endpoint)}
             params["fields"] = ",".join(sorted(fields))
-        return self._create_pager(endpoint, params).read_by_id()
+        return read_by_id(self._open_endpoint(endpoint, params))
 
 
 class NautobotSource(LoggedSource):
@@ -253,7 +256,7 @@ class NautobotSource(LoggedSource):
         # The user's own parameters win, except for the order, on which paging depends.
         configured = self._client.get_configured_params(self._build_path(endpoint))
         params = {name: value for name, value in params.items() if name == "sort" or name not in configured}
-        return self._create_pager(endpoint, {**params, **filters}).read_by_offset()
+        return read_by_offset(self._open_endpoint(endpoint, {**params, **filters}))
 
     def _fetch_major_version(self, endpoint: str) -> int:
         if self._major_version is None:
@@ -267,6 +270,14 @@ def _count_expansions(path: tuple[str, ...]) -> int:
     """Return how many levels of peers Nautobot must expand for a path. An unexpanded peer still has its id."""
     peers = len(path) - 1
     return peers - 1 if path[-1] == "id" else peers
+
+
+def _can_overlap_pages(first: SourcePage, second: PageRequest, offset_param: str) -> bool:
+    """Return whether an API pages by offset, has a total, and sends enough rows for one of them to be an overlap."""
+    size = len(first.rows)
+    # Some APIs call an opaque cursor "offset", so check its value. From a link, it is a list of one text.
+    is_offset = second.query.get(offset_param) in (size, [str(size)])
+    return is_offset and 1 < size < (first.hints.total or 0)
 
 
 def _add_ids(rows: list[Row]) -> Iterator[Row]:

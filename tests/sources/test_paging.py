@@ -57,6 +57,8 @@ def read(server: RestServer, style: Style, *, first_page: int = 1, **settings: A
     def respond(request: httpx.Request) -> httpx.Response:
         query = request.url.params
         at = int(query.get("after", 3 * (int(query.get("page", first_page)) - first_page)))
+        if "/from/" in request.url.path:
+            at = int(request.url.path.rpartition("/")[2])
         body = style(at, at + 3 if at + 3 < len(ROWS) else None)
         headers = body.pop("headers", {})
         return httpx.Response(200, json={"results": ROWS[at : at + 3], **body}, headers=headers)
@@ -90,6 +92,7 @@ def test_pages_may_be_numbered_from_zero(server: RestServer) -> None:
         lambda at, more: {"paging": more and {"next": {"after": str(more), "link": f"?after={more}"}}},
         lambda at, more: {"paging": {"cursors": {"after": "x"}, **({"next": f"?after={more}"} if more else {})}},
         lambda at, more: {"headers": {"Link": f"<?after={more}>; rel=next"} if more else {}},
+        lambda at, more: {"total": 7, **({"next": f"/api/v0/hosts/from/{more}"} if more else {})},
     ],
 )
 def test_links_need_no_setting(server: RestServer, style: Style) -> None:

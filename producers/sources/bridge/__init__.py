@@ -72,11 +72,7 @@ class AdapterSource:
         self._directory = self._choose_directory(base_directory)
 
         credentials = _collect_credentials(context)
-        escaped = {json.dumps(credential)[1:-1] for credential in credentials}  # As they would appear in JSON.
-        for name, value in self._settings.items():
-            if _holds_credential(json.dumps(value, default=_encode), escaped):
-                advice = "give the adapter a credential of its own"
-                raise build_setting_error(name, "holds a credential of the destination or the ledger", advice)
+        _require_no_credential(self._settings, credentials)
         self._environ = {
             name: text
             for name, text in context.environ.items()
@@ -195,6 +191,14 @@ def _collect_credentials(context: SourceContext) -> set[str]:
         if _is_own_variable(name) and name.upper().endswith("TOKEN"):
             credentials.add(text.strip())
     return credentials - {""}
+
+
+def _require_no_credential(settings: Mapping[str, Any], credentials: Set[str]) -> None:
+    escaped = {json.dumps(credential)[1:-1] for credential in credentials}  # As they would appear in JSON.
+    for name, value in settings.items():
+        if _holds_credential(json.dumps(value, default=_encode), escaped):
+            advice = "give the adapter a credential of its own"
+            raise build_setting_error(name, "holds a credential of the destination or the ledger", advice)
 
 
 def _is_own_variable(name: str) -> bool:

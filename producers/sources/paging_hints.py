@@ -1,0 +1,157 @@
+"""What a response of an unknown API says about the rows that it does not contain.
+
+The body ``{"results": [...], "meta": {"totalCount": 7, "next_cursor": "abc"}}``, for example, gives a total of 7, the
+promise of another page, and "abc" as the way to it.
+
+APIs name these things in many ways, so keys are compared by pattern, without case and punctuation. A name that no
+pattern knows is safe: the read then has no evidence that it is complete, and its deletes are held.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+import httpx
+
+from producers.sources.http import RestSettings
+
+# The patterns match whole keys after _normalise. "entrie" is the stem of "entries".
+_ROWS = "(item|element|result|record|row|entrie|hit|object)s?"
+_SECTION = re.compile(r".*(meta|pag(e|ing|ination)|link|cursor|info|next).*")
+_TOTAL = re.compile(rf"total(count|size|{_ROWS}(count)?)?|{_ROWS}total|numfound|odatacount")
+_COUNT = re.compile(rf"({_ROWS})?count|num{_ROWS}")
+_PAGE_COUNT = re.compile(r"(total|num|nb)?pages|(total)?pagecount|lastpage")
+_HAS_MORE = re.compile(rf"(has|is)?(more|next)(pages?|data|{_ROWS})?(available)?|(is)?truncated")
+_IS_LAST = re.compile(r"(is)?last(page)?|done")
+_NEXT = re.compile(r"(odata|links?)?next(page|records)?(cursor|token|id|key|marker|offset|number|link|url|uri|href)?")
+_CURSOR = re.compile(r"(end)?cursor|after|continuation(token)?|pag(e|ing)token|continue|marker|scrollid|bookmark")
+_NEXT_PARTS = ("href", "url", "link", "after", "cursor")
+
+
+@dataclass(frozen=True, slots=True)
+class PagingHints:
+    """The paging information of one response. None means that the response does not say.
+
+    Attributes:
+        total: The number that the response gives for the rows in all pages.
+        trusted_total: The same, unless it may only count this page: a ``count`` of 3 beside 3 rows proves nothing.
+        page_count: The number of pages.
+        offset: The position of the page's first row.
+        promises_more: Whether the response says that another page follows.
+        marks_end: Whether it says that none does. Many responses say neither.
+        next: The link to the next page, or its cursor or number.
+        cursor: A position to continue from. Unlike ``next``, the last page may have one too.
+    """
+
+    total: int | None
+    trusted_total: int | None
+    page_count: int | None
+    offset: int | None
+    promises_more: bool
+    marks_end: bool
+    next: Any
+    cursor: Any
+
+
+def parse_hints(
+    response: httpx.Response, envelope: Mapping[str, Any], row_count: int, settings: RestSettings
+) -> PagingHints:
+    """Return the hints of a response that has ``row_count`` rows. ``envelope`` is its body without them."""
+    values = _collect_values(response, envelope)
+
+    totals = _select_path(envelope, settings.total_path) if settings.total_path else _select(values, _TOTAL)
+    total = trusted_total = _find_number(totals)
+    if total is None:
+        total = _find_number(_select(values, _COUNT))
+        trusted_total = None if total == row_count else total
+
+    successors = _select_path(envelope, settings.cursor_path) if settings.cursor_path else _list_successors(values)
+    cursors = [value for value in _select(values, _CURSOR) if isinstance(value, str | int | None)]
+    if settings.cursor_param and not successors and not any(cursors):
+        successors = cursors  # The user says that the API has cursors, so an empty one marks the last page.
+    # Go by a flag if there is one, because some APIs name a next page even after the last.
+    signs_of_more = _list_flags(values) or successors
+
+    return PagingHints(
+        total=total,
+        trusted_total=trusted_total,
+        page_count=_find_number(_select(values, _PAGE_COUNT)),
+        offset=_find_number([values.get("offset")]),
+        promises_more=any(signs_of_more),
+        marks_end=bool(signs_of_more) and not any(signs_of_more),
+        next=next(filter(None, successors), None),
+        cursor=next(filter(None, cursors), None),
+    )
+
+
+def _collect_values(response: httpx.Response, envelope: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the values of the body and of the headers, by normalised key."""
+    values = dict(_flatten(envelope))
+    for name, text in response.headers.items():
+        if name.startswith("x-"):
+            values.setdefault(_normalise(name.removeprefix("x-").removeprefix("pagination")), text)
+    if "/" in response.headers.get("content-range", ""):
+        values.setdefault("total", response.headers["content-range"].rpartition("/")[2])
+    if response.links.keys() & {"next", "prev", "first", "last"}:  # Without "next", this is the last page.
+        values["linknext"] = response.links.get("next", {}).get("url")
+    return values
+
+
+def _flatten(section: Mapping[str, Any], depth: int = 0) -> Iterator[tuple[str, Any]]:
+    """Yield the values of a body and of its sections about paging, by normalised key."""
+    for key, value in section.items():
+        name = _normalise(key)
+        if isinstance(value, list) and name == "links":  # As in [{"rel": "next", "href": ...}].
+            links = [link for link in value if isinstance(link, dict) and link.get("rel") == "next"]
+            yield "linksnext", links[0] if links else None
+            continue
+        yield name, value
+        if isinstance(value, dict) and depth < 3 and _SECTION.fullmatch(name):
+            yield from _flatten(value, depth + 1)
+
+
+def _list_successors(values: Mapping[str, Any]) -> list[Any]:
+    """Return what the keys about the next page hold, links first. An empty value marks the last page."""
+    successors = []
+    for value in _select(values, _NEXT):
+        if isinstance(value, dict):
+            value = next((value[key] for key in _NEXT_PARTS if key in value), value)
+        if not isinstance(value, bool):
+            successors.append(value)
+    return sorted(successors, key=lambda value: not is_link(value))
+
+
+def _list_flags(values: Mapping[str, Any]) -> list[bool]:
+    """Return, for each flag such as ``has_more`` or ``is_last``, whether it says that another page follows."""
+    flags = [value for value in _select(values, _HAS_MORE) if isinstance(value, bool)]
+    return flags + [not value for value in _select(values, _IS_LAST) if isinstance(value, bool)]
+
+
+def is_link(value: Any) -> bool:
+    """Return whether a value is a URL, as opposed to a bare cursor, which does not say which parameter takes it."""
+    return isinstance(value, str) and ("?" in value or value.startswith(("/", "http://", "https://")))
+
+
+def _normalise(key: str) -> str:
+    return re.sub("[^a-z]", "", key.lower())
+
+
+def _select(values: Mapping[str, Any], pattern: re.Pattern[str]) -> list[Any]:
+    return [value for name, value in values.items() if pattern.fullmatch(name)]
+
+
+def _find_number(values: list[Any]) -> int | None:
+    """Return the largest whole number, since a response may count the rows of its page too."""
+    return max((int(str(value)) for value in values if re.fullmatch("[0-9]{1,18}", str(value))), default=None)
+
+
+def _select_path(envelope: Any, path: str) -> list[Any]:
+    """Return ``[value]`` for the value at a dotted path, or ``[]`` if the path does not exist."""
+    for key in path.split("."):
+        if not isinstance(envelope, dict) or key not in envelope:
+            return []
+        envelope = envelope[key]
+    return [envelope]
