@@ -203,7 +203,7 @@ MUTANTS = (
     ),
     Mutant(
         "init does not rename what Infrahub already has",
-        "producers/scaffold/entries.py",
+        "producers/scaffold/twins.py",
         "entry.table.qualifies_all and existing.keys().isdisjoint(names)",
         "entry.table.qualifies_all",
         "tests/scaffold/test_mapping.py::test_qualifying_never_creates_an_object_again",
@@ -463,7 +463,7 @@ MUTANTS = (
     Mutant(
         "A read without a total or a last page is doubtful",
         "producers/sources/pager.py",
-        "total is not None or has_run_out or is_declared",
+        "is_counted or hints.marks_end or has_run_out",
         "True",
         "tests/sources/test_paging.py::test_read_without_total_or_end_is_doubtful",
     ),

@@ -20,14 +20,15 @@ from ledger.core.errors import ConfigurationError, UsageError
 from ledger.infrahub.gateway import open_gateway
 from ledger.infrahub.reader import InfrahubReader
 from ledger.infrahub.server import check_schema_file
+from ledger.plan.files import translate_write_errors
 from producers.config.model import SyncConfiguration
 from producers.config.settings import find_secret_settings
 from producers.planner.extract.mapping import CompiledMapping
 from producers.scaffold.catalog import KNOWN_SOURCES, load_catalog
+from producers.scaffold.inventory import Inventory
 from producers.scaffold.pipeline import Scaffold, build_scaffold
 from producers.scaffold.report import Report, build_report, read_objects
 from producers.scaffold.schema import Schema
-from producers.scaffold.tables import Inventory
 from producers.sources import Source, close_source, get_location, open_source
 from producers.sources.context import SourceContext
 
@@ -71,7 +72,7 @@ async def write_scaffold(settings: Settings, options: InitOptions, report_progre
     Raises:
         ConfigurationError: A file exists, Infrahub has no schema or refuses the extension, or nothing fits its schema.
         UsageError: A setting is a credential.
-        ApplyLedgerError: The source or the destination cannot be read.
+        ApplyLedgerError: The source or the destination cannot be read, or a file cannot be written.
     """
     extension_file = options.config_file.with_name(EXTENSION_FILE)
     _require_new(options.config_file)
@@ -103,12 +104,17 @@ async def write_scaffold(settings: Settings, options: InitOptions, report_progre
     finally:
         close_source(source)
 
-    options.config_file.parent.mkdir(parents=True, exist_ok=True)
-    options.config_file.write_text(scaffold.configuration, encoding="utf-8")
-    if scaffold.extension is None:
-        return InitResult(destination.binding, None, is_checked, scaffold)
-    extension_file.write_text(scaffold.extension, encoding="utf-8")
-    return InitResult(destination.binding, extension_file, is_checked, scaffold)
+    # The configuration comes last, because it would block the next attempt if the extension could not be written.
+    if scaffold.extension is not None:
+        _write_file(extension_file, scaffold.extension)
+    _write_file(options.config_file, scaffold.configuration)
+    return InitResult(destination.binding, extension_file if scaffold.extension else None, is_checked, scaffold)
+
+
+def _write_file(path: Path, text: str) -> None:
+    with translate_write_errors(path):
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(text, encoding="utf-8")
 
 
 def _has_text(path: Path, text: str) -> bool:

@@ -75,6 +75,11 @@ class Column(_Data):
         """Return the stems of all names of the fields that this column can fill."""
         return {*find_synonyms(self.name), *map(stem, self.fields)}
 
+    @property
+    def is_name(self) -> bool:
+        """Whether it is what people call an object by."""
+        return not self.list_names().isdisjoint({stem("name"), stem("slug")})
+
 
 class Selection(_Data):
     """The rows in which ``column`` has one of the ``values``, or ``contains`` a value.
@@ -92,6 +97,7 @@ class Table(_Data):
 
     Attributes:
         name: What one object is called. ``Vocabulary.kinds`` has its synonyms.
+        per_location_type: Whether it stands for one table for each of Nautobot's location types, with that name.
         guesses: The names of kinds that can serve if no synonym does.
         shares_kind: Whether its kind may also be that of another table.
         unnamed: An expression for the name of a row that has none.
@@ -102,6 +108,7 @@ class Table(_Data):
     name: str
     endpoint: str
     where: Selection | None = None
+    per_location_type: bool = False
     columns: tuple[Column, ...] = ()
     guesses: tuple[str, ...] = ()
     shares_kind: bool = False

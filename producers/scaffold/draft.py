@@ -1,4 +1,4 @@
-"""The mapping while it is being drafted."""
+"""The mapping while it is being drafted: entries, their fields, and the expressions that give the fields' values."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from ledger.core.schema import Kind
+from ledger.plan.keys import get_candidate_keys
 from producers.config.filters import compile_filter
 from producers.config.model import FilterTable, TransformTable
 from producers.config.transforms import compile_transform
@@ -56,10 +57,11 @@ class Expression:
         guard = ""
         operand = f"({column} | default(none))" if self.is_sparse else column
         for key in keys:
-            if operand != "custom_fields":
+            is_never_null = operand == "custom_fields"
+            if not is_never_null:
                 guard += f"{operand} and "
-            is_plain = key.isidentifier() and not hasattr(dict, key)
-            operand += f".{key}" if is_plain else f"[{key!r}]"
+            is_dict_method = hasattr(dict, key)  # To Jinja, ``site.items`` would mean the method.
+            operand += f".{key}" if key.isidentifier() and not is_dict_method else f"[{key!r}]"
         return guard, operand
 
     def evaluate(self, rows: Iterable[Row]) -> list[Any]:
@@ -81,12 +83,26 @@ class Expression:
         return results
 
 
+@dataclass(frozen=True, slots=True)
+class Constant:
+    """The same value for every row."""
+
+    value: Any
+
+    def __str__(self) -> str:
+        """Return the value as Jinja."""
+        return repr(self.value)
+
+    def evaluate(self, rows: Iterable[Row]) -> list[Any]:
+        """Return the value for each row."""
+        return [self.value for _ in rows]
+
+
 @dataclass(slots=True)
 class Field:
     """A mapped field.
 
     Attributes:
-        value: Where the value comes from. If None, it is ``static``.
         column: The column that ``value`` is based on.
         reference: The kind of a relationship's peers.
         comments: What the reader of the file should know, such as a guess.
@@ -94,12 +110,15 @@ class Field:
     """
 
     name: str
-    value: Expression | None = None
-    static: Any = None
+    value: Expression | Constant
     column: Column | None = None
     reference: str | None = None
     comments: list[str] = field(default_factory=list)
     new_choices: Sequence[str] = ()
+
+    def add_fallback(self, fallback: Expression | Constant) -> None:
+        """Use another value in the rows that have none."""
+        self.value = Expression(f"{self.value} or {fallback}")
 
 
 @dataclass(slots=True)
@@ -114,21 +133,29 @@ class Entry:
     identifiers: tuple[str, ...] = ()
     comments: list[str] = field(default_factory=list)
 
+    @property
+    def key_fields(self) -> set[str]:
+        """The fields that are part of any of the kind's keys."""
+        return {path.field for key in get_candidate_keys(self.kind) for path in key}
+
     def add_filter(self, condition: FilterTable) -> None:
         """Add a filter, and drop the rows that it excludes."""
         self.filters.append(condition)
         self.rows = list(filter(compile_filter(condition).matches, self.rows))
 
-    def require(self, value: Expression) -> None:
+    def require(self, value: Expression | Constant) -> None:
         """Leave out the rows that lack a value. A filter can only read a path, so other rows remain as problems."""
-        if value.is_path:
+        if isinstance(value, Expression) and value.is_path:
             self.add_filter(FilterTable(field=value.text, operation="not in", value=[None, "", []]))
             self.comments.append(f"Rows without {value.text} are left out, because the schema needs it.")
 
     def evaluate(self, name: str) -> list[Any]:
         """Return a field's value for each row."""
-        mapped = self.fields[name]
-        return [mapped.static] * len(self.rows) if mapped.value is None else mapped.value.evaluate(self.rows)
+        return self.fields[name].value.evaluate(self.rows)
+
+    def is_filled(self, name: str) -> bool:
+        """Return whether a field is mapped, and has data in every row."""
+        return name in self.fields and all(map(has_data, self.evaluate(name)))
 
 
 def has_data(value: Any) -> bool:

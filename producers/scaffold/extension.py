@@ -12,8 +12,9 @@ from ledger.core.schema import Kind
 from producers.planner.extract.mapping import NAMESPACE_FIELD
 from producers.scaffold.catalog import Column, find_synonyms, load_vocabulary, stem
 from producers.scaffold.draft import Entry, Expression, has_data
+from producers.scaffold.inventory import Inventory
+from producers.scaffold.pairing import Pair
 from producers.scaffold.schema import Schema, is_built_in
-from producers.scaffold.tables import Inventory, Pair
 
 TENANTS = "tenancy.tenants"
 TENANT_KIND = "OrganizationTenant"

@@ -1,9 +1,11 @@
 """The stages of scaffolding, in order.
 
-1. ``tables``: Which tables does the source have, and which kind does each describe?
-2. ``entries``: Which column fills each field, and which names must change to satisfy the schema's keys? ``fields``
-   finds the columns, and ``extension`` adds the fields that the schema lacks.
-3. ``render`` writes the files, and ``report`` tries them.
+1. ``tables``: Which tables does the source have, and which columns?
+2. ``pairing``: Which kind does each table describe?
+3. ``extension``: Which kinds, keys and fields does the schema lack?
+4. ``entries``: Which column fills each field? It asks ``attributes`` and ``links``.
+5. ``twins``: Which names must change to satisfy the schema's keys?
+6. ``render`` writes the files, and ``report`` tries them.
 """
 
 from __future__ import annotations
@@ -24,12 +26,15 @@ from ledger.plan.keys import get_candidate_keys
 from producers.config.model import SyncConfiguration
 from producers.planner.extract.mapping import compile_mapping
 from producers.scaffold.catalog import Table
-from producers.scaffold.entries import Draft, draft_entries, qualify_twins
+from producers.scaffold.entries import Draft, draft_entries
 from producers.scaffold.extension import Extension, complete_extension, propose_fields, propose_keys, propose_nodes
+from producers.scaffold.inventory import Inventory
+from producers.scaffold.pairing import Pair, pair_tables
 from producers.scaffold.render import render_configuration, render_extension
 from producers.scaffold.report import Report, build_report, read_objects
 from producers.scaffold.schema import Schema, apply_extension
-from producers.scaffold.tables import Inventory, Pair, describe_columns, list_tables, pair_tables
+from producers.scaffold.tables import describe_columns, list_tables
+from producers.scaffold.twins import qualify_twins
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,7 +11,7 @@ from typing import Any
 import yaml
 
 from ledger.core.text import escape_text
-from producers.scaffold.draft import Entry, Field
+from producers.scaffold.draft import Constant, Entry, Expression, Field
 from producers.scaffold.extension import Extension
 
 _WIDTH = 120
@@ -46,7 +46,10 @@ def _render_entry(entry: Entry) -> Iterator[str]:
     fields = sorted(
         entry.fields.values(), key=lambda field: (field.name not in entry.identifiers, bool(field.reference))
     )
-    transformed = {field.name: field.value.text for field in fields if field.value and not field.value.is_path}
+    transformed = {}
+    for field in fields:
+        if isinstance(field.value, Expression) and not field.value.is_path:
+            transformed[field.name] = field.value.text
     if transformed:
         yield "    transforms:"
     for name, text in transformed.items():
@@ -76,13 +79,13 @@ def _get_result_column(field: str) -> str:
 
 def _describe_field(field: Field, entry: Entry) -> dict[str, Any]:
     description: dict[str, Any] = {"name": field.name}
-    if field.value is None:
-        description["static"] = field.static
+    if isinstance(field.value, Constant):
+        description["static"] = field.value.value
     else:
         description["mapping"] = field.value.text if field.value.is_path else _get_result_column(field.name)
     if field.reference is not None:
         description["reference"] = field.reference
-    if field.value is None and field.name not in entry.identifiers:
+    if isinstance(field.value, Constant) and field.name not in entry.identifiers:
         description["create_only"] = True  # A made-up value must not replace a real one.
     return description
 

@@ -6,7 +6,7 @@ It comes from a trial of the real planner, which saves nothing and knows nothing
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -23,6 +23,7 @@ from producers.planner.extract.cache import CachingReader
 from producers.planner.extract.destination import DestinationSide, load_destination
 from producers.planner.extract.mapping import CompiledMapping
 from producers.planner.extract.records import SourceRecord
+from producers.planner.extract.references import format_row_id
 from producers.planner.extract.snapshots import SnapshotSet
 from producers.planner.extract.source import load_source
 from producers.planner.model import ComputedPlan, Context, SyncContext
@@ -30,7 +31,7 @@ from producers.planner.pipeline import compute_plan
 from producers.planner.problem_report import list_problems
 from producers.planner.request import PlanOptions
 from producers.scaffold.draft import Row, has_data
-from producers.scaffold.tables import Inventory
+from producers.scaffold.inventory import Inventory
 from producers.sources.context import SourceContext
 
 
@@ -75,6 +76,22 @@ class Report:
         return sentences
 
 
+class _InventorySource:
+    """The rows of an inventory, as the ``Source`` that the planner reads."""
+
+    VERIFIES_READS = True
+
+    def __init__(self, inventory: Inventory) -> None:
+        self.YIELDS_TEXT = inventory.yields_text
+        self._inventory = inventory
+
+    def count(self, endpoint: str) -> int:
+        return len(self._inventory.read(endpoint))
+
+    def rows(self, endpoint: str) -> Iterator[Row]:
+        return iter(self._inventory.read(endpoint))
+
+
 @contextmanager
 def _discard_snapshots(mapping: CompiledMapping) -> Iterator[SnapshotSet]:
     with (
@@ -104,23 +121,32 @@ def build_report(
 ) -> Report:
     """Plan a sync, and return its report. This blocks. ``reasons`` says why endpoints have no entry, where known."""
     with _discard_snapshots(mapping) as snapshots:
-        records = load_source(inventory, mapping, snapshots, _ignore_progress).records
+        records = load_source(_InventorySource(inventory), mapping, snapshots, _ignore_progress).records
     computed = compute_plan(_build_context(config, mapping, destination), records)
-    mapped = {entry.endpoint: inventory.find_name(entry.endpoint) for entry in mapping.entries}
-    counts = inventory.counts | {name: inventory.count(endpoint) for endpoint, name in mapped.items()}
-    selected, skipped = _count_rows(records, computed, mapped)
 
+    # Several endpoints of a mapping, such as dcim.devices?site=ams and dcim.devices?site=fra, can have one name.
+    names = {entry.endpoint: inventory.find_name(entry.endpoint) for entry in mapping.entries}
+    offered = inventory.counts | _count_read_rows(inventory, names)
+    selected = _count_records(records, names)
+    skipped = _count_records(filter(computed.problems.is_skipped, records), names)
+    read_in_full = {name for endpoint, name in names.items() if "?" not in endpoint}
+
+    total = 0
     left_out: dict[str, dict[str, int]] = defaultdict(dict)
-    for endpoint, count in sorted(counts.items()):
-        if count > selected[endpoint]:
-            reason = reasons.get(endpoint) or _explain_unselected(config, inventory, endpoint)
-            left_out[reason][endpoint] = count - selected[endpoint]
-        if skipped[endpoint]:
-            left_out["of the problems below"][endpoint] = skipped[endpoint]
+    for name, count in sorted(offered.items()):
+        outside_queries = 0 if name in read_in_full else max(inventory.counts.get(name, 0) - count, 0)
+        total += count + outside_queries
+        if outside_queries:
+            left_out["the endpoint's query excludes them"][name] = outside_queries
+        if count > selected[name]:
+            reason = reasons.get(name) or _explain_unselected(config, inventory, name)
+            left_out[reason][name] = count - selected[name]
+        if skipped[name]:
+            left_out["of the problems below"][name] = skipped[name]
 
-    unmapped = {name: _list_unmapped(config, inventory, endpoint) for endpoint, name in sorted(mapped.items())}
+    unmapped = {name: _list_unmapped(config, inventory, endpoint) for endpoint, name in sorted(names.items())}
     return Report(
-        total=sum(counts.values()),
+        total=total,
         arriving=selected.total() - skipped.total(),
         left_out=left_out,
         problems=list_problems(config.name, computed),
@@ -151,14 +177,19 @@ def _build_context(config: SyncConfiguration, mapping: CompiledMapping, destinat
     )
 
 
-def _count_rows(
-    records: Sequence[SourceRecord], computed: ComputedPlan, names: Mapping[str, str]
-) -> tuple[Counter[str], Counter[str]]:
-    """Return how many rows of each endpoint an entry selects, and how many of those cannot be planned."""
-    selected = {(names[record.entry.endpoint], record.row_number) for record in records}
-    failed = filter(computed.problems.is_skipped, records)
-    skipped = {(names[record.entry.endpoint], record.row_number) for record in failed}
-    return Counter(endpoint for endpoint, _ in selected), Counter(endpoint for endpoint, _ in skipped)
+def _count_read_rows(inventory: Inventory, names: Mapping[str, str]) -> dict[str, int]:
+    """Return the number of rows that the mapping reads, by listed name. A row that two queries return counts once."""
+    rows: dict[str, set[str | int]] = {name: set() for name in names.values()}
+    for endpoint, name in names.items():
+        for number, row in enumerate(inventory.read(endpoint), start=1):
+            rows[name].add(format_row_id(row.get("id")) or number)
+    return {name: len(ids) for name, ids in rows.items()}
+
+
+def _count_records(records: Iterable[SourceRecord], names: Mapping[str, str]) -> Counter[str]:
+    """Return the number of rows behind some records, by listed name. A row that two entries select counts once."""
+    rows = {(names[record.entry.endpoint], record.row_id or record.row_number) for record in records}
+    return Counter(name for name, _ in rows)
 
 
 def _count_unmatched(computed: ComputedPlan) -> dict[str, int]:

@@ -7,8 +7,8 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
-from ledger.core.schema import Kind, parse_schema
-from producers.scaffold.catalog import load_vocabulary, stem
+from ledger.core.schema import Kind, Relationship, parse_schema
+from producers.scaffold.catalog import Column, load_vocabulary, stem
 
 Document = Mapping[str, Any]
 
@@ -52,6 +52,10 @@ class Schema:
         if start and _find_units(suffix):
             names.append(start)
         return set(map(stem, names))
+
+    def is_named_after(self, column: Column, kind: Kind, field: str) -> bool:
+        """Return whether a column has one of the names of a field."""
+        return not self.list_field_names(kind, field).isdisjoint(column.list_names())
 
     def list_choice_labels(self, kind: Kind, name: str) -> dict[str, str]:
         """Return the label of each choice of an attribute."""
@@ -97,6 +101,16 @@ def is_built_in(kind: Kind) -> bool:
     return kind.kind in _BUILT_IN_KINDS
 
 
+def list_writable_relationships(kind: Kind) -> list[Relationship]:
+    """Return the relationships of a kind that a mapping can fill."""
+    relationships = []
+    for relationship in kind.relationships.values():
+        is_system = relationship.read_only or relationship.kind in SYSTEM_RELATIONSHIPS
+        if not is_system and relationship.name not in kind.closed_ends:
+            relationships.append(relationship)
+    return relationships
+
+
 def _get_kind(definition: Document) -> str:
     return f"{definition['namespace']}{definition['name']}"
 
@@ -125,6 +139,8 @@ def _extend_definition(definition: Document, change: Document, *, is_heir: bool)
         known = attributes.get(added["name"])
         if known is None:
             extended["attributes"].append(added)
-        elif known.get("inherited") or not is_heir:
+            continue
+        is_overridden = is_heir and not known.get("inherited")
+        if not is_overridden:
             known["choices"] = [*known["choices"], *added["choices"]]  # Infrahub merges the choices.
     return extended

@@ -7,6 +7,7 @@ from typing import Any
 
 import httpx
 import pytest
+import yaml
 
 from ledger.core.errors import ConfigurationError
 from ledger.infrahub.gateway import InfrahubSettings, open_gateway
@@ -47,6 +48,13 @@ def test_progress_is_shown_without_a_terminal(trial: Trial, monkeypatch: pytest.
     trial.serve_source({"dcim.sites": [AMS]})
     trial.serve_kinds(kind("Site"))
     assert "reading the source: 1 rows" in trial.run("init")
+
+
+def test_file_that_cannot_be_written_is_named(trial: Trial) -> None:
+    trial.serve_source({"dcim.sites": [AMS]})
+    trial.serve_kinds(kind("Site"))
+    (trial.folder / "taken").touch()
+    assert "Cannot write" in trial.run("init", "--config-file", "taken/config.yml", code=1)
 
 
 def test_nautobot_behind_the_address_of_netbox_is_noticed(trial: Trial) -> None:
@@ -119,6 +127,23 @@ def test_doctor_notices_a_new_custom_field_and_a_new_endpoint(trial: Trial) -> N
     assert "1 of 2 objects will arrive (50%)" in output
     assert "the mapping has no entry for them: dcim.racks (1)" in output
     assert "not mapped: dcim.sites: custom_fields.cost_center." in output
+
+
+def test_doctor_counts_each_row_once_if_entries_query_one_endpoint(trial: Trial) -> None:
+    trial.serve_source({"dcim.sites": [AMS, row("dcim.sites", 2, "FRA"), row("dcim.sites", 3, "LON")]})
+    trial.serve_kinds(kind("Site"), kind("Office"))
+    trial.run("init")
+    config = yaml.safe_load(trial.read())
+    (sites,) = config["schema_mapping"]
+    config["schema_mapping"] = [
+        sites | {"mapping": "dcim.sites?id__gt=1"},
+        sites | {"mapping": "dcim.sites?id__gt=2", "name": "AcmeOffice"},
+    ]
+    (trial.folder / "config.yml").write_text(yaml.safe_dump(config))
+    output = trial.run("doctor", "--config-file", "config.yml")
+
+    assert "2 of 3 objects will arrive" in output
+    assert "query excludes them: dcim.sites (1)" in output
 
 
 def test_csv_is_matched_by_name_and_type(trial: Trial) -> None:

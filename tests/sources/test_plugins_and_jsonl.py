@@ -13,7 +13,7 @@ from ledger.core.errors import ConfigurationError
 from producers import sources
 from producers.errors import PlanningError, SourceUnreadableError
 from producers.scaffold.catalog import Catalog
-from producers.scaffold.tables import Inventory
+from producers.scaffold.inventory import Inventory
 from producers.sources import ENTRY_POINT_GROUP, get_location, open_source
 from producers.sources.files import JsonLinesSource
 from tests.support.fakes.memory_source import MemorySource

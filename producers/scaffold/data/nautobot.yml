@@ -43,10 +43,9 @@ tables:
   - {name: provider, endpoint: circuits.providers, columns: {name, tags}}
   - {name: rir, endpoint: ipam.rirs, columns: {name, description, is_private}}
 
-  # There is one such table for each location type, with the name of that type.
   - name: location
     endpoint: dcim.locations
-    where: {column: location_type.name}
+    per_location_type: true
     guesses: [site, location]
     qualified: ["(parent.name ~ '/' if parent else '') ~ $name"]
     columns:

@@ -1,0 +1,276 @@
+"""Fitting the values of a column to an attribute: their choices, their unit or their type.
+
+:func:`build_field` returns a field whose Jinja expression does the conversion. If NetBox has a rack's depth in
+millimetres and the attribute is ``depth_cm``, for example, the expression divides by 10 and rounds, and a comment says
+so. Nothing here changes the entry.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from ledger.core.schema import NUMBER_KINDS, Attribute
+from ledger.core.text import format_count
+from ledger.plan.values import check_value, normal_form
+from producers.planner.extract.cells import convert_value
+from producers.planner.extract.mapping import FieldMapping
+from producers.scaffold.catalog import Column, load_vocabulary
+from producers.scaffold.draft import Entry, Expression, Field, Row, UnmappableError, has_data
+from producers.scaffold.inventory import Inventory
+from producers.scaffold.schema import Schema
+from producers.sources.object_types import is_same_type
+
+TEXT_KINDS = ("Text", "TextArea")
+_PEER_NAMES = ("name", "model", "address", "cid", "display")
+_MAX_EXCEPTIONS = 20
+"""The number of invalid values that an expression may list. A column with more is not mapped."""
+
+
+@dataclass(frozen=True, slots=True)
+class Candidate:
+    """A column of an entry that may fill an attribute, and whether the extension may add choices to that."""
+
+    inventory: Inventory
+    schema: Schema
+    entry: Entry
+    column: Column
+    attribute: Attribute
+    can_add_choices: bool
+
+    @property
+    def can_stay_empty(self) -> bool:
+        """Whether null leaves the attribute empty. If it has a default, null becomes that, which is a wrong value."""
+        return self.attribute.optional and self.attribute.default is None
+
+
+@dataclass(frozen=True, slots=True)
+class _Conversion:
+    """A converted value, what the reader of the file should know about it, and the choices that it needs added."""
+
+    value: Expression
+    comments: Sequence[str] = ()
+    new_choices: Sequence[str] = ()
+
+
+def build_field(candidate: Candidate) -> Field:
+    """Return the field that fills the attribute from the column.
+
+    Raises:
+        UnmappableError: The column does not fit.
+        ApplyLedgerError: An expression fails for one of the rows.
+    """
+    column, attribute = candidate.column, candidate.attribute
+    value = _name_peers(candidate) if column.peers else Expression.from_column(column)
+    if attribute.choices is not None or attribute.enum:
+        conversion = _translate_choices(candidate, value)
+    elif column.quantity:
+        conversion = _exclude_invalid(candidate, _convert_quantity(candidate, value))
+    else:
+        conversion = _exclude_invalid(candidate, _convert_type(candidate, value, is_fractional=column.fractional))
+
+    comments = list(conversion.comments)
+    if column.guess:
+        comments.append(f"Guess: {column.guess}.")
+    return Field(attribute.name, conversion.value, column, comments=comments, new_choices=conversion.new_choices)
+
+
+# Links that the schema stores as text or as a choice, such as a device's role
+
+
+def _name_peers(candidate: Candidate) -> Expression:
+    """Return the name of a link's peer, or the names of its peers."""
+    link = Expression.from_column(candidate.column)
+    if candidate.column.many:
+        return Expression(f"({link} or []) | map(attribute='display') | list")
+    sample = find_sample_peer(candidate.inventory, candidate.entry, candidate.column)
+    keys = ("slug", *_PEER_NAMES) if candidate.attribute.choices is not None else _PEER_NAMES
+    key = next((key for key in keys if key in sample), "display")
+    return Expression.parse(f"{link.text}.{key}" if link.is_path else f"{link} and {link}.{key}")
+
+
+def find_sample_peer(inventory: Inventory, entry: Entry, column: Column) -> Any:
+    """Return a peer that a link has or can have, or an empty mapping."""
+    peers = [*Expression.from_column(column).evaluate(entry.rows), *_read_choice_rows(inventory, entry, column)]
+    return next(filter(None, peers), {})
+
+
+def _read_choice_rows(inventory: Inventory, entry: Entry, column: Column) -> list[Row]:
+    """Return the objects that serve as a column's choices, such as roles. Nautobot says what each is for."""
+    if column.choices is None or not column.peers:
+        return []
+    rows = []
+    for row in inventory.read_if_possible(column.peers[0]):
+        object_types = row.get("content_types", [entry.table.endpoint])
+        if any(is_same_type(object_type, entry.table.endpoint) for object_type in object_types):
+            rows.append(row)
+    return rows
+
+
+# Choices
+
+
+def _translate_choices(candidate: Candidate, value: Expression) -> _Conversion:
+    """Translate each value to its choice. One that has none gets a new choice if possible, or else the nearest."""
+    source_values = _list_source_values(candidate, value)
+    choices = _index_choices(candidate)
+    exact = _match_choices(source_values, choices, load_vocabulary().choices)
+    unmatched = [item for item in source_values if item not in exact]
+
+    # If a column is no choice and shares no value with the attribute, they probably only share their name.
+    is_related = candidate.column.choices is not None or bool(exact)
+    if is_related and candidate.can_add_choices:
+        added = {item: re.sub(r"\s+", "_", str(item).strip().lower()) for item in unmatched}
+        return _Conversion(_build_lookup(value, exact | added, keeps_others=True), new_choices=list(added.values()))
+
+    near = _match_choices(unmatched, choices, load_vocabulary().near_choices)
+    missing = [item for item in unmatched if item not in near]
+    if missing and not exact and not near:
+        raise UnmappableError("none of its values is among the choices")
+    comments = []
+    if near:
+        comments.append(f"Guess: the nearest choice for {', '.join(map(str, near))}.")
+    if missing:
+        outcome = "The field stays empty" if candidate.can_stay_empty else "A row is invalid"
+        comments.append(f"{outcome} for {', '.join(map(str, missing))}, which the schema lacks.")
+    # A value that is kept makes its row invalid, and so is at least reported.
+    drops_missing = bool(missing) and candidate.can_stay_empty
+    return _Conversion(_build_lookup(value, exact | near, keeps_others=not drops_missing), comments)
+
+
+def _list_source_values(candidate: Candidate, value: Expression) -> list[Any]:
+    """Return the values that the column has or can take, sorted."""
+    entry, column = candidate.entry, candidate.column
+    values = [*value.evaluate(entry.rows), *(column.choices or ())]
+    if value.is_path:
+        key = value.text.rpartition(".")[2]
+        values += [row.get(key) for row in _read_choice_rows(candidate.inventory, entry, column)]
+    if any(isinstance(item, Mapping | list) for item in values):
+        raise UnmappableError("its values are not choices")
+    return sorted(set(filter(has_data, values)), key=str)
+
+
+def _index_choices(candidate: Candidate) -> dict[Any, Any]:
+    """Return the attribute's choices by each spelling. An exact name beats a folded one, which beats a label."""
+    attribute = candidate.attribute
+    names = attribute.choices or attribute.enum or ()
+    labels = candidate.schema.list_choice_labels(candidate.entry.kind, attribute.name)
+    index: dict[Any, Any] = {_fold(label): name for name, label in labels.items()}
+    return index | {_fold(name): name for name in names} | {name: name for name in names}
+
+
+def _fold(choice: Any) -> str:
+    return re.sub(r"[\s_-]+", "_", str(choice).strip().lower())
+
+
+def _match_choices(
+    values: Sequence[Any], choices: Mapping[Any, Any], synonyms: Mapping[str, list[str]]
+) -> dict[Any, Any]:
+    """Return the choice for each value that has one, by its own name or else by a synonym."""
+    translation = {}
+    for value in values:
+        for spelling in (value, _fold(value), *synonyms.get(str(value).lower(), ())):
+            if spelling in choices:
+                translation[value] = choices[spelling]
+                break
+    return translation
+
+
+def _build_lookup(value: Expression, translation: Mapping[Any, Any], *, keeps_others: bool) -> Expression:
+    """Return the translated value. One that is not listed is kept, or else becomes null."""
+    translation = {source: translation[source] for source in sorted(translation, key=str)}
+    changed = {source: choice for source, choice in translation.items() if source != choice}
+    if keeps_others and not changed:
+        return value
+    guard, operand = value.split_guard()
+    if not keeps_others:
+        return Expression(f"{guard}{translation!r}.get({operand})")
+    if all(str(source).lower() == choice for source, choice in translation.items()):
+        return Expression(f"({guard}{operand} or '') | lower")
+    return Expression(f"{guard}{changed!r}.get({operand}, {operand})")
+
+
+# Units and types
+
+
+def _convert_quantity(candidate: Candidate, value: Expression) -> _Conversion:
+    """Convert a measurement to the unit of the attribute, or raise ``UnmappableError`` if that is in doubt."""
+    kind, column = candidate.entry.kind, candidate.column
+    if column.unit_column and f"{column.name}_unit" in kind.attributes:  # The schema stores the unit too.
+        return _convert_type(candidate, value, is_fractional=True)
+
+    mentioned = candidate.schema.list_units(kind, candidate.attribute.name)
+    fitting = mentioned.intersection(load_vocabulary().units[column.quantity])
+    if fitting == {column.unit}:
+        return _convert_type(candidate, value, is_fractional=column.fractional)
+    if len(fitting) == 1:
+        return _convert_unit(candidate, value, fitting.pop())
+    if column.is_usual_unit and not mentioned:
+        guess = f"Guess: it is the {column.quantity} in {column.unit}. The schema states no unit."
+        conversion = _convert_type(candidate, value, is_fractional=column.fractional)
+        return _Conversion(conversion.value, [guess, *conversion.comments])
+    source_unit = f"{candidate.inventory.catalog.title} uses {column.unit or 'several units'}"
+    raise UnmappableError(f"{source_unit}, and the schema does not state its own")
+
+
+def _convert_unit(candidate: Candidate, value: Expression, unit: str) -> _Conversion:
+    if candidate.attribute.kind not in NUMBER_KINDS:
+        raise UnmappableError(f"it must be converted to {unit}, but the attribute is not a number")
+    column = candidate.column
+    sizes = load_vocabulary().units[column.quantity]
+    if column.unit_column:
+        factors = {name: _round_factor(size / sizes[unit]) for name, size in sizes.items()}
+        converted = f"{value} * {factors!r}[{column.unit_column}]"
+    elif sizes[column.unit] > sizes[unit]:
+        converted = f"{value} * {_round_factor(sizes[column.unit] / sizes[unit])}"
+    else:
+        converted = f"{value} / {_round_factor(sizes[unit] / sizes[column.unit])}"
+    comment = f"Converted to {unit} and rounded. What would become 0 stays empty."
+    return _Conversion(Expression(f"(({converted}) | round | int or none) if {value} else none"), [comment])
+
+
+def _round_factor(factor: float) -> float:
+    rounded = float(f"{factor:.9g}")
+    return int(rounded) if rounded.is_integer() else rounded
+
+
+def _convert_type(candidate: Candidate, value: Expression, *, is_fractional: bool) -> _Conversion:
+    """Convert numbers to text or to whole numbers. ``is_fractional`` says that later rows may have fractions."""
+    types = {type(item) for item in value.evaluate(candidate.entry.rows)}
+    has_fractions = is_fractional or float in types
+    if candidate.attribute.kind in TEXT_KINDS and (has_fractions or int in types):
+        return _Conversion(Expression(f"none if {value} is none else {value} | string"))
+    if candidate.attribute.kind in NUMBER_KINDS and has_fractions and str not in types:  # Jinja cannot round text.
+        if candidate.can_stay_empty:
+            comment = "Infrahub's numbers are whole, so the field stays empty for a fraction."
+            return _Conversion(Expression(f"{value} if {value} == {value} | int else none"), [comment])
+        comment = "Infrahub's numbers are whole, so a fraction is rounded up."
+        return _Conversion(Expression(f"{value} and {value} | round(0, 'ceil')"), [comment])
+    return _Conversion(value)
+
+
+# Values that the schema refuses
+
+
+def _exclude_invalid(candidate: Candidate, conversion: _Conversion) -> _Conversion:
+    """Leave the attribute empty, if it can be, for the few values that the schema refuses."""
+    value = conversion.value
+    distinct = {repr(item): item for item in value.evaluate(candidate.entry.rows) if has_data(item)}
+    invalid = [item for _, item in sorted(distinct.items()) if _is_refused(candidate, item)]
+    if not invalid:
+        return conversion
+    if len(invalid) == len(distinct) or (candidate.attribute.optional and len(invalid) > _MAX_EXCEPTIONS):
+        raise UnmappableError(f"the schema refuses {format_count(len(invalid), 'value')}, such as {invalid[0]!r}")
+    if not candidate.can_stay_empty:
+        return conversion  # The report shows these rows.
+    comment = "The field stays empty for the listed values, which the schema refuses."
+    return _Conversion(Expression(f"none if {value} in {invalid!r} else {value}"), [*conversion.comments, comment])
+
+
+def _is_refused(candidate: Candidate, value: Any) -> bool:
+    attribute = candidate.attribute
+    mapped = FieldMapping(attribute.name, attribute=attribute)
+    converted = convert_value(value, mapped, is_cell=candidate.inventory.yields_text)
+    return bool(check_value(attribute, normal_form(attribute, converted, kind="")))

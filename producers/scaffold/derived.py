@@ -1,0 +1,127 @@
+"""Entries for objects that the source has no table for, and of which only a name is known.
+
+Most are placeholders. If the schema puts every site in a region and every region in a country, for example, and NetBox
+has a site without a region, that site gets "unassigned-region", which in turn gets "unassigned-country". Each of the
+two has an entry that reads the rows of the sites.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence, Set
+from dataclasses import dataclass
+
+from ledger.core.schema import Kind, Relationship
+from ledger.plan.keys import get_candidate_keys
+from producers.scaffold.draft import Constant, Entry, Expression, Field
+from producers.scaffold.schema import Schema, list_writable_relationships
+
+_MAX_DEPTH = 6
+"""How many levels of mandatory peers are followed. A kind may require a peer of its own kind."""
+
+_SITE_COLUMNS = ("site", "location")  # In NetBox, and in Nautobot.
+
+
+@dataclass(frozen=True, slots=True)
+class Derived:
+    """The entry of some derived objects, their name, and the entries of the placeholders that they need in turn."""
+
+    entry: Entry
+    name: Expression | Constant
+    prerequisites: Sequence[Entry]
+
+    def list_entries(self) -> list[Entry]:
+        """Return all entries, each after those that it refers to."""
+        return [*self.prerequisites, self.entry]
+
+
+@dataclass(frozen=True, slots=True)
+class Deriver:
+    """Derives objects from the rows of another entry, the *origin*, which it does not change.
+
+    ``kinds_by_url`` has the kinds to which each row of the source is mapped.
+    """
+
+    schema: Schema
+    kinds_by_url: Mapping[str, Set[str]]
+
+    def derive_placeholder(
+        self, origin: Entry, relationship: Relationship, kinds: Collection[str], depth: int = 0
+    ) -> Derived | None:
+        """Return a placeholder for a relationship of the origin, of the first of ``kinds`` that allows one."""
+        comment = f"Guess: a placeholder, because each {origin.kind.kind} needs a peer for {relationship.name}."
+        for kind in self.schema.kinds:
+            if kind.kind in kinds:
+                derived = self.derive(origin, kind, self._name_placeholder(origin, kind), comment, depth)
+                if derived is not None:
+                    return derived
+        return None
+
+    def derive(
+        self, origin: Entry, kind: Kind, name: Expression | Constant, comment: str, depth: int = 0
+    ) -> Derived | None:
+        """Return objects whose key and mandatory attributes all hold ``name``, or None if the kind needs more."""
+        key = next(iter(get_candidate_keys(kind)), ())
+        mandatory = [item for item in kind.attributes.values() if not item.optional and not item.read_only]
+        is_key_one_attribute = len(key) == 1 and key[0].relationship is None
+        needs_only_text = all(item.kind == "Text" and not item.enum for item in mandatory)
+        if not is_key_one_attribute or not needs_only_text or depth > _MAX_DEPTH:
+            return None
+
+        identifier = key[0].field
+        entry = Entry(origin.table, kind, origin.rows, list(origin.filters), comments=[comment])
+        entry.identifiers = (identifier,)
+        for attribute in (identifier, *(item.name for item in mandatory)):
+            entry.fields[attribute] = Field(attribute, name)
+
+        prerequisites: list[Entry] = []
+        for relationship in list_writable_relationships(kind):
+            if relationship.optional:
+                continue
+            site = self._find_site_column(origin, relationship.peer) if relationship.name == "parent" else None
+            if site is not None:
+                entry.fields["parent"] = Field("parent", Expression.parse(site), reference=relationship.peer)
+                continue
+            placeholder = self.derive_placeholder(entry, relationship, [relationship.peer], depth + 1)
+            if placeholder is None:
+                return None
+            link_to_placeholder(entry, relationship, placeholder)
+            prerequisites += placeholder.list_entries()
+        return Derived(entry, name, prerequisites)
+
+    def _name_placeholder(self, origin: Entry, kind: Kind) -> Expression | Constant:
+        """Return a name such as "unassigned-floor". Below sites, each has its own, or a rack would lose its site."""
+        noun = kind.kind.removeprefix(self.schema.get_namespace(kind)).lower()
+        for ancestor in self._list_mandatory_ancestors(kind):
+            if site := self._find_site_column(origin, ancestor):
+                return Expression(f"{site}.name ~ '/unassigned-{noun}'")
+        return Constant(f"unassigned-{noun}")
+
+    def _list_mandatory_ancestors(self, kind: Kind) -> list[str]:
+        """Return the kinds of the parent that a kind must have, of the parent of that, and so on."""
+        ancestors: list[str] = []
+        parent = kind.relationships.get("parent")
+        while parent is not None and not parent.optional and len(ancestors) < _MAX_DEPTH:
+            ancestors.append(parent.peer)
+            parent = self.schema.parsed.kinds[parent.peer].relationships.get("parent")
+        return ancestors
+
+    def _find_site_column(self, origin: Entry, kind: str) -> str | None:
+        """Return the column that links every row of the origin to a site, if those sites are mapped to ``kind``."""
+        for column in origin.table.columns:
+            if column.name in _SITE_COLUMNS and column.peers and not column.many:
+                urls = {str((row.get(column.name) or {}).get("url")) for row in origin.rows}
+                if all(kind in self.kinds_by_url.get(url, ()) for url in urls):
+                    return column.name
+        return None
+
+
+def link_to_placeholder(entry: Entry, relationship: Relationship, placeholder: Derived) -> None:
+    """Make a placeholder the peer of the rows that have no other."""
+    kind = placeholder.entry.kind.kind
+    field = entry.fields.get(relationship.name)
+    if field is None:
+        entry.fields[relationship.name] = Field(relationship.name, placeholder.name, reference=kind)
+        return
+    field.add_fallback(placeholder.name)
+    if field.reference != kind:
+        field.reference = relationship.peer

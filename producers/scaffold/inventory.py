@@ -1,0 +1,86 @@
+"""The endpoints of a source and their rows, which scaffolding looks at many times but reads only once."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+from ledger.core.errors import ConfigurationError
+from producers.errors import SourceUnreadableError
+from producers.scaffold.catalog import Catalog
+from producers.scaffold.draft import Row
+from producers.sources import Source
+
+
+class Inventory:
+    """A source whose endpoints are counted at once, and read when they are first needed. Both block.
+
+    ``on_row`` is called for each row that is read.
+
+    Attributes:
+        counts: The number of objects in each endpoint that the source lists, or 0 if the source cannot tell.
+        unreadable: The error for each endpoint that could not be read, usually for lack of a permission.
+        yields_text: Whether every value is text, as in a CSV file.
+
+    Raises:
+        ConfigurationError: The source is not the product that the catalog describes.
+    """
+
+    def __init__(self, source: Source, catalog: Catalog, on_row: Callable[[], None] = lambda: None) -> None:
+        self.catalog = catalog
+        self.counts: dict[str, int] = {}
+        self.unreadable: dict[str, str] = {}
+        self.yields_text: bool = getattr(source, "YIELDS_TEXT", False)
+        self._source = source
+        self._on_row = on_row
+        self._rows: dict[str, list[Row]] = {}
+        list_endpoints = getattr(source, "list_endpoints", None)
+        self._endpoints: list[str] = sorted(list_endpoints()) if list_endpoints else []
+
+        _require_expected_product(catalog, self._endpoints)
+        for endpoint in filter(catalog.is_inventory, self._endpoints):
+            self._count(endpoint)
+
+    def _count(self, endpoint: str) -> None:
+        try:
+            count = self._source.count(endpoint)
+        except SourceUnreadableError as error:
+            self.unreadable[endpoint] = error.message
+            return
+        self.counts[endpoint] = count or 0
+        if count == 0:
+            self._rows[endpoint] = []  # There is nothing to read.
+
+    def read(self, endpoint: str) -> Sequence[Row]:
+        """Return all rows of an endpoint."""
+        if endpoint not in self._rows:
+            rows = []
+            for row in self._source.rows(endpoint):
+                rows.append(row)
+                self._on_row()
+            self._rows[endpoint] = rows
+        return self._rows[endpoint]
+
+    def read_if_possible(self, endpoint: str) -> Sequence[Row]:
+        """Return the rows of an endpoint that the source may lack, or that the token may not read."""
+        if endpoint not in self._endpoints or endpoint in self.unreadable:
+            return []
+        try:
+            return self.read(endpoint)
+        except SourceUnreadableError as error:
+            self.unreadable[endpoint] = error.message
+            return []
+
+    def find_name(self, endpoint: str) -> str:
+        """Return the listed name of an endpoint that a mapping may spell ``dcim/device_types?status=active``."""
+        resource = endpoint.partition("?")[0].strip("/")
+        spellings = (endpoint, resource.removesuffix(".csv"), resource.replace("/", ".").replace("_", "-"))
+        return next((name for name in spellings if name in self._endpoints), endpoint)
+
+
+def _require_expected_product(catalog: Catalog, endpoints: Sequence[str]) -> None:
+    for endpoint, other in catalog.foreign_endpoints.items():
+        if endpoint in endpoints:
+            raise ConfigurationError(
+                f"The source is a {other}, not a {catalog.title}.",
+                next_action=f"set {other.upper()}_URL and {other.upper()}_TOKEN, and use --source {other.lower()}",
+            )
