@@ -23,7 +23,7 @@ from ledger.plan.values import normalise_text
 from producers.planner.declared import DeclaredObject, list_friendly_ids
 from producers.planner.extract.destination import DestinationSide
 from producers.planner.extract.mapping import NAMESPACE_FIELD, CompiledMapping
-from producers.planner.unique import list_constraints
+from producers.planner.order.unique import list_constraints
 
 Fields = Mapping[str, Any]
 """Attribute values and, for relationships, tuples of ids."""

@@ -14,8 +14,8 @@ from producers.documents.copies import TemplateCopies
 from producers.documents.graph import Graph
 from producers.documents.model import ClientId, Entry, FriendlyId, InvalidDocumentError, NodeId, Operation, Reference
 from producers.errors import InvalidRowError, PlanningError, UnresolvedReferenceError
-from producers.planner.duplicates import MAX_LISTED_ROWS
 from producers.planner.extract.mapping import NAMESPACE_FIELD, has_namespace
+from producers.planner.match.duplicates import MAX_LISTED_ROWS
 
 
 class CompileError(Exception):

@@ -3,24 +3,22 @@
 It never writes to the destination. Start with ``sync``, the entry point, and ``pipeline``, which lists the stages.
 ``model`` has the types that they pass on, and ``problems`` collects what they leave out.
 
-==============  =============================================  =======================================================
-Stage           Question                                       Helped by
-==============  =============================================  =======================================================
+==============  ==============================================
+Stage           Question
+==============  ==============================================
 ``extract``     What do the source and the destination have?
-``references``  Which identity and which peers has each row?   ``identities``, ``peers``, ``duplicates``
-``match``       Which node does each row describe?             ``renames``, ``row_ids``, ``missing_nodes``
-``ownership``   Which of its values may this source write?     ``desired``, ``conflicts``, ``kept_keys``
-``diff``        Which of those differ from the destination?    ``drift``, ``edits``, ``rejected_values``
-``checks``      Does the schema accept them?                   ``templates``
-``order``       In which order, and with which deletes?        ``dependencies``, ``prune``, ``deletes``, ``graph``
-``claims``      What does the source claim afterwards?         ``claim_index``
+``match``       Which node does each row describe?
+``ownership``   Which of its values may this source write?
+``diff``        Which of those differ from the destination?
+``checks``      Does the schema accept them?
+``order``       In which order, and with which deletes?
 ``coverage``    What happens to each object, and why?
-``triage``      What is applied now, held, or left out?        ``guards``, ``decisions``, ``retries``, ``selection``
-``run``         How is the plan saved?                         ``needs``, ``lineage``, ``problem_report``
-==============  =============================================  =======================================================
+``triage``      What is applied now, held, or left out?
+``run``         How is the plan saved?
+==============  ==============================================
 
-Documents and reverts enter through ``declared_planner``. They know their nodes, so ``declared`` replaces
-``references`` and ``match``.
+Documents and reverts enter through ``declared_planner``. They know their nodes, so ``declared`` replaces ``extract``
+and ``match``.
 
 The terms below are shared by several stages. A module defines any others that it uses.
 

@@ -20,15 +20,15 @@ from ledger.plan.coverage import (
     UnchangedLine,
 )
 from ledger.plan.model import DECODED, PlannedOperation
-from producers.planner.deletes import DeletePlan
 from producers.planner.diff import Diff, is_ignored
 from producers.planner.extract.mapping import CompiledMapping, EntryMapping
 from producers.planner.extract.records import Node, SourceRecord
 from producers.planner.extract.references import encode_reference
 from producers.planner.model import Context, DesiredObject, Draft, Matches
-from producers.planner.order import OrderedChanges
+from producers.planner.order.changes import OrderedChanges
+from producers.planner.order.deletes import DeletePlan
+from producers.planner.order.tiers import Edge, assign_tiers
 from producers.planner.problems import Problems
-from producers.planner.tiers import Edge, assign_tiers
 
 SOURCE_ID = "_source_id"
 DESTINATION_ID = "_destination_id"

@@ -29,12 +29,12 @@ from ledger.plan.model import PlannedOperation, RemovedObject
 from producers.errors import PlanningError
 from producers.planner.coverage import cover_blocked_deletes, cover_delete
 from producers.planner.declared import Declaration, DeclaredObject, build_mapping
-from producers.planner.deletes import DeletePlan, plan_deletes
 from producers.planner.extract.loading import observe
 from producers.planner.extract.records import Node
 from producers.planner.extract.snapshots import SnapshotSet
 from producers.planner.model import ComputedPlan, Context, Draft, Row, shift_tiers
-from producers.planner.needs import list_referrer_needs
+from producers.planner.order.deletes import DeletePlan, plan_deletes
+from producers.planner.order.needs import list_referrer_needs
 from producers.planner.pipeline import compute_plan
 from producers.planner.run import Run
 

@@ -33,7 +33,7 @@ from producers.planner.model import (
     encode_peer_ids,
 )
 from producers.planner.operations import build_operation, build_recorded_delete
-from producers.planner.ownership import Resolution
+from producers.planner.ownership.resolution import Resolution
 from producers.planner.problems import Problems
 
 _BATCH_SIZE = 2_000

@@ -10,26 +10,26 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from producers.planner.checks import check_drafts, warn_about_untracked_renames, warn_about_unwritable
-from producers.planner.claims import build_claim_changes
 from producers.planner.coverage import build_coverage
 from producers.planner.declared import Declaration, match_declared_objects
 from producers.planner.diff import Diff, compute_diff
-from producers.planner.drift import keep_edits, report_undone_edits
-from producers.planner.duplicates import merge_identical_rows, skip_duplicate_rows
 from producers.planner.extract.records import SourceRecord
-from producers.planner.match import match_rows
-from producers.planner.missing_nodes import block_default_only_rows
+from producers.planner.match.duplicates import merge_identical_rows, skip_duplicate_rows
+from producers.planner.match.matcher import match_rows
+from producers.planner.match.missing_nodes import block_default_only_rows
+from producers.planner.match.references import resolve_references
+from producers.planner.match.row_ids import replace_stale_row_ids
+from producers.planner.match.taken_keys import block_rows_with_taken_keys
 from producers.planner.model import ComputedPlan, Context, Matches
-from producers.planner.needs import list_first_delete_needs
-from producers.planner.order import order_changes
-from producers.planner.ownership import Resolution, resolve_ownership
+from producers.planner.order.changes import order_changes
+from producers.planner.order.needs import list_first_delete_needs
+from producers.planner.ownership.claims import build_claim_changes
+from producers.planner.ownership.drift import keep_edits, report_undone_edits
+from producers.planner.ownership.resolution import Resolution, resolve_ownership
 from producers.planner.problems import Problems
-from producers.planner.references import resolve_references
-from producers.planner.rejected_values import drop_rejected_values
-from producers.planner.row_ids import replace_stale_row_ids
 from producers.planner.skipped import drop_unreachable_peers
-from producers.planner.taken_keys import block_rows_with_taken_keys
 from producers.planner.templates import check_templated_creates, check_unlisted_copies
+from producers.planner.triage.rejected_values import drop_rejected_values
 
 
 def compute_plan(context: Context, extracted: Sequence[SourceRecord] | Declaration) -> ComputedPlan:

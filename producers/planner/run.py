@@ -25,23 +25,23 @@ from ledger.plan.table import write_plan_table
 from ledger.plan.write import write_plan_artifact
 from producers.cache import CachePolicy, FullReadRequiredError, ReadMode
 from producers.config.model import FULL_RESYNC_EVERY
-from producers.planner.claim_index import ClaimIndex
-from producers.planner.decisions import group_by_run
 from producers.planner.extract.cache import CachingReader
 from producers.planner.extract.destination import DestinationSide
 from producers.planner.extract.mapping import CompiledMapping, compute_schema_hash
 from producers.planner.lineage import mark_branch_agnostic, mark_protected
 from producers.planner.model import ComputedPlan, Context
-from producers.planner.needs import record_needs
-from producers.planner.parts import PlanPart
+from producers.planner.order.needs import record_needs
+from producers.planner.order.template_order import order_after_templates
+from producers.planner.ownership.claim_index import ClaimIndex
 from producers.planner.problem_report import list_problems, require_no_conflicts
 from producers.planner.request import PlanRequest, ProgressReporter
 from producers.planner.result import Plan
-from producers.planner.selection import Selection
-from producers.planner.selection_report import explain_selection
-from producers.planner.template_order import order_after_templates
 from producers.planner.templates import note_copied_components
-from producers.planner.triage import triage_changes
+from producers.planner.triage.decisions import group_by_run
+from producers.planner.triage.division import triage_changes
+from producers.planner.triage.parts import PlanPart
+from producers.planner.triage.selection import Selection
+from producers.planner.triage.selection_report import explain_selection
 from producers.run_directory import (
     SHORTCUT_FILE,
     RunRecord,

@@ -29,16 +29,16 @@ from producers.planner.extract.loading import load_sides
 from producers.planner.extract.mapping import CompiledMapping, compile_mapping
 from producers.planner.extract.snapshots import SnapshotSet
 from producers.planner.extract.source import SourceSide
-from producers.planner.fingerprints import compute_fingerprints, compute_issuer
 from producers.planner.lineage import resolve_lineage
+from producers.planner.match.taken_keys import bind_search
 from producers.planner.model import Context, ReadCascades, SyncContext
 from producers.planner.pipeline import compute_plan
 from producers.planner.problem_report import require_valid_rows
 from producers.planner.request import LedgerState, PlanRequest
 from producers.planner.result import Plan
 from producers.planner.run import Run, open_run
-from producers.planner.selection import Selection
-from producers.planner.taken_keys import bind_search
+from producers.planner.triage.fingerprints import compute_fingerprints, compute_issuer
+from producers.planner.triage.selection import Selection
 from producers.sources import Source, close_source, get_location, open_configured_source
 from producers.sources.cache import CachingSource
 from producers.sources.context import InfrahubConnector, SourceContext

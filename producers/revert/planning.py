@@ -14,7 +14,6 @@ from ledger.infrahub.cascades import read_graph
 from ledger.infrahub.nodes import NodeReader, is_readable
 from ledger.plan.model import RemovedObject, collect_removed
 from producers.errors import PlanRefusedError
-from producers.planner.claim_index import ClaimIndex
 from producers.planner.declared import DeclaredObject
 from producers.planner.declared_planner import (
     DeclaredPlan,
@@ -24,6 +23,7 @@ from producers.planner.declared_planner import (
     read_deletes,
 )
 from producers.planner.model import Context
+from producers.planner.ownership.claim_index import ClaimIndex
 from producers.planner.result import Plan
 from producers.planner.run import Run
 from producers.revert.changes import read_changes

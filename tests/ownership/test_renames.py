@@ -14,7 +14,7 @@ from ledger.plan import read_saved_plan
 from ledger.plan.describe import format_name
 from ledger.review.render import render_markdown
 from producers.errors import PlanRefusedError
-from producers.planner import row_ids
+from producers.planner.match import row_ids
 from producers.planner.result import Plan
 from tests.support.harness.lab import Inventory, Lab, is_settled, review
 from tests.support.harness.pipeline import operations

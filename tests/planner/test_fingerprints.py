@@ -10,7 +10,7 @@ import pytest
 
 from producers.config.loader import LoadedConfiguration, load_configuration
 from producers.planner.extract.mapping import compile_mapping
-from producers.planner.fingerprints import compute_fingerprints
+from producers.planner.triage.fingerprints import compute_fingerprints
 from producers.sources.context import SourceContext
 from producers.sources.rest import NetBoxSource
 from tests.support.fakes.reader import real_schema

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from producers.planner.tiers import Edge, assign_tiers
+from producers.planner.order.tiers import Edge, assign_tiers
 
 
 def _hard(target: str, field: str = "parent") -> Edge:

@@ -13,11 +13,11 @@ from dataclasses import dataclass, field, replace
 from ledger.plan.manifest import Hold, HoldCause
 from ledger.plan.split import PlanContent, find_dependants, split_plan
 from ledger.proposals import Backlog
-from producers.planner.decisions import Earlier, EarlierChanges, find_withdrawals
-from producers.planner.fingerprints import select_fingerprints
-from producers.planner.proposals import QueueReport
 from producers.planner.request import LedgerState
-from producers.planner.wanted import WantedPlan
+from producers.planner.triage.decisions import Earlier, EarlierChanges, find_withdrawals
+from producers.planner.triage.fingerprints import select_fingerprints
+from producers.planner.triage.proposals import QueueReport
+from producers.planner.triage.wanted import WantedPlan
 
 Holds = Sequence[tuple[str, Hold]]
 """Targets, each with a reason for which it waits. A target can have several."""

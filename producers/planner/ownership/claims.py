@@ -22,10 +22,10 @@ from ledger.core.text import format_count
 from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.canonical import canonical_operation_id, same_bytes
 from ledger.plan.claims import Claim, ClaimChange
+from producers.planner.match.row_ids import choose_issuers
 from producers.planner.model import Context, DesiredObject, ObjectId
-from producers.planner.ownership import Resolution
+from producers.planner.ownership.resolution import Resolution
 from producers.planner.problems import Problems
-from producers.planner.row_ids import choose_issuers
 
 
 def build_claim_changes(

@@ -29,11 +29,11 @@ from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.canonical import same_bytes
 from ledger.plan.manifest import Hold
 from producers.config.model import DriftPolicy
-from producers.planner.edits import Edit, EditFinder, LinkChange
 from producers.planner.extract.mapping import FieldMapping
 from producers.planner.extract.records import Node, ObjectRef
-from producers.planner.missing_nodes import find_recreated_nodes
+from producers.planner.match.missing_nodes import find_recreated_nodes
 from producers.planner.model import Context, DesiredObject, Draft, Matches, Need, ObjectId, Row
+from producers.planner.ownership.edits import Edit, EditFinder, LinkChange
 from producers.planner.problems import Problems
 
 _HOLD = Hold(cause="manual_edit", reason="it undoes manual edits that on_drift protects")

@@ -22,10 +22,10 @@ from ledger.plan.canonical import same_bytes
 from ledger.plan.describe import format_object, is_reference
 from ledger.plan.keys import is_usable
 from producers.errors import InvalidRowError
-from producers.planner.conflicts import would_lose
-from producers.planner.drift import DriftJudge, note_kept
 from producers.planner.extract.records import Node, ObjectRef
 from producers.planner.model import Context, DesiredObject, Matches, Row
+from producers.planner.ownership.conflicts import would_lose
+from producers.planner.ownership.drift import DriftJudge, note_kept
 from producers.planner.problems import Problems
 
 

@@ -24,8 +24,8 @@ from ledger.plan.model import PlannedOperation, collect_removed, list_deletes
 from ledger.plan.split import PlanContent, find_dependants
 from ledger.proposals import Backlog, Proposal
 from producers.planner.model import Context
-from producers.planner.selection import Selection
-from producers.planner.wanted import WantedPlan
+from producers.planner.triage.selection import Selection
+from producers.planner.triage.wanted import WantedPlan
 
 
 class QueueReport(NamedTuple):

@@ -13,11 +13,11 @@ from __future__ import annotations
 from collections.abc import Mapping, Set
 from dataclasses import dataclass
 
-from producers.planner.conflicts import LinkKey, settle_conflicts
-from producers.planner.desired import build_desired_objects
-from producers.planner.kept_keys import align_fields_with_name, keep_current_names
-from producers.planner.kept_links import KeptLinks
 from producers.planner.model import Context, DesiredObject, End, Matches, ObjectId
+from producers.planner.ownership.conflicts import LinkKey, settle_conflicts
+from producers.planner.ownership.desired import build_desired_objects
+from producers.planner.ownership.kept_keys import align_fields_with_name, keep_current_names
+from producers.planner.ownership.kept_links import KeptLinks
 from producers.planner.problems import Problems
 
 

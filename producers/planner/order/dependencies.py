@@ -21,7 +21,8 @@ from typing import NamedTuple
 from producers.errors import InvalidRowError
 from producers.planner.diff import Diff
 from producers.planner.extract.records import Node
-from producers.planner.links import (
+from producers.planner.model import Context, Draft, End, ObjectId
+from producers.planner.order.links import (
     LimitedEnd,
     LinkChange,
     find_wanted_links,
@@ -30,9 +31,8 @@ from producers.planner.links import (
     iter_limited_ends,
     list_link_changes,
 )
-from producers.planner.model import Context, Draft, End, ObjectId
+from producers.planner.order.unique import UniqueValues
 from producers.planner.problems import Problems
-from producers.planner.unique import UniqueValues
 
 
 class AwaitedWrite(NamedTuple):

@@ -16,17 +16,17 @@ from dataclasses import dataclass
 from ledger.plan.model import PlannedOperation
 from producers.errors import InvalidRowError
 from producers.planner.checks import check_collisions, warn_about_lookalikes
-from producers.planner.deletes import DeletePlan
-from producers.planner.dependencies import Dependencies, find_dependencies
 from producers.planner.diff import Diff, RecordedDelete
 from producers.planner.extract.records import ObjectRef
-from producers.planner.graph import Ordering, order_operations
 from producers.planner.model import Context, Draft, Matches, Need, Row
-from producers.planner.needs import list_referrer_needs
+from producers.planner.order.deletes import DeletePlan
+from producers.planner.order.dependencies import Dependencies, find_dependencies
+from producers.planner.order.graph import Ordering, order_operations
+from producers.planner.order.needs import list_referrer_needs
+from producers.planner.order.prune import Prune, plan_prune, prepare_prune
+from producers.planner.order.template_order import skip_circular_creates
 from producers.planner.problems import Problems, get_blocked_delete_cause
-from producers.planner.prune import Prune, plan_prune, prepare_prune
 from producers.planner.skipped import explain_unreachable, find_skipped_nodes, is_unreachable
-from producers.planner.template_order import skip_circular_creates
 from producers.planner.templates import skip_incomplete_copies
 
 _RowField = tuple[Row, str]

@@ -24,12 +24,12 @@ from dataclasses import dataclass, replace
 from ledger.plan.describe import is_reference
 from ledger.plan.model import PlannedOperation
 from ledger.plan.split import find_reachable
-from producers.planner.deletes import DeletePlan
-from producers.planner.dependencies import AwaitedWrite, Dependencies
 from producers.planner.diff import RecordedDelete
 from producers.planner.extract.records import ObjectRef
 from producers.planner.model import Context, Draft, Matches, Need
-from producers.planner.steps import (
+from producers.planner.order.deletes import DeletePlan
+from producers.planner.order.dependencies import AwaitedWrite, Dependencies
+from producers.planner.order.steps import (
     Split,
     TemporaryRename,
     can_defer,
@@ -37,8 +37,8 @@ from producers.planner.steps import (
     list_key_edges,
     split_draft,
 )
-from producers.planner.tiers import Edge, Graph, assign_tiers, follow_positions
-from producers.planner.unique import UniqueValue
+from producers.planner.order.tiers import Edge, Graph, assign_tiers, follow_positions
+from producers.planner.order.unique import UniqueValue
 
 
 @dataclass(frozen=True, slots=True)

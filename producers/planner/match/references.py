@@ -21,9 +21,9 @@ from producers.errors import UnresolvedReferenceError
 from producers.planner.extract.mapping import NAMESPACE_FIELD, FieldMapping, has_namespace
 from producers.planner.extract.records import ExcludedRow, LinkPool, Node, ObjectRef, SourceRecord
 from producers.planner.extract.references import Reference, RowId, UniqueId
-from producers.planner.identities import check_unidentified_values, identify_records
+from producers.planner.match.identities import check_unidentified_values, identify_records
+from producers.planner.match.peers import PeerIndex, format_unique_id
 from producers.planner.model import Context, Row
-from producers.planner.peers import PeerIndex, format_unique_id
 from producers.planner.problems import Problems
 
 _MAX_LISTED_KINDS = 10

@@ -14,9 +14,9 @@ from ledger.plan.describe import format_object, quote_object
 from ledger.plan.manifest import Hold
 from ledger.plan.report import SelectedObject, SelectedOutcome
 from producers.planner.model import ComputedPlan, Context, Matches
-from producers.planner.named_objects import NamedObject, get_line_key, iter_objects
-from producers.planner.parts import PlanPart
-from producers.planner.selection import Selection
+from producers.planner.triage.named_objects import NamedObject, get_line_key, iter_objects
+from producers.planner.triage.parts import PlanPart
+from producers.planner.triage.selection import Selection
 
 _Verdict = tuple[SelectedOutcome, str]
 """What happens to an object, and the reason."""

@@ -19,9 +19,9 @@ from ledger.plan.coverage import CoverageLine
 from ledger.plan.describe import format_object
 from ledger.plan.model import collect_removed, list_deletes
 from ledger.plan.split import PlanContent, find_dependants, find_needed, skip_changes
-from producers.planner.decisions import Earlier, EarlierChanges
 from producers.planner.model import ComputedPlan, Context, Matches
-from producers.planner.named_objects import find_named_objects, get_line_key
+from producers.planner.triage.decisions import Earlier, EarlierChanges
+from producers.planner.triage.named_objects import find_named_objects, get_line_key
 
 
 class _Obstacle(NamedTuple):

@@ -19,9 +19,9 @@ from typing import NamedTuple
 
 from ledger.core.schema import Relationship
 from ledger.infrahub.nodes import PeerPointer
-from producers.planner.conflicts import LinkKey, list_writable
 from producers.planner.extract.records import Node
 from producers.planner.model import Context, DesiredObject, End, Matches, ObjectId, Row
+from producers.planner.ownership.conflicts import LinkKey, list_writable
 from producers.planner.problems import Problems
 
 

@@ -24,9 +24,9 @@ from ledger.approvals import (
 from ledger.plan.claims import ClaimChange
 from ledger.plan.manifest import Hold
 from ledger.plan.split import PlanContent
+from producers.planner.match.row_ids import find_rebound_nodes
 from producers.planner.request import LedgerState
-from producers.planner.row_ids import find_rebound_nodes
-from producers.planner.wanted import WantedPlan
+from producers.planner.triage.wanted import WantedPlan
 
 Earlier = HeldChange | HeldClaim
 """A change of an earlier request."""

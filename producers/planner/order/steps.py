@@ -32,13 +32,13 @@ from typing import NamedTuple
 from ledger.core.schema import TEMPLATE_FIELD
 from ledger.plan.model import PlannedOperation
 from ledger.plan.values import check_value
-from producers.planner.dependencies import Dependencies
 from producers.planner.extract.records import ObjectRef
-from producers.planner.links import list_link_changes
 from producers.planner.model import Context, Draft
 from producers.planner.operations import build_operation
-from producers.planner.tiers import Edge, assign_tiers
-from producers.planner.unique import UniqueValue
+from producers.planner.order.dependencies import Dependencies
+from producers.planner.order.links import list_link_changes
+from producers.planner.order.tiers import Edge, assign_tiers
+from producers.planner.order.unique import UniqueValue
 
 # Deferred fields
 

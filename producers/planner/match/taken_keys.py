@@ -16,7 +16,7 @@ from ledger.core.schema import Kind
 from ledger.infrahub.nodes import NodeKey, NodeLookup
 from ledger.infrahub.reader import InfrahubReader
 from ledger.plan.keys import get_candidate_keys
-from producers.planner.missing_nodes import block_until_rebased
+from producers.planner.match.missing_nodes import block_until_rebased
 from producers.planner.model import Context, FindNewerNodes, Matches, Row
 from producers.planner.problems import Problems
 

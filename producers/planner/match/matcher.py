@@ -21,17 +21,17 @@ from functools import cache, partial
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.keys import get_candidate_keys
 from producers.planner.extract.records import Node, ObjectRef, SourceRecord
-from producers.planner.model import Context, Matches, Row, encode_node_field, encode_peer_ids
-from producers.planner.problems import Problems
-from producers.planner.references import SourceRows
-from producers.planner.renames import (
+from producers.planner.match.references import SourceRows
+from producers.planner.match.renames import (
     block_ambiguous_row,
     find_renames,
     free_new_keys,
     hold_doubtful_keys,
     skip_row_behind,
 )
-from producers.planner.row_ids import find_rebound_rows
+from producers.planner.match.row_ids import find_rebound_rows
+from producers.planner.model import Context, Matches, Row, encode_node_field, encode_peer_ids
+from producers.planner.problems import Problems
 from producers.planner.skipped import find_reserved_nodes
 
 

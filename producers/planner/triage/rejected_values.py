@@ -14,14 +14,14 @@ from ledger.approvals import HeldChange, list_enforced_rejections
 from producers.planner.diff import list_changed_fields
 from producers.planner.model import Context, DesiredObject, Matches
 from producers.planner.operations import build_operation
-from producers.planner.ownership import Resolution
-from producers.planner.unique import list_constraints
+from producers.planner.order.unique import list_constraints
+from producers.planner.ownership.resolution import Resolution
 
 
 def drop_rejected_values(context: Context, resolution: Resolution) -> Resolution:
     """Return the objects without the rejected values that their other changes can do without.
 
-    The source goes on claiming what it claimed for those fields. An update is left as it is, for ``triage`` to leave
+    The source goes on claiming what it claimed for those fields. An update is left as it is, for ``division`` to leave
     out, if it has only rejected values or one that other objects may depend on, such as a new name.
     """
     rejections: dict[str, list[HeldChange]] = defaultdict(list)

@@ -19,9 +19,9 @@ from dataclasses import replace
 from ledger.plan.model import PlannedOperation
 from ledger.plan.split import PlanContent, find_dependants, find_needed, find_reachable
 from producers.errors import InvalidRowError
-from producers.planner.graph import Ordering
 from producers.planner.model import ComputedPlan, Context, Draft, Matches, Need, ObjectId, shift_tiers
-from producers.planner.needs import record_needs
+from producers.planner.order.graph import Ordering
+from producers.planner.order.needs import record_needs
 from producers.planner.problems import Problems
 from producers.planner.templates import TemplateTree, get_template_id, list_parent_fields, list_templated_creates
 

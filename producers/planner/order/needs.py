@@ -21,10 +21,10 @@ from ledger.plan.coverage import CoverageLine
 from ledger.plan.describe import is_reference
 from ledger.plan.model import PlannedOperation, collect_removed
 from ledger.plan.split import PlanContent
-from producers.planner.dependencies import find_dependencies
 from producers.planner.diff import Diff
 from producers.planner.extract.records import Node
 from producers.planner.model import ComputedPlan, Context, Draft, Need
+from producers.planner.order.dependencies import find_dependencies
 from producers.planner.problems import Problems
 
 _Item = TypeVar("_Item", CoverageLine, ClaimChange)

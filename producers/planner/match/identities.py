@@ -21,8 +21,8 @@ from producers.errors import InvalidRowError
 from producers.planner.extract.mapping import KindMapping
 from producers.planner.extract.records import ObjectRef, SourceRecord, build_value_error
 from producers.planner.extract.references import Reference, RowId, UniqueId
+from producers.planner.match.peers import PeerIndex
 from producers.planner.model import Context
-from producers.planner.peers import PeerIndex
 from producers.planner.problems import Problems
 
 

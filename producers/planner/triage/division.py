@@ -21,16 +21,21 @@ from ledger.plan.model import collect_removed, list_deletes
 from ledger.plan.report import Problem
 from ledger.plan.split import PlanContent, find_dependants, skip_changes
 from producers.errors import PlanningError
-from producers.planner.decisions import EarlierChanges, collect_earlier_changes, find_lasting_holds, find_rejected
-from producers.planner.guards import find_guard_holds
 from producers.planner.model import ComputedPlan, Context
-from producers.planner.parts import Holds, PlanPart, divide_changes, split_at_holds
 from producers.planner.problem_report import Occurrence, group_occurrences
-from producers.planner.proposals import ProposalQueue, find_agnostic_changes
 from producers.planner.request import PlanRequest
-from producers.planner.retries import find_retries, keep_new_row_ids, postpone_retries
-from producers.planner.selection import Selection
-from producers.planner.wanted import WantedPlan
+from producers.planner.triage.decisions import (
+    EarlierChanges,
+    collect_earlier_changes,
+    find_lasting_holds,
+    find_rejected,
+)
+from producers.planner.triage.guards import find_guard_holds
+from producers.planner.triage.parts import Holds, PlanPart, divide_changes, split_at_holds
+from producers.planner.triage.proposals import ProposalQueue, find_agnostic_changes
+from producers.planner.triage.retries import find_retries, keep_new_row_ids, postpone_retries
+from producers.planner.triage.selection import Selection
+from producers.planner.triage.wanted import WantedPlan
 
 
 class Triage(NamedTuple):

@@ -19,10 +19,10 @@ from dataclasses import dataclass
 from ledger.infrahub.cascades import DeleteGraph, Link
 from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.manifest import Hold
-from producers.planner.deletes import DeletePlan, plan_deletes
-from producers.planner.dependencies import find_dependencies
 from producers.planner.diff import Diff, is_removable
 from producers.planner.model import Context, ReadCascades
+from producers.planner.order.deletes import DeletePlan, plan_deletes
+from producers.planner.order.dependencies import find_dependencies
 from producers.planner.problems import Problems
 from producers.planner.skipped import find_skipped_nodes
 

@@ -17,9 +17,9 @@ from ledger.plan.manifest import Hold
 from ledger.plan.model import PlannedOperation
 from ledger.plan.split import PlanContent
 from producers.planner.extract.records import ObjectRef
-from producers.planner.fingerprints import describe_changed_settings
 from producers.planner.model import Context, Row
 from producers.planner.problems import Problems
+from producers.planner.triage.fingerprints import describe_changed_settings
 
 
 def find_guard_holds(context: Context, content: PlanContent) -> list[tuple[str, Hold]]:

@@ -21,8 +21,8 @@ from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.canonical import canonical_operation_id, identity_bytes
 from ledger.plan.model import NODE_ID, PlannedOperation, RemovedObject
 from producers.planner.extract.destination import DestinationSide
-from producers.planner.links import is_required_by_peer
 from producers.planner.model import Context, Draft, Need
+from producers.planner.order.links import is_required_by_peer
 
 Cascade = list[str]
 """The node ids that one delete removes, starting with the node that it names."""
