@@ -30,6 +30,7 @@ class EventFilter:
         run: A run id.
         operation_id: An operation id.
         selector: The object whose outcomes to replay.
+        after: An exclusive position.
         start: The first position or time.
         end: The last position or time.
     """
@@ -37,6 +38,7 @@ class EventFilter:
     run: str | None = None
     operation_id: str | None = None
     selector: Selector | None = None
+    after: int = 0
     start: Bound | None = None
     end: Bound | None = None
 
@@ -127,7 +129,7 @@ async def replay(
     rows = await select_bindings(ledger, url, branch)
     nodes = await _find_nodes(ledger, rows, where.selector) if where.selector else []
     for row in rows:
-        lower = await resolve_lower_bound(ledger, row, where.start)
+        lower = max(where.after, await resolve_lower_bound(ledger, row, where.start))
         upper = await resolve_upper_bound(ledger, row, where.end)
         if lower >= upper:
             continue

@@ -53,6 +53,7 @@ IdentityOption = Annotated[
     list[str] | None,
     typer.Option("--identity", metavar="NAME", help="Only this object: its name, node id or a FIELD=VALUE pair."),
 ]
+AfterOption = Annotated[int, typer.Option("--after", min=0, help="Only the events after this position.")]
 FromOption = Annotated[str | None, typer.Option("--from", metavar="WHEN", help="The first event to list.")]
 ToOption = Annotated[str | None, typer.Option("--to", metavar="WHEN", help="The last event to list.")]
 StateOption = Annotated[bool, typer.Option("--state", help="Show the state of each object instead of events.")]
@@ -75,6 +76,7 @@ def replay(
     identity: IdentityOption = None,
     url: UrlOption = None,
     branch: BranchOption = None,
+    after: AfterOption = 0,
     start: FromOption = None,
     end: ToOption = None,
     state: StateOption = False,
@@ -104,6 +106,7 @@ def replay(
                 run=run,
                 operation_id=operation,
                 selector=selector,
+                after=after,
                 start=None if start is None else parse_bound(start, option="--from"),
                 end=_parse_upper_bound(end, "--to"),
             )

@@ -55,7 +55,10 @@ def test_history_blame_and_replay_show_who_changed_what(cli: CommandLine) -> Non
     outcomes = run_json(cli, "replay", "--kind", "BuiltinTag", "--identity", "name=red", *branch)
     assert [event["kind"] for event in outcomes] == ["operation.applied"] * 2
     assert run_json(cli, "replay", "--run", write["run_id"], "--operation", write["operation_id"]) == outcomes[1:]
+    assert run_json(cli, "replay", "--after", str(2**70), *branch) == []
     assert run_json(cli, "replay", "--from", str(10**17), *branch) == []
+    after_first = ("--after", str(outcomes[0]["position"]))
+    assert run_json(cli, "replay", "--identity", "red", *after_first, *branch) == outcomes[1:]
     table = cli.run("replay", "--limit", "4", *branch)
     assert "reason first import" in table.stdout
     assert "Showing the first 4." in table.stderr
