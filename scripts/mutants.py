@@ -351,7 +351,7 @@ MUTANTS = (
     Mutant(
         "a reassigned row id is not trusted until it is replaced",
         "producers/planner/triage/decisions.py",
-        "find_rebound_nodes(wanted.context)",
+        "find_nodes_with_distrusted_ids(wanted.context)",
         "set()",
         "tests/schedules/test_held_changes.py::test_reassigned_id_is_not_trusted_until_it_is_replaced",
     ),

@@ -14,7 +14,7 @@ from ledger.plan.errors import UnserializablePayloadValueError
 from ledger.plan.values import check_value, is_pool_request, normal_form
 from producers.documents.model import ClientId, FriendlyId, NodeId, ParseError, Reference
 from producers.documents.reader import Unquoted
-from producers.planner.extract.cells import coerce_value
+from producers.planner.extract.cells import parse_if_number
 
 TYPED_KINDS = NUMBER_KINDS | BOOLEAN_KINDS | {"JSON", "List", "Any"}
 """Attribute kinds that hold something other than text."""
@@ -102,7 +102,7 @@ def _parse_value(attribute: Attribute, value: Any) -> Any:
     if attribute.kind in BOOLEAN_KINDS and isinstance(value, Unquoted):
         value = _BOOLEANS.get(value.lower(), value)
     if attribute.kind in TYPED_KINDS:
-        value = coerce_value(attribute, resolve_scalars(value))
+        value = parse_if_number(attribute, resolve_scalars(value))
     try:
         value = normal_form(attribute, value, kind="")
     except UnserializablePayloadValueError as exc:

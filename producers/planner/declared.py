@@ -129,7 +129,7 @@ def match_declared_objects(context: Context, declaration: Declaration) -> Matche
         destination=context.destination,
         rows=list(rows.values()),
         refs=names.taken,
-        nodes={row.ref: nodes[node_id] for node_id, row in rows_by_node.items()},
+        nodes_by_ref={row.ref: nodes[node_id] for node_id, row in rows_by_node.items()},
         rows_by_node=rows_by_node,
     )
 

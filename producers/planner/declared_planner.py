@@ -29,7 +29,7 @@ from ledger.plan.model import PlannedOperation, RemovedObject
 from producers.errors import PlanningError
 from producers.planner.coverage import cover_blocked_deletes, cover_delete
 from producers.planner.declared import Declaration, DeclaredObject, build_mapping
-from producers.planner.extract.loading import observe
+from producers.planner.extract.loading import read_destination
 from producers.planner.extract.records import Node
 from producers.planner.extract.snapshots import SnapshotSet
 from producers.planner.model import ComputedPlan, Context, Draft, Row, shift_tiers
@@ -84,7 +84,7 @@ async def observe_destination(run: Run, fields: Mapping[str, Collection[str]], *
     mapping = build_mapping(await run.request.reader.schema(), fields)
     progress = run.reporter.bind_phase("reading destination")
     with SnapshotSet(run.directory, mapping, extracted_at=run.request.clock(), has_source=False) as snapshots:
-        destination = await observe(run.cache, mapping, snapshots, progress, run.request.explain)
+        destination = await read_destination(run.cache, mapping, snapshots, progress, run.request.explain)
         await run.reporter.run_in_thread(snapshots.close)
     providers = Providers(source=provider, destination="infrahub")
     return await run.reporter.run_in_thread(run.build_context, mapping, destination, providers)

@@ -136,7 +136,7 @@ class Context:
             ends[peer.id, reverse.name] = object_id
         return ends
 
-    def get_tracked_ids(self, record: SourceRecord) -> Sequence[str]:
+    def get_tracked_nodes(self, record: SourceRecord) -> Sequence[str]:
         """Return the nodes that a row's id stood for so far. There are several if several entries selected the row."""
         if not self.sync.track_renames or record.row_id is None:
             return ()
@@ -194,7 +194,7 @@ class Matches:
     Attributes:
         rows: The rows to plan, including skipped ones.
         refs: The names that rows use. Such a name means the row's object, whichever node has that name now.
-        nodes: The node of each name that has one. Rows that share an identity share a node.
+        nodes_by_ref: The node of each name that has one. Rows that share an identity share a node.
         rows_by_node: The row of each node that has one.
         unidentified: The records that have no identity. All of them are skipped.
         unmatched: The nodes of mapped kinds that no row describes. A node is not among them if an invalid row has its
@@ -206,7 +206,7 @@ class Matches:
     destination: DestinationSide
     rows: Sequence[Row]
     refs: Set[ObjectRef]
-    nodes: dict[ObjectRef, Node]
+    nodes_by_ref: dict[ObjectRef, Node]
     rows_by_node: dict[str, Row]
     unidentified: Sequence[SourceRecord] = ()
     unmatched: Sequence[Node] = ()
@@ -215,7 +215,7 @@ class Matches:
 
     def get_node(self, row: Row) -> Node | None:
         """Return the node of a row, or None if the row has no match."""
-        return self.nodes.get(row.ref)
+        return self.nodes_by_ref.get(row.ref)
 
     def get_row(self, node_id: str) -> Row | None:
         """Return the row of a node, or None if no row describes it."""
@@ -223,7 +223,7 @@ class Matches:
 
     def get_id(self, ref: ObjectRef) -> ObjectId:
         """Return the id of the object that the plan means by a name."""
-        if node := self.nodes.get(ref):
+        if node := self.nodes_by_ref.get(ref):
             return node.id
         # A row without a match is a new object, even if a node that is being renamed still has its identity.
         if ref not in self.refs:

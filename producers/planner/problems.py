@@ -131,7 +131,7 @@ class Problems:
         """Make any delete that removes a node wait for a person's decision. The first hold is kept."""
         self.delete_holds.setdefault(node_id, hold)
 
-    def undo_edit(self, record: SourceRecord, edit: str) -> None:
+    def note_undone_edit(self, record: SourceRecord, edit: str) -> None:
         """Tell the reviewer that the write of a row undoes a manual edit."""
         self.undone_edits.setdefault(record, set()).add(edit)
 

@@ -30,7 +30,7 @@ def find_reserved_nodes(
     skipped = [row.record for row in rows if problems.is_skipped(row.record)]
     reserved: dict[str, SourceRecord] = {}
     for record in (*unidentified, *skipped):
-        reserved.update(dict.fromkeys(context.get_tracked_ids(record), record))
+        reserved.update(dict.fromkeys(context.get_tracked_nodes(record), record))
     return reserved
 
 

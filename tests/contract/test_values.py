@@ -10,7 +10,7 @@ import pytest
 from ledger.core.schema import parse_schema
 from ledger.plan.errors import UnserializablePayloadValueError
 from ledger.plan.values import check_value, normal_form
-from producers.planner.extract.cells import coerce_value
+from producers.planner.extract.cells import parse_if_number
 from tests.contract.harness.attribute_inputs import VALUES
 from tests.contract.harness.recording import Transcript, read_recording
 from tests.contract.harness.schema import sandbox_document
@@ -41,7 +41,7 @@ def check_as_planner(field: str, value: Any) -> tuple[list[str], Any]:
     """Return the planner's problems with a value, and its normal form."""
     attribute = ATTRIBUTES[field]
     try:
-        form = normal_form(attribute, coerce_value(attribute, value), kind="ProbeValue")
+        form = normal_form(attribute, parse_if_number(attribute, value), kind="ProbeValue")
     except UnserializablePayloadValueError as exc:
         return [exc.message], None
     return [fault.expected for fault in check_value(attribute, form)], form

@@ -34,7 +34,7 @@ def convert_value(value: Any, field: FieldMapping, *, is_cell: bool) -> Any:
         return convert_cell(value, field)
     if not value.strip() and not _can_be_blank(field, value):
         return None
-    return value if field.attribute is None else coerce_value(field.attribute, value)
+    return value if field.attribute is None else parse_if_number(field.attribute, value)
 
 
 def _unwrap_choices(value: Any) -> Any:
@@ -87,7 +87,7 @@ def convert_cell(cell: str, field: FieldMapping) -> Any:
     return _parse_json(text) if kind == "JSON" else cell
 
 
-def coerce_value(attribute: Attribute, value: Any) -> Any:
+def parse_if_number(attribute: Attribute, value: Any) -> Any:
     """Return text such as ``"5"`` as a number if the attribute holds one, as Infrahub would for any source."""
     return _parse_number(value.strip()) if attribute.kind in NUMBER_KINDS and isinstance(value, str) else value
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 
 from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.infrahub.errors import IncompleteExtractionError
@@ -41,33 +42,28 @@ async def load_sides(
 
     Raises:
         ApplyLedgerError: One side could not be read.
-        PlanRefusedError: Neither side could be read. Lists both errors (G11).
+        PlanRefusedError: Neither side could be read in a concurrent read. Lists both errors (G11).
     """
     source_progress = reporter.bind_phase("reading source")
     destination_progress = reporter.bind_phase("reading destination")
-
-    async def read_source() -> SourceSide:
-        return await reporter.run_in_thread(load_source, source, mapping, snapshots, source_progress)
-
-    async def read_destination() -> DestinationSide:
-        return await observe(reader, mapping, snapshots, destination_progress, explain)
-
+    extract = partial(reporter.run_in_thread, load_source, source, mapping, snapshots, source_progress)
+    observe = partial(read_destination, reader, mapping, snapshots, destination_progress, explain)
     if not concurrent:
-        return await read_source(), await read_destination()
-    extracted, observed = await asyncio.gather(read_source(), read_destination(), return_exceptions=True)
+        return await extract(), await observe()
+    extracted, observed = await asyncio.gather(extract(), observe(), return_exceptions=True)
     if isinstance(extracted, BaseException) or isinstance(observed, BaseException):
         raise _combine_errors([error for error in (extracted, observed) if isinstance(error, BaseException)])
     return extracted, observed
 
 
-async def observe(
+async def read_destination(
     reader: CachingReader,
     mapping: CompiledMapping,
     snapshots: SnapshotSet,
     progress: Callable[[int, int | None], None],
     explain: Explainer | None,
 ) -> DestinationSide:
-    """Read the destination, and save its cache.
+    """Read the destination through its cache.
 
     Raises:
         IncompleteExtractionError: A full read was inconsistent. ``explain`` may have added the reason.

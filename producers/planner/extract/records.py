@@ -43,7 +43,7 @@ class ObjectRef:
         return hash(self.text)  # Faster than the default, and a plan looks up each ref many times.
 
     @property
-    def parents_first(self) -> int:
+    def parents_first_key(self) -> int:
         """A sort key that puts parents before their children. A child's text is longer, as it contains the parent's."""
         return len(self.text)
 

@@ -29,7 +29,7 @@ from producers.planner.match.renames import (
     hold_doubtful_keys,
     skip_row_behind,
 )
-from producers.planner.match.row_ids import find_rebound_rows
+from producers.planner.match.row_ids import find_rows_with_distrusted_ids
 from producers.planner.model import Context, Matches, Row, encode_node_field, encode_peer_ids
 from producers.planner.problems import Problems
 from producers.planner.skipped import find_reserved_nodes
@@ -39,17 +39,18 @@ def match_rows(context: Context, source: SourceRows, problems: Problems) -> Matc
     """Return the node of each row. Skip the rows that could describe several nodes, and hold doubtful new keys."""
     refs = {row.ref for row in source.rows}
     valid_rows = [row for row in source.rows if row.has_valid_identity]
-    valid_rows.sort(key=lambda row: row.ref.parents_first)
+    valid_rows.sort(key=lambda row: row.ref.parents_first_key)
     reserved = find_reserved_nodes(context, source.rows, source.unidentified, problems)
+    distrusted = find_rows_with_distrusted_ids(context, valid_rows)
 
-    matcher = _Matcher(context, refs, source.referenced, reserved, rebound=find_rebound_rows(context, valid_rows))
+    matcher = _Matcher(context, refs, source.referenced, reserved, distrusted)
     new_rows = matcher.match(valid_rows)
     _skip_unsafe_creates(matcher, new_rows, reserved, problems)
     matches = Matches(
         destination=context.destination,
         rows=source.rows,
         refs=refs,
-        nodes=matcher.nodes,
+        nodes_by_ref=matcher.nodes_by_ref,
         rows_by_node=matcher.rows_by_node,
         unidentified=source.unidentified,
         referenced=source.referenced,
@@ -69,10 +70,10 @@ class _Matcher:
         refs: The names of all rows.
         referenced: The ids of the nodes that rows refer to without describing them.
         reserved: The ids of the nodes that the row id of a skipped row stands for. No other row may take them.
-        rebound: The rows whose ids do not count, because a person has rejected a rename that followed from them.
+        distrusted: The rows whose ids do not count, because a person has rejected a rename that followed from them.
 
     Attributes:
-        nodes: The node of each matched name. Rows that share a name are thus matched together.
+        nodes_by_ref: The node of each matched name. Rows that share a name are thus matched together.
         rows_by_node: The row that has taken each node, by node id.
     """
 
@@ -82,16 +83,16 @@ class _Matcher:
         refs: Container[ObjectRef],
         referenced: Container[str],
         reserved: Container[str],
-        rebound: Container[Row],
+        distrusted: Container[Row],
     ) -> None:
-        self.nodes: dict[ObjectRef, Node] = {}
+        self.nodes_by_ref: dict[ObjectRef, Node] = {}
         self.rows_by_node: dict[str, Row] = {}
         self._context = context
         self._refs = refs
         self._referenced = referenced
         self._reserved = reserved
-        self._rebound = rebound
-        self._index_nodes = cache(partial(_index_nodes, context))
+        self._distrusted = distrusted
+        self._get_index = cache(partial(_index_nodes, context))
 
     def match(self, rows: Sequence[Row]) -> Sequence[Row]:
         """Match all rows that can be, and return the others. ``rows`` must have parents before children.
@@ -101,7 +102,7 @@ class _Matcher:
         """
         pending = rows
         while self._apply_strongest_evidence(pending):
-            pending = [row for row in pending if row.ref not in self.nodes]
+            pending = [row for row in pending if row.ref not in self.nodes_by_ref]
         return pending
 
     def _apply_strongest_evidence(self, rows: Sequence[Row]) -> bool:
@@ -136,17 +137,17 @@ class _Matcher:
         return has_matched
 
     def _add_pair(self, row: Row, node: Node) -> None:
-        if row.ref not in self.nodes:  # Of the rows that share a name, the first one decides.
-            self.nodes[row.ref] = node
+        if row.ref not in self.nodes_by_ref:  # Of the rows that share a name, the first one decides.
+            self.nodes_by_ref[row.ref] = node
             self.rows_by_node[node.id] = row
 
     # The four kinds of evidence
 
     def find_by_row_id(self, row: Row) -> list[Node]:
         """Return the available nodes that the row's id stood for so far."""
-        if row in self._rebound:
+        if row in self._distrusted:
             return []
-        return self._get_available(row, self._context.get_tracked_ids(row.record))
+        return self._get_available(row, self._context.get_tracked_nodes(row.record))
 
     def find_by_key(self, row: Row) -> Sequence[Node]:
         """Return all nodes that have the row's values for its identifiers, whether they are available or not."""
@@ -190,14 +191,14 @@ class _Matcher:
             return False
         if node_id not in self._reserved:
             return True
-        if row in self._rebound:  # A reservation rests on a row id, and ids do not count for this row.
+        if row in self._distrusted:  # A reservation rests on a row id, and ids do not count for this row.
             return True
-        return node_id in self._context.get_tracked_ids(row.record)  # The node is reserved for this row's own id.
+        return node_id in self._context.get_tracked_nodes(row.record)  # The node is reserved for this row's own id.
 
     # Comparing fields
 
     def _find_by_fields(self, row: Row, fields: tuple[str, ...]) -> Sequence[Node]:
-        index = self._index_nodes(row.kind, fields)
+        index = self._get_index(row.kind, fields)
         if not index:  # As in a first sync, so save encoding the row.
             return ()
         return index.get(tuple(self._encode_field(row, name) for name in fields), ())
@@ -211,8 +212,8 @@ class _Matcher:
     def _list_peer_ids(self, row: Row, name: str) -> list[str]:
         ids = []
         for ref in row.peers.get(name, ()):
-            if ref in self.nodes:
-                ids.append(self.nodes[ref].id)
+            if ref in self.nodes_by_ref:
+                ids.append(self.nodes_by_ref[ref].id)
             elif ref in self._refs:  # A row that has no node so far. Its name equals no node id.
                 ids.append(ref.text)
             else:  # A peer that is not a row was found at the destination.

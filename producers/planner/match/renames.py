@@ -145,7 +145,7 @@ def _hold_reassigned_ids(context: Context, matches: Matches, renames: Sequence[R
     A source that is rebuilt, or replaced by another system, gives its ids to other rows. Each node would then take
     another object's identity. If a person rejects these renames, ``row_ids`` has the rows matched by key instead.
     """
-    by_id = [rename for rename in renames if rename.node.id in context.get_tracked_ids(rename.row.record)]
+    by_id = [rename for rename in renames if rename.node.id in context.get_tracked_nodes(rename.row.record)]
     if not by_id:
         return
     former_addresses = find_former_addresses(context, matches)
@@ -168,7 +168,7 @@ def _hold_reassigned_ids(context: Context, matches: Matches, renames: Sequence[R
 
 def _explain_mass_rename(context: Context, matches: Matches, renames: Sequence[Rename]) -> str | None:
     """Return the sign that the source was rebuilt, if there is one. It casts doubt on the renames of all kinds."""
-    tracked = Counter(row.kind for row in matches.rows if context.get_tracked_ids(row.record))
+    tracked = Counter(row.kind for row in matches.rows if context.get_tracked_nodes(row.record))
     renamed = Counter(rename.row.kind for rename in renames)
     passed_on = Counter(rename.row.kind for rename in renames if rename.taker or rename.holders)
     for kind, count in sorted(renamed.items()):
@@ -198,7 +198,7 @@ def _hold_deletes_of_children(matches: Matches, problems: Problems) -> None:
     """
     if not problems.delete_holds:
         return
-    parents_first = sorted(matches.unmatched, key=lambda node: node.ref.parents_first if node.ref else 0)
+    parents_first = sorted(matches.unmatched, key=lambda node: node.ref.parents_first_key if node.ref else 0)
     for node in parents_first:
         for parent_id in node.parent_ids:
             if hold := problems.delete_holds.get(parent_id):

@@ -46,7 +46,7 @@ def find_former_addresses(context: Context, matches: Matches) -> dict[IssuedIds,
         node, row = context.destination.nodes[node_id], matches.get_row(node_id)
         key = IssuedIds(node.kind, issuer)
         claimed[key] += 1
-        if row is not None and row.ref == node.ref and node_id in context.get_tracked_ids(row.record):
+        if row is not None and row.ref == node.ref and node_id in context.get_tracked_nodes(row.record):
             unchanged[key] += 1
     return {key: count for key, count in claimed.items() if 2 * unchanged[key] > count}
 
@@ -100,7 +100,7 @@ def replace_stale_row_ids(
 
 def _has_stale_id(context: Context, row: Row, node: Node) -> bool:
     """Return whether a node is claimed under the row's name, but with a row id that does not lead the row to it."""
-    if node.id in context.get_tracked_ids(row.record):
+    if node.id in context.get_tracked_nodes(row.record):
         return False
     claim = context.claims.get_own_claim(node.id)
     return claim is not None and bool(claim.rows) and claim.identity == row.source_ref.identity
@@ -116,7 +116,7 @@ def _restate_claim(context: Context, node: Node) -> ClaimChange:
 # Ids that a person has rejected
 
 
-def find_rebound_nodes(context: Context) -> set[str]:
+def find_nodes_with_distrusted_ids(context: Context) -> set[str]:
     """Return the nodes whose rename was rejected as a reassigned row id, and for which that id still stands.
 
     A new id is recorded with the row's claim, which can take many passes if its write fails or waits for a merge.
@@ -134,13 +134,13 @@ def find_rebound_nodes(context: Context) -> set[str]:
     return node_ids
 
 
-def find_rebound_rows(context: Context, rows: Sequence[Row]) -> set[Row]:
+def find_rows_with_distrusted_ids(context: Context, rows: Sequence[Row]) -> set[Row]:
     """Return the rows whose ids no longer count, because a person has rejected a rename that followed from one.
 
     Half of a swap cannot be matched by key, so this includes every row whose id or key leads to the same nodes. It also
     includes their children. ``rows`` must have parents before children.
     """
-    node_ids = find_rebound_nodes(context)
+    node_ids = find_nodes_with_distrusted_ids(context)
     if not node_ids:
         return set()
     refs = _find_connected_rows(context, rows, node_ids)
@@ -156,7 +156,7 @@ def _find_connected_rows(context: Context, rows: Sequence[Row], node_ids: Iterab
     rows_by_node: dict[str, list[Row]] = defaultdict(list)
     for row in rows:
         by_key = [node.id for node in context.destination.find(row.ref)]
-        nodes_by_row[row] = [*context.get_tracked_ids(row.record), *by_key]
+        nodes_by_row[row] = [*context.get_tracked_nodes(row.record), *by_key]
         for node_id in nodes_by_row[row]:
             rows_by_node[node_id].append(row)
 

@@ -76,14 +76,14 @@ def report_undone_edits(context: Context, matches: Matches, drafts: Sequence[Dra
         for name in _list_fields_to_judge(context, draft):
             verdict = judge.judge_field(draft.desired, name)
             if verdict is not Verdict.WRITE:
-                problems.undo_edit(draft.record, name)
+                problems.note_undone_edit(draft.record, name)
             # If a write still has a difference to keep, that is an identifier which could not be kept.
             if verdict in (Verdict.HOLD, Verdict.KEEP):
                 problems.hold(draft.record, _HOLD)
 
     needs = []
     for draft, deleted_id in find_recreated_nodes(context, drafts).items():
-        problems.undo_edit(draft.record, "the deletion")
+        problems.note_undone_edit(draft.record, "the deletion")
         # Even with ``keep``, a person decides, because staying deleted also stops the rows that need the object.
         if context.sync.on_drift != "overwrite":
             problems.hold(draft.record, _HOLD)

@@ -136,11 +136,11 @@ def _replace_names(matches: Matches, replacements: Mapping[ObjectRef, ObjectRef]
     for row in matches.rows:
         peers = {name: tuple(replacements.get(ref, ref) for ref in refs) for name, refs in row.peers.items()}
         rows[row] = replace(row, ref=replacements.get(row.ref, row.ref), peers=peers)
-    added_nodes = {new: matches.nodes[old] for old, new in replacements.items() if old in matches.nodes}
+    added_nodes = {new: matches.nodes_by_ref[old] for old, new in replacements.items() if old in matches.nodes_by_ref}
     return replace(
         matches,
         rows=list(rows.values()),
         refs=matches.refs | set(replacements.values()),
-        nodes={**matches.nodes, **added_nodes},
+        nodes_by_ref={**matches.nodes_by_ref, **added_nodes},
         rows_by_node={node_id: rows.get(row, row) for node_id, row in matches.rows_by_node.items()},
     )

@@ -24,7 +24,7 @@ from ledger.approvals import (
 from ledger.plan.claims import ClaimChange
 from ledger.plan.manifest import Hold
 from ledger.plan.split import PlanContent
-from producers.planner.match.row_ids import find_rebound_nodes
+from producers.planner.match.row_ids import find_nodes_with_distrusted_ids
 from producers.planner.request import LedgerState
 from producers.planner.triage.wanted import WantedPlan
 
@@ -155,7 +155,7 @@ def _list_ended_rebindings(
     if not rebindings:
         return []
     wanted_targets = wanted.content.targets
-    with_wrong_id = find_rebound_nodes(wanted.context)
+    with_wrong_id = find_nodes_with_distrusted_ids(wanted.context)
     reached_by_other_rows = _find_nodes_reached_by_other_rows(wanted)
     ended = []
     for change in rebindings:
@@ -175,7 +175,7 @@ def _find_nodes_reached_by_other_rows(wanted: WantedPlan) -> set[str]:
     matches = wanted.computed.matches
     node_ids: set[str] = set()
     for row in matches.rows:
-        tracked_ids = wanted.context.get_tracked_ids(row.record)
+        tracked_ids = wanted.context.get_tracked_nodes(row.record)
         node_ids.update(node_id for node_id in tracked_ids if matches.get_row(node_id) is not row)
     return node_ids
 
