@@ -708,7 +708,7 @@ MUTANTS = (
     Mutant(
         "a rejected write is skipped",
         "producers/planner/triage/decisions.py",
-        "if repeat is not None and change.forbids(repeat.operation, repeat.observed):",
+        "if repeat is not None and change.forbids(repeat):",
         "if False:",
         "tests/planner/test_rejections.py::test_only_the_rejected_change_of_an_object_is_skipped",
     ),

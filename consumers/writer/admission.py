@@ -17,12 +17,12 @@ from consumers.freshness.observations import lacks_observed_values
 from consumers.writer.history import RunHistory
 from consumers.writer.ownership import OwnershipResult, check_ownership
 from consumers.writer.staleness import check_staleness
-from ledger.approvals import HeldChange, fingerprint_operation, iter_changes, list_enforced_rejections
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ErrorGroup, Finding, RefusalError, Remedy
 from ledger.core.schema import DestinationSchema
 from ledger.events.catalog import ApprovalRequested, PolicyChanged
 from ledger.events.commit import PlanCommit, Policy
+from ledger.held_changes import HeldChange, iter_changes, split_rejections
 from ledger.infrahub.branches import BranchClient
 from ledger.infrahub.destination import OpenDestination, PlannedWriteDestination
 from ledger.plan.describe import SecretFields, format_object
@@ -292,17 +292,19 @@ def _find_rejected_changes(
     # rename whose row id seemed to be reassigned covers only the identical change.
     by_fingerprint = {change.fingerprint: change for change in rejected if change.is_doubted_rename}
     by_target: dict[str, list[HeldChange]] = defaultdict(list)
-    for change in list_enforced_rejections(rejected):
+    forbidden, _ = split_rejections(rejected)
+    for change in forbidden:
         by_fingerprint[change.fingerprint] = change
         by_target[change.target].append(change)
 
     findings: list[Finding] = []
     secrets = SecretFields(schema)
-    for operation, observed in iter_changes(artifact.operations, artifact.raw.coverage_lines):
-        similar = (change for change in by_target[operation.target] if change.forbids(operation, observed or ()))
-        earlier = by_fingerprint.get(fingerprint_operation(operation, observed)) or next(similar, None)
+    for later in iter_changes(artifact.operations, artifact.raw.coverage_lines):
+        similar = (change for change in by_target[later.target] if change.forbids(later))
+        earlier = by_fingerprint.get(later.fingerprint) or next(similar, None)
         if earlier is None or earlier.approval.decision is None:
             continue
+        operation = later.operation
         run_id, decision = earlier.approval.run_id, earlier.approval.decision
         subject = f"{operation.action} of {format_object(operation.kind, operation.identity, secrets=secrets)}"
         findings += RefusalError(

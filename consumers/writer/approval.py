@@ -17,17 +17,10 @@ from collections.abc import Sequence
 from consumers.freshness.names import find_misnamed
 from consumers.freshness.observations import lacks_observed_values
 from consumers.writer.admission import Admission
-from ledger.approvals import (
-    AGNOSTIC_HOLD,
-    HeldChange,
-    find_agnostic_targets,
-    fingerprint_operation,
-    fingerprint_plan,
-    iter_changes,
-    list_approval_reasons,
-)
+from ledger.approval_rules import AGNOSTIC_HOLD, find_agnostic_targets, match_approval_rules
 from ledger.core.text import format_count, shorten_text
 from ledger.events.catalog import ApprovalRequested, PlanSuperseded
+from ledger.held_changes import HeldChange, fingerprint_plan, iter_changes
 from ledger.plan.manifest import Hold
 from ledger.plan.read import PlanArtifact
 from ledger.plan.split import PlanContent
@@ -90,7 +83,7 @@ async def _list_approver_reasons(admission: Admission, artifact: PlanArtifact, p
     """Return why a release is not enough, as clauses such as "it deletes 9 objects"."""
     source, policy = admission.commit.source, admission.destination_policy
     rules = policy.get_approval_policy(source)
-    reasons = await asyncio.to_thread(list_approval_reasons, artifact, admission.destination.schema, rules)
+    reasons = list(await asyncio.to_thread(match_approval_rules, artifact, admission.destination.schema, rules))
 
     is_held_as_agnostic = any(hold.cause == "branch_agnostic" for hold in plan_holds)
     if policy.deliver == "proposed_change" and is_held_as_agnostic:
@@ -118,13 +111,13 @@ def _list_inherited_reasons(artifact: PlanArtifact, waiting: Sequence[HeldChange
     needing_approver = {change.target: change for change in waiting if change.approval.request.needs_approver}
     if not needing_approver:
         return []
-    for operation, observed in iter_changes(artifact.operations, artifact.raw.coverage_lines):
-        earlier = needing_approver.get(operation.target)
-        if earlier is None or earlier.operation.action != operation.action:
+    for change in iter_changes(artifact.operations, artifact.raw.coverage_lines):
+        earlier = needing_approver.get(change.target)
+        if earlier is None or earlier.operation.action != change.operation.action:
             continue
         # A held plan takes over any change with the same action. Any other plan only one that it repeats exactly.
         was_held_by_rule = earlier.hold is not None and earlier.hold.cause == "approval_rule"
-        is_repeated = was_held_by_rule and earlier.fingerprint == fingerprint_operation(operation, observed)
+        is_repeated = was_held_by_rule and earlier.fingerprint == change.fingerprint
         if artifact.manifest.holds or is_repeated:
             return [f"it has changes that were waiting for an approver in run {earlier.approval.run_id}"]
     return []

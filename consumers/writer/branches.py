@@ -20,7 +20,6 @@ from consumers.writer.history import RunHistory
 from consumers.writer.lease import read_clock
 from consumers.writer.merges import find_merge
 from consumers.writer.session import BranchClaimer, WriterSession
-from ledger.approvals import describe_as_request
 from ledger.core.errors import RefusalError, Remedy, UnavailableError
 from ledger.events.catalog import (
     WRITER_ACTOR,
@@ -30,6 +29,7 @@ from ledger.events.catalog import (
     PlanSuperseded,
     ProposalEnded,
 )
+from ledger.held_changes import describe_as_request
 from ledger.infrahub.branches import Branch, BranchClient, Merge
 from ledger.store.branches import BranchLife
 from ledger.store.errors import LeaseHeldError

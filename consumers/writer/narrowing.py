@@ -12,9 +12,11 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from consumers.writer.lease import LeaseKeeper
-from ledger.approvals import Approval, collect_targets, fingerprint_plan, has_changes, list_approval_reasons
+from ledger.approval_rules import collect_targets, has_changes, match_approval_rules
+from ledger.approvals import Approval
 from ledger.events.catalog import PlanSuperseded, RejectionWithdrawn
 from ledger.events.commit import PlanCommit, commit_id, format_utc
+from ledger.held_changes import fingerprint_plan
 from ledger.plan.files import generate_run_id
 from ledger.plan.manifest import Hold, PlanHeader, PlanManifest
 from ledger.plan.read import PlanArtifact, RawPlanArtifact, parse_artifact
@@ -81,7 +83,7 @@ async def _narrow(ledger: Ledger, binding_id: int, approval: Approval, targets: 
 
     _, policy = await ledger.get_last_policy(binding_id)
     required = policy.get_approval_policy(original_commit.source)
-    holds = _select_holds(approval, content, list_approval_reasons(content, None, required))
+    holds = _select_holds(approval, content, list(match_approval_rules(content, None, required)))
     remainder = await asyncio.to_thread(_build_plan, original.manifest, content, holds)
     request = approval.request.model_copy(
         update={

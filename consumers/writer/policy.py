@@ -9,7 +9,7 @@ import structlog
 
 from consumers.writer.lease import LeaseKeeper
 from consumers.writer.settings import WriterSettings
-from ledger.approvals import validate_approval_kinds
+from ledger.approval_rules import validate_approval_kinds
 from ledger.core.schema import DestinationSchema
 from ledger.events.catalog import ApprovalRules, PolicyChanged
 from ledger.plan.read import PlanArtifact

@@ -17,9 +17,10 @@ from ledger.app.plans import describe_outdated_request
 from ledger.app.runs import WaitOptions, wait_for_run
 from ledger.app.submit import parse_checksum, select_run_binding, validate_reason
 from ledger.app.tokens import parse_token_id
-from ledger.approvals import Approval, iter_changes
+from ledger.approvals import Approval
 from ledger.core.errors import ConflictError, UnavailableError, UsageError
 from ledger.core.text import shorten_text, with_close_match
+from ledger.held_changes import iter_changes
 from ledger.plan.describe import format_name, format_object, list_spellings
 from ledger.plan.model import PlannedOperation
 from ledger.plan.read import PlanArtifact
@@ -148,10 +149,11 @@ def _get_decider(context: Context, token: SecretStr | None) -> SecretStr | str:
 def _resolve_names(names: Sequence[str], plan: PlanArtifact, run: str) -> list[str]:
     """Return the target of the one change that each name stands for."""
     changes_by_name: dict[str, list[PlannedOperation]] = defaultdict(list)
-    for change, _ in iter_changes(plan.operations, None):
-        label = format_object(change.kind, change.identity)
-        for spelling in {change.target, label, *list_spellings(change.kind, format_name(change.identity))}:
-            changes_by_name[spelling].append(change)
+    for change in iter_changes(plan.operations, None):
+        operation = change.operation
+        label = format_object(operation.kind, operation.identity)
+        for spelling in {change.target, label, *list_spellings(operation.kind, format_name(operation.identity))}:
+            changes_by_name[spelling].append(operation)
 
     targets = []
     for name in names:

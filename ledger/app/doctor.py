@@ -18,7 +18,7 @@ from ledger.app.inputs import ResolvedSource, Source, get_scheduled_source, reso
 from ledger.app.notifications import create_client
 from ledger.app.scaffold import report_on_mapping
 from ledger.app.settings import DestinationSettings, NotificationSettings
-from ledger.approvals import validate_approval_kinds
+from ledger.approval_rules import validate_approval_kinds
 from ledger.core.errors import ApplyLedgerError, SafeText, format_sentence
 from ledger.core.schema import DestinationSchema
 from ledger.core.text import format_count

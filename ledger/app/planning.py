@@ -27,7 +27,7 @@ from ledger.app.inputs import ResolvedSource, Source, check_source, report_warni
 from ledger.app.lookup import read_manifest, require_kind
 from ledger.app.ownership import read_ownership, warn_about_misspelt_source
 from ledger.app.policy import predict_policy
-from ledger.approvals import validate_approval_kinds
+from ledger.approval_rules import validate_approval_kinds
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
 from ledger.events.commit import Delivery

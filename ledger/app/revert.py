@@ -14,7 +14,7 @@ from ledger.app.lookup import find_plan_origin, parse_run_id
 from ledger.app.planning import warn_about_max_deletes
 from ledger.app.policy import predict_policy
 from ledger.app.submit import select_run_binding
-from ledger.approvals import list_approval_reasons
+from ledger.approval_rules import match_approval_rules
 from ledger.core.errors import UnavailableError, UsageError
 from ledger.infrahub.mutations import derive_client_id
 from ledger.infrahub.reader import InfrahubReader
@@ -161,5 +161,5 @@ async def _report_policy(context: Context, plan: Plan, reader: InfrahubReader) -
     source = plan.run_dir.parent.name
     required = policy.get_approval_policy(source)
     artifact = await asyncio.to_thread(load_plan_artifact, plan.run_dir)
-    if reasons := list_approval_reasons(artifact, await reader.schema(), required):
+    if reasons := match_approval_rules(artifact, await reader.schema(), required):
         context.reporter.info(f"This plan will wait for approval, because {' and '.join(reasons)}.")

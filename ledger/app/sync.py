@@ -33,10 +33,10 @@ from ledger.app.runs import WaitOptions, get_run, wait_for_run
 from ledger.app.schedules import describe_error, get_sync, record_commit, record_failure, record_pass
 from ledger.app.shortcut import PendingShortcut, Shortcut
 from ledger.app.submit import commit_plan, resume_run, validate_reason
-from ledger.approvals import fingerprint_plan
 from ledger.core.errors import ApplyLedgerError, UsageError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
+from ledger.held_changes import fingerprint_plan
 from ledger.infrahub.errors import UnknownBranchError
 from ledger.infrahub.revisions import Watch
 from ledger.plan import SavedPlan

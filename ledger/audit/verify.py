@@ -19,7 +19,8 @@ from typing import NamedTuple
 
 from pydantic import BaseModel, Field, ValidationError, computed_field
 
-from ledger.approvals import APPROVAL_KINDS, Approval, fold_approval, is_same_person, list_approval_reasons
+from ledger.approval_rules import match_approval_rules
+from ledger.approvals import APPROVAL_KINDS, Approval, fold_approval, is_same_person
 from ledger.audit import Progress
 from ledger.audit.checkpoint import find_claimed_signers, find_signers
 from ledger.audit.keys import PublicKey
@@ -548,7 +549,7 @@ def _check_approvals(
     for position, policy in run.policies.items():
         approval = fold_approval([event for event in approval_events if event.position < position])
         # The destination's schema is not in the log, so a rule on a generic kind cannot be evaluated here.
-        rule_reasons = list_approval_reasons(plan, None, policy.get_approval_policy(commit.source))
+        rule_reasons = list(match_approval_rules(plan, None, policy.get_approval_policy(commit.source)))
         rule_reasons += [hold.reason for hold in holds if hold.cause == "approval_rule"]
         if approval is None:
             # Any hold needs a decision, but only a rule needs a second person.

@@ -9,17 +9,10 @@ from itertools import groupby
 
 from pydantic import SecretStr
 
-from ledger.approvals import (
-    Approval,
-    HeldChange,
-    HeldClaim,
-    describe_as_request,
-    fold_approval,
-    list_held_changes,
-    list_standalone_claims,
-)
+from ledger.approvals import Approval, fold_approval
 from ledger.events.catalog import ApprovalRequested
 from ledger.events.commit import PlanCommit
+from ledger.held_changes import HeldChange, HeldClaim, describe_as_request, list_held_changes, list_standalone_claims
 from ledger.projections.run import Run
 from ledger.store.log import parse_event
 from ledger.store.plans import PlanQueries

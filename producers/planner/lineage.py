@@ -11,7 +11,7 @@ from bisect import insort
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 
-from ledger.approvals import find_agnostic_targets
+from ledger.approval_rules import find_agnostic_targets
 from ledger.core.errors import ConfigurationError
 from ledger.infrahub.nodes import Protection
 from ledger.infrahub.reader import InfrahubReader

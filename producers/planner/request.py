@@ -11,9 +11,9 @@ from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
-from ledger.approvals import HeldChange, HeldClaim
 from ledger.events.catalog import ApprovalPolicy
 from ledger.events.commit import Delivery
+from ledger.held_changes import HeldChange, HeldClaim
 from ledger.infrahub.errors import IncompleteExtractionError
 from ledger.infrahub.reader import InfrahubReader
 from ledger.ownership import Ownership

@@ -10,8 +10,8 @@ from pydantic import SecretStr
 
 from ledger.app import PlanOptions
 from ledger.app.tokens import Role, create_token
-from ledger.approvals import HeldChange
 from ledger.core.exit_codes import ExitCode
+from ledger.held_changes import HeldChange
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.schedules.installation import Installation
 from tests.support.harness.cli import CONFIGURATION, SYNC, make_tags

@@ -14,13 +14,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from typing import NamedTuple
 
-from ledger.approvals import (
-    HeldChange,
-    HeldClaim,
-    fingerprint_operation,
-    list_enforced_rejections,
-    list_standalone_claims,
-)
+from ledger.held_changes import HeldChange, HeldClaim, list_standalone_claims, split_rejections
 from ledger.plan.claims import ClaimChange
 from ledger.plan.manifest import Hold
 from ledger.plan.split import PlanContent
@@ -64,9 +58,7 @@ class Withdrawals(NamedTuple):
 
 def collect_earlier_changes(ledger: LedgerState) -> EarlierChanges:
     """Return all waiting and rejected changes of the source."""
-    forbidden = list_enforced_rejections(ledger.rejected)
-    keys = {(change.approval.run_id, change.target) for change in forbidden}
-    rebindings = [change for change in ledger.rejected if (change.approval.run_id, change.target) not in keys]
+    forbidden, rebindings = split_rejections(ledger.rejected)
     return EarlierChanges(ledger.waiting, ledger.waiting_claims, forbidden, rebindings)
 
 
@@ -78,7 +70,7 @@ def find_rejected(wanted: WantedPlan, earlier: EarlierChanges) -> dict[str, str]
     reasons = {}
     for change in earlier.forbidden:
         repeat = wanted.find_repeat(change)
-        if repeat is not None and change.forbids(repeat.operation, repeat.observed):
+        if repeat is not None and change.forbids(repeat):
             reasons[repeat.target] = f"{repeat.operation.action} {change.approval.describe_rejection()}"
     return reasons
 
@@ -191,7 +183,7 @@ def _find_duplicate(
     closed = {change.approval.run_id for change in ended}
     requests = {}  # By target.
     for change in _iter_unchanged(wanted, earlier, claims):
-        is_open = change.approval.run_id not in closed and change.approval.admission is None
+        is_open = change.approval.run_id not in closed and change.approval.is_untried
         if is_open and change.target in targets:
             requests[change.target] = change.approval
     if not targets or targets != requests.keys():
@@ -205,7 +197,7 @@ def _iter_unchanged(
     """Yield the waiting changes that the source wants exactly as they are. ``claims`` are the new ones, by target."""
     for change in earlier.waiting:
         repeat = wanted.find_repeat(change)
-        if repeat is not None and change.fingerprint == fingerprint_operation(repeat.operation, repeat.observed):
+        if repeat is not None and change.fingerprint == repeat.fingerprint:
             yield change
     for claim in earlier.waiting_claims:
         if claim.claim == claims.get(claim.target):
@@ -221,8 +213,9 @@ def _find_runs_with_held_dependants(replaced: Iterable[Earlier]) -> set[str]:
     """
     runs = set()
     for change in replaced:
-        is_held_dependant = isinstance(change, HeldChange) and change.hold is not None and change.is_dependant
-        if is_held_dependant and change.approval.rejection is None:
+        if isinstance(change, HeldClaim) or change.is_rejected:
+            continue
+        if change.hold is not None and change.is_dependant:
             runs.add(change.approval.run_id)
     return runs
 

@@ -13,7 +13,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import NamedTuple
 
-from ledger.approvals import AGNOSTIC_HOLD, match_approval_rules
+from ledger.approval_rules import AGNOSTIC_HOLD, match_approval_rules
 from ledger.core.errors import Finding
 from ledger.plan.describe import format_object
 from ledger.plan.manifest import Hold

@@ -18,8 +18,9 @@ from collections import defaultdict
 from collections.abc import Sequence, Set
 from typing import NamedTuple
 
-from ledger.approvals import HeldChange, find_agnostic_targets
+from ledger.approval_rules import find_agnostic_targets
 from ledger.core.text import format_count
+from ledger.held_changes import HeldChange
 from ledger.plan.model import PlannedOperation, collect_removed, list_deletes
 from ledger.plan.split import PlanContent, find_dependants
 from ledger.proposals import Backlog, Proposal

@@ -10,7 +10,7 @@ from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import replace
 
-from ledger.approvals import HeldChange, list_enforced_rejections
+from ledger.held_changes import HeldChange, split_rejections
 from producers.planner.diff import list_changed_fields
 from producers.planner.model import Context, DesiredObject, Matches
 from producers.planner.operations import build_operation
@@ -25,7 +25,8 @@ def drop_rejected_values(context: Context, resolution: Resolution) -> Resolution
     out, if it has only rejected values or one that other objects may depend on, such as a new name.
     """
     rejections: dict[str, list[HeldChange]] = defaultdict(list)
-    for change in list_enforced_rejections(context.ledger.rejected):
+    forbidden, _ = split_rejections(context.ledger.rejected)
+    for change in forbidden:
         if change.operation.action == "update" and change.target in resolution.objects:
             rejections[change.target].append(change)
     if not rejections:

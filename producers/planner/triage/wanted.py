@@ -11,30 +11,17 @@ Suppose that an update of the serial of device sw1 is waiting, was rejected or i
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Set
+from collections.abc import Set
 from functools import cached_property
-from typing import Any, NamedTuple
 
-from ledger.approvals import HeldChange, HeldClaim
+from ledger.held_changes import Change, HeldChange, HeldClaim
 from ledger.plan.canonical import canonical_operation_id
 from ledger.plan.coverage import CoverageLine, FieldConflict
-from ledger.plan.model import PlannedOperation, group_steps, merge_steps
+from ledger.plan.model import group_steps, merge_steps
 from ledger.plan.split import PlanContent
 from producers.planner.extract.records import ObjectRef
 from producers.planner.model import ComputedPlan, Context, End
 from producers.planner.skipped import find_skipped_nodes
-
-
-class WantedChange(NamedTuple):
-    """An object's main operation merged with its steps, and the previous values of the fields that it updates."""
-
-    operation: PlannedOperation
-    observed: Mapping[str, Any]
-
-    @property
-    def target(self) -> str:
-        """The key by which plans name the change."""
-        return self.operation.target
 
 
 class WantedPlan:
@@ -50,10 +37,10 @@ class WantedPlan:
         self.computed = computed
         self.content = content
 
-    def find_repeat(self, earlier: HeldChange) -> WantedChange | None:
+    def find_repeat(self, earlier: HeldChange) -> Change | None:
         """Return the change of this plan that repeats an earlier one, at least in part."""
         change = self._changes.get(earlier.target)
-        if change is None or not earlier.is_repeated_by(change.operation, change.observed):
+        if change is None or not earlier.overlaps(change):
             return None
         return change
 
@@ -62,7 +49,7 @@ class WantedPlan:
         repeat = self.find_repeat(earlier)
         if repeat is None:
             return self.is_conclusive(earlier)
-        return not earlier.is_part_of(repeat.operation, repeat.observed)
+        return not earlier.is_contained_in(repeat)
 
     def is_conclusive(self, earlier: HeldChange | HeldClaim) -> bool:
         """Return whether the source has abandoned a change if this plan lacks it."""
@@ -82,9 +69,9 @@ class WantedPlan:
             return False
         if earlier.forced & self._conflicting_fields:  # Only a pass with --force-conflicts would ask for it.
             return False
-        fields = {(earlier.target, name) for name in earlier.observed or ()}
+        fields = {(earlier.target, name) for name in earlier.observed}
         # A rejection outlasts a conflict. An ordinary request ends: it cannot write a field that another source owns.
-        if earlier.approval.rejection is not None and fields & self._conflicting_fields:
+        if earlier.is_rejected and fields & self._conflicting_fields:
             return False
         return fields.isdisjoint(self._unwritten_fields)
 
@@ -92,7 +79,7 @@ class WantedPlan:
         """Return whether the object of a delete is gone, or in use again."""
         if not self._may_lack_a_row(earlier.target):
             return True
-        if earlier.approval.rejection is not None:
+        if earlier.is_rejected:
             return self._is_in_use(earlier.target)
         # A waiting delete must not take along a component whose row is back.
         return any(self._is_in_use(member.id) for member in earlier.operation.cascade or ())
@@ -113,7 +100,7 @@ class WantedPlan:
     # Indexes. Most passes have no earlier change, and build none of them.
 
     @cached_property
-    def _changes(self) -> dict[str, WantedChange]:
+    def _changes(self) -> dict[str, Change]:
         """The changes by target. A delete is also listed under each object in its cascade."""
         lines = {line.target: line for line in self.content.coverage if line.action == "update"}
         steps = group_steps(self.content.operations)
@@ -123,7 +110,7 @@ class WantedPlan:
                 continue
             differences = lines[operation.target].differences if operation.target in lines else {}
             observed = {name: difference.observed for name, difference in differences.items()}
-            change = WantedChange(merge_steps(operation, steps.get(operation.target, ())), observed)
+            change = Change(merge_steps(operation, steps.get(operation.target, ())), observed)
             changes[operation.target] = change
             for member in operation.cascade or ():
                 changes[member.id] = change

@@ -17,7 +17,7 @@ from ledger.app.inputs import ResolvedSource
 from ledger.app.planning import plan_source
 from ledger.app.scheduler import PassEnd, run_pass
 from ledger.app.schedules import get_sync
-from ledger.approvals import HeldChange
+from ledger.held_changes import HeldChange
 from ledger.plan.coverage import CoverageLine
 from ledger.store.syncs import SyncStatus
 from producers.planner.result import Plan

@@ -9,7 +9,7 @@ from pydantic import SecretStr
 
 from ledger.app import Application
 from ledger.app.schedules import trigger_sync
-from ledger.approvals import HeldChange
+from ledger.held_changes import HeldChange
 from ledger.plan.describe import format_object
 from tests.schedules.month.delivery import BINDING_ID
 from tests.schedules.month.model import Identity, Model

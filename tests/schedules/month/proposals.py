@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 
-from ledger.approvals import HeldChange
+from ledger.held_changes import HeldChange
 from ledger.proposals import BRANCH_PREFIX
 from scripts.servers.sandbox.store.proposed_changes import ProposedChange
 from tests.schedules.month.checks import Edit, Writes
