@@ -151,7 +151,7 @@ class PagedEndpoint:
         return PageRequest(query) if query else None
 
     def _use_stated_offset(self, row_count: int, hints: PagingHints) -> PageRequest | None:
-        if hints.offset is None or hints.total is None:
+        if hints.offset is None or hints.total is None or not row_count:
             return None
         offset = hints.offset + row_count
         return PageRequest({self.offset_param: offset}) if offset < hints.total else None
@@ -159,7 +159,7 @@ class PagedEndpoint:
 
 def _advance_cursor(param: str, request: PageRequest, row_count: int, hints: PagingHints) -> PageRequest | None:
     cursor = hints.next or hints.cursor
-    if not isinstance(cursor, str | int) or "?" in str(cursor):  # A link is no cursor.
+    if not isinstance(cursor, str | int) or "?" in str(cursor):  # Not is_link(): base64 may start with a slash.
         return None
     # Some APIs send a cursor for ever, so an empty page ends the read unless it promises another.
     promises_another = hints.promises_more and cursor != request.query.get(param)

@@ -10,7 +10,7 @@ pattern knows is safe: the read then has no evidence that it is complete, and it
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
@@ -28,6 +28,7 @@ _HAS_MORE = re.compile(rf"(has|is)?(more|next)(pages?|data|{_ROWS})?(available)?
 _IS_LAST = re.compile(r"(is)?last(page)?|done")
 _NEXT = re.compile(r"(odata|links?)?next(page|records)?(cursor|token|id|key|marker|offset|number|link|url|uri|href)?")
 _CURSOR = re.compile(r"(end)?cursor|after|continuation(token)?|pag(e|ing)token|continue|marker|scrollid|bookmark")
+_OTHER_PAGE = re.compile(r"first|prev(ious)?|last")
 _NEXT_PARTS = ("href", "url", "link", "after", "cursor")
 
 
@@ -63,10 +64,9 @@ def parse_hints(
     values = _collect_values(response, envelope)
 
     totals = _select_path(envelope, settings.total_path) if settings.total_path else _select(values, _TOTAL)
-    total = trusted_total = _find_number(totals)
-    if total is None:
-        total = _find_number(_select(values, _COUNT))
-        trusted_total = None if total == row_count else total
+    total = _find_number(totals)
+    count = _find_number(_select(values, _COUNT))
+    trusted_count = None if count == row_count else count
 
     successors = _select_path(envelope, settings.cursor_path) if settings.cursor_path else _list_successors(values)
     cursors = [value for value in _select(values, _CURSOR) if isinstance(value, str | int | None)]
@@ -76,8 +76,8 @@ def parse_hints(
     signs_of_more = _list_flags(values) or successors
 
     return PagingHints(
-        total=total,
-        trusted_total=trusted_total,
+        total=count if total is None else total,
+        trusted_total=trusted_count if total is None else total,
         page_count=_find_number(_select(values, _PAGE_COUNT)),
         offset=_find_number([values.get("offset")]),
         promises_more=any(signs_of_more),
@@ -95,9 +95,7 @@ def _collect_values(response: httpx.Response, envelope: Mapping[str, Any]) -> di
             values.setdefault(_normalise(name.removeprefix("x-").removeprefix("pagination")), text)
     if "/" in response.headers.get("content-range", ""):
         values.setdefault("total", response.headers["content-range"].rpartition("/")[2])
-    if response.links.keys() & {"next", "prev", "first", "last"}:  # Without "next", this is the last page.
-        values["linknext"] = response.links.get("next", {}).get("url")
-    return values
+    return values | _find_next_link(response.links.values(), key="linknext")
 
 
 def _flatten(section: Mapping[str, Any], depth: int = 0) -> Iterator[tuple[str, Any]]:
@@ -105,12 +103,26 @@ def _flatten(section: Mapping[str, Any], depth: int = 0) -> Iterator[tuple[str, 
     for key, value in section.items():
         name = _normalise(key)
         if isinstance(value, list) and name == "links":  # As in [{"rel": "next", "href": ...}].
-            links = [link for link in value if isinstance(link, dict) and link.get("rel") == "next"]
-            yield "linksnext", links[0] if links else None
+            yield from _find_next_link(value, key="linksnext").items()
             continue
         yield name, value
         if isinstance(value, dict) and depth < 3 and _SECTION.fullmatch(name):
             yield from _flatten(value, depth + 1)
+
+
+def _find_next_link(links: Iterable[Any], *, key: str) -> dict[str, Any]:
+    """Return the link to the next page under ``key``, which ``_NEXT`` must match, or nothing if the links do not say.
+
+    Only links to other pages show, by having no next one, that this page is the last. A link to ``self`` does not.
+    """
+    by_relation = {}
+    for link in links:
+        if isinstance(link, dict):
+            for relation in str(link.get("rel")).split():
+                by_relation[_normalise(relation)] = link
+    if next_links := _select(by_relation, _NEXT):
+        return {key: next_links[0]}
+    return {key: None} if _select(by_relation, _OTHER_PAGE) else {}
 
 
 def _list_successors(values: Mapping[str, Any]) -> list[Any]:

@@ -114,6 +114,31 @@ def test_read_without_total_or_end_is_doubtful(server: RestServer, name: str, se
     assert "neither a total nor a last page for hosts" in str(doubt)
 
 
-@pytest.mark.parametrize(("body", "paged"), [({"total": 3}, True), ({"next": None}, True), ({}, False)])
+@pytest.mark.parametrize(
+    ("body", "paged"),
+    [({"total": 3}, True), ({"next": None}, True), ({"links": [{"rel": "last", "href": "?"}]}, True), ({}, False)],
+)
 def test_single_page_can_be_complete(server: RestServer, body: dict[str, Any], paged: bool) -> None:
     assert read(server, lambda at, more: dict(body), paged=paged) == (3, None)
+
+
+@pytest.mark.parametrize("links", [[], [{"rel": "self", "href": "/hosts"}]])
+def test_links_that_are_not_about_paging_do_not_mark_the_end(server: RestServer, links: list[Any]) -> None:
+    assert read(server, lambda at, more: {"links": links}, first_page=1, **PAGE) == (7, None)
+    count, doubt = read(server, lambda at, more: {"links": links})
+    assert count == 3
+    assert doubt is not None
+
+
+@pytest.mark.parametrize("relation", ["Next", "next-page", "next last"])
+def test_next_link_is_followed_however_its_relation_is_spelled(server: RestServer, relation: str) -> None:
+    def style(at: int, more: int | None) -> dict[str, Any]:
+        following = [{"rel": relation, "href": f"?after={more}"}] if more else []
+        return {"links": [{"rel": "first", "href": "?after=0"}, *following]}
+
+    assert read(server, style) == (7, None)
+
+
+def test_empty_page_before_the_total_does_not_restart_the_page_numbers(server: RestServer) -> None:
+    with pytest.raises(ApplyLedgerError, match="7 of 10 rows arrived"):
+        read(server, lambda at, more: {"total": 10, "offset": at}, first_page=1, **PAGE)
