@@ -12,6 +12,7 @@ from typing import Any
 
 from ledger.core.errors import Finding, RefusalError, Remedy
 from ledger.core.schema import Attribute, DestinationSchema, Kind, Relationship
+from ledger.core.text import format_count
 from ledger.plan.collisions import CollisionIndex
 from ledger.plan.describe import SecretFields, format_object, format_value, is_reference, quote_name
 from ledger.plan.errors import (
@@ -271,9 +272,11 @@ def _check_peer_count(
     min_count = max(relationship.min_count, 1)
     max_count = relationship.max_count  # 0 means no limit.
     if not relationship.optional and count < min_count:  # Infrahub ignores the minimum of an optional one.
-        errors.append(subject.mismatch_error(reference.field, f"at least {min_count} peers", str(count)))
+        errors.append(
+            subject.mismatch_error(reference.field, f"at least {format_count(min_count, 'peer')}", str(count))
+        )
     if max_count and count > max_count:
-        errors.append(subject.mismatch_error(reference.field, f"at most {max_count} peers", str(count)))
+        errors.append(subject.mismatch_error(reference.field, f"at most {format_count(max_count, 'peer')}", str(count)))
     return errors
 
 

@@ -34,7 +34,7 @@ def check_collisions(
 
     A create is an upsert, so it would overwrite that object and report success. ``removed`` nodes free their keys.
     """
-    # Skipped rows count if they refuse the plan: they will be corrected, and one attempt must report everything (G11).
+    # Without this option, skipped rows stay in: they will be corrected, and one attempt must report everything (G11).
     if context.options.continue_on_error:
         drafts = [draft for draft in drafts if not problems.is_skipped(draft.record)]
     index = CollisionIndex(context.schema)
@@ -73,7 +73,8 @@ def _add_final_state(index: CollisionIndex, matches: Matches, node: Node, update
     for name, pointer in node.one.items():
         peer = None if pointer is None else matches.get_final_ref(pointer.id)
         peers[name] = None if peer is None else peer.to_json()
-    origin: Origin = "destination" if matches.get_row(node.id) is None else "unchanged"
+    has_row = matches.get_row(node.id) is not None
+    origin: Origin = "unchanged" if has_row else "destination"
     if update is not None:
         origin = "update"
         attributes = {**attributes, **(update.operation.payload or {})}

@@ -93,7 +93,7 @@ def cover_blocked_deletes(plan: DeletePlan, providers: Providers) -> list[Covera
 
 
 class _LineBuilder:
-    """Builds the lines that belong to a mapping entry, which are all but those of executed deletes."""
+    """Builds the lines that belong to a mapping entry, which are all but those of executed and blocked deletes."""
 
     def __init__(self, context: Context, problems: Problems) -> None:
         self._context = context

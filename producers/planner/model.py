@@ -44,8 +44,8 @@ ObjectId = str
 ReadCascades = Callable[[Sequence[PeerPointer]], DeleteGraph]
 """Reads what deleting some nodes would affect."""
 
-FindNewerNodes = Callable[[Sequence[NodeKey]], list[list[str]]]
-"""Returns for each key the ids of the default branch's nodes that have it, and are newer than the planned branch."""
+FindTakenKeys = Callable[[Sequence[NodeKey]], list[bool]]
+"""Returns for each key whether the default branch has a node with it that the planned branch has yet to get."""
 
 End = tuple[ObjectId, str]
 """An object and one of its fields, usually one end of a link."""
@@ -65,7 +65,7 @@ class SyncContext:
         incomplete_read: Why rows may be missing although the source was read without an error.
         excluded_rows: The rows that filters have excluded.
         default_only: The nodes of any source that the default branch has and the destination, another branch, lacks.
-        find_newer_nodes: Set if the destination is not the default branch.
+        find_taken_keys: Set if the destination is not the default branch.
         read_cascades: Needed to plan deletes. Documents and reverts plan theirs outside the pipeline.
     """
 
@@ -78,7 +78,7 @@ class SyncContext:
     incomplete_read: str | None = None
     excluded_rows: ExcludedRows = field(default_factory=dict)
     default_only: frozenset[str] = frozenset()
-    find_newer_nodes: FindNewerNodes | None = None
+    find_taken_keys: FindTakenKeys | None = None
     read_cascades: ReadCascades | None = None
 
 
@@ -137,7 +137,7 @@ class Context:
         return ends
 
     def get_tracked_nodes(self, record: SourceRecord) -> Sequence[str]:
-        """Return the nodes that a row's id stood for so far. There are several if several entries selected the row."""
+        """Return the ids of the nodes that a row's id stood for so far: one for each entry that selected the row."""
         if not self.sync.track_renames or record.row_id is None:
             return ()
         return self.claims.find_by_row_id(record.kind, record.entry.endpoint, record.row_id)

@@ -18,8 +18,7 @@ from producers.planner.match.duplicates import merge_identical_rows, skip_duplic
 from producers.planner.match.matcher import match_rows
 from producers.planner.match.missing_nodes import block_default_only_rows
 from producers.planner.match.references import resolve_references
-from producers.planner.match.row_ids import replace_stale_row_ids
-from producers.planner.match.taken_keys import block_rows_with_taken_keys
+from producers.planner.match.row_ids import update_ids_of_skipped_rows
 from producers.planner.model import ComputedPlan, Context, Matches
 from producers.planner.order.changes import order_changes
 from producers.planner.order.needs import list_first_delete_needs
@@ -43,19 +42,18 @@ def compute_plan(context: Context, extracted: Sequence[SourceRecord] | Declarati
     """
     problems = Problems()
 
-    matches = _match(context, extracted, problems)  # Which node does each row describe?
+    source_matches = _match(context, extracted, problems)  # Which node does each row describe?
     while True:
-        resolution, diff = _find_differences(context, matches, problems)
+        resolution, diff = _find_differences(context, source_matches, problems)
         check_drafts(context, diff.drafts, problems)  # Does the schema accept them?
         check_templated_creates(context, diff.matches, diff.drafts, problems)  # Can their templates be copied yet?
         ordered = order_changes(context, diff, problems)  # In which order, and with which deletes?
         # Only now is it known which rows are skipped. Plan again without the optional links to those, if there are any.
-        # Each round starts from ``matches``, which has the source's names. ``diff.matches`` has the final names, which
-        # differ where a row may not change the key of its node.
-        reduced = drop_unreachable_peers(context, matches, problems)
+        # ``diff.matches`` will not do for this: there, a row that may not change its key has the name of its node.
+        reduced = drop_unreachable_peers(context, source_matches, problems)
         if reduced is None:
             break
-        matches = reduced
+        source_matches = reduced
 
     if isinstance(extracted, Declaration):
         other_needs = list_first_delete_needs(context, diff, extracted.deleted_first)
@@ -64,7 +62,7 @@ def compute_plan(context: Context, extracted: Sequence[SourceRecord] | Declarati
         check_unlisted_copies(context, ordered.drafts, context.mapping.kinds, problems)
     claims = build_claim_changes(context, resolution, ordered.untouched, problems)
     if context.is_sync and claims is not None:
-        claims = replace_stale_row_ids(context, diff.matches, claims, problems)
+        claims = update_ids_of_skipped_rows(context, diff.matches, claims, problems)
     warnings = [
         *problems.warnings,
         *ordered.warnings,
@@ -107,5 +105,4 @@ def _match(context: Context, extracted: Sequence[SourceRecord] | Declaration, pr
     skip_duplicate_rows(context, source.rows, problems)
     matches = match_rows(context, source, problems)
     block_default_only_rows(context, matches, problems)
-    block_rows_with_taken_keys(context, matches, problems)
     return matches

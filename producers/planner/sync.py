@@ -8,17 +8,15 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
+from typing import Any, TypeVar
 
 from diffsync.enum import DiffSyncFlags
 from pydantic import SecretStr
 
-from ledger.core.schema import DestinationSchema
-from ledger.infrahub.cascades import DeleteGraph, read_graph_for_review
-from ledger.infrahub.nodes import FieldSelection, PeerPointer, iter_batches
-from ledger.infrahub.reader import InfrahubReader
+from ledger.infrahub.cascades import read_graph_for_review
 from ledger.plan.coverage import Providers
 from producers.config.loader import LoadedConfiguration
 from producers.config.model import IncrementalTable, SyncConfiguration
@@ -30,8 +28,8 @@ from producers.planner.extract.mapping import CompiledMapping, compile_mapping
 from producers.planner.extract.snapshots import SnapshotSet
 from producers.planner.extract.source import SourceSide
 from producers.planner.lineage import resolve_lineage
-from producers.planner.match.taken_keys import bind_search
-from producers.planner.model import Context, ReadCascades, SyncContext
+from producers.planner.match.missing_nodes import read_default_only_nodes, search_default_branch
+from producers.planner.model import Context, SyncContext
 from producers.planner.pipeline import compute_plan
 from producers.planner.problem_report import require_valid_rows
 from producers.planner.request import LedgerState, PlanRequest
@@ -44,7 +42,8 @@ from producers.sources.cache import CachingSource
 from producers.sources.context import InfrahubConnector, SourceContext
 from producers.sources.rest import LoggedSource
 
-_ID_BATCH_SIZE = 500
+_Argument = TypeVar("_Argument")
+_Result = TypeVar("_Result")
 
 
 async def make_plan(
@@ -155,6 +154,7 @@ async def _build_context(
     destination: DestinationSide,
     fingerprints: Mapping[str, str],
 ) -> Context:
+    reader, default_reader = run.request.reader, run.request.default_reader
     providers = Providers(source=config.source.name, destination=config.destination.name)
     context = await run.reporter.run_in_thread(run.build_context, mapping, destination, providers)
     sync = SyncContext(
@@ -166,32 +166,22 @@ async def _build_context(
         issuer=compute_issuer(run.details.source_location or fingerprints["address"]),
         incomplete_read=extracted.incomplete_read,
         excluded_rows=extracted.excluded,
-        default_only=await _find_default_only_nodes(context, run.request.default_reader),
-        find_newer_nodes=bind_search(run.request.reader, run.request.default_reader),
-        read_cascades=_bind_cascade_reader(run, mapping.schema),
+        read_cascades=_make_blocking(partial(read_graph_for_review, reader, mapping.schema)),
     )
+    if default_reader is not None:
+        default_only = await read_default_only_nodes(context, default_reader)
+        search = partial(
+            search_default_branch,
+            default_reader,
+            branch_nodes=destination.nodes,
+            default_only=default_only,
+            branched_from=(await reader.read_branch()).branched_from,
+        )
+        sync = replace(sync, default_only=default_only, find_taken_keys=_make_blocking(search))
     return replace(context, is_sync=True, sync=sync)
 
 
-async def _find_default_only_nodes(context: Context, default_reader: InfrahubReader | None) -> frozenset[str]:
-    """Return the inherited nodes that a branch lacks, without those that the default branch has lost as well."""
-    if default_reader is None:
-        return frozenset()
-    found: set[str] = set()
-    for kind, node_ids in context.claims.missing.items():
-        if (await default_reader.schema()).node(kind) is None:
-            continue
-        for batch in iter_batches(sorted(node_ids), _ID_BATCH_SIZE):
-            found.update(node.id for node in await default_reader.find(kind, FieldSelection(), {"id": batch}))
-    return frozenset(found)
-
-
-def _bind_cascade_reader(run: Run, schema: DestinationSchema) -> ReadCascades:
-    """Return a function by which the pipeline, in its thread, reads from the destination in this event loop."""
+def _make_blocking(read: Callable[[_Argument], Coroutine[Any, Any, _Result]]) -> Callable[[_Argument], _Result]:
+    """Return a function by which the pipeline, in its thread, runs ``read`` in this event loop and waits for it."""
     loop = asyncio.get_running_loop()
-
-    def read_cascades(roots: Sequence[PeerPointer]) -> DeleteGraph:
-        read = read_graph_for_review(run.request.reader, schema, roots)
-        return asyncio.run_coroutine_threadsafe(read, loop).result()
-
-    return read_cascades
+    return lambda argument: asyncio.run_coroutine_threadsafe(read(argument), loop).result()

@@ -70,7 +70,7 @@ async def test_row_without_an_identity_gets_all_its_errors_at_once(pipeline: Pip
     fields = (mapped("name"), mapped("notes"), mapped("role"), mapped("site", reference="LabSite"))
     rows: Rows = {"devices": [{"name": "d", "notes": None, "role": "no such role", "site": "nowhere"}]}
     error = await refuse(pipeline, rows, entry("LabDevice", "devices", ["name", "notes"], *fields))
-    assert names(error) == ["InvalidRowError", "UnresolvedReferenceError", "SchemaMismatchError"]
+    assert names(error) == ["UnkeyedCreateRefusedError", "UnresolvedReferenceError", "SchemaMismatchError"]
 
 
 @pytest.mark.rules("P21", "P44", "P45", "P48", "P57", "P60", "A43", "G11")
@@ -79,7 +79,7 @@ async def test_row_without_an_identity_gets_all_its_errors_at_once(pipeline: Pip
     [
         ("LabRoom", {"name": "r"}, "site__name__value"),
         ("LabLog", {"name": "r"}, "neither"),
-        ("LabLog", {"name": None}, "do not cover any key"),
+        ("LabLog", {"name": None}, "name is null"),
         ("LabPort", {"name": "r"}, "device"),
         ("LabUnit", {"number": {"from_pool": "a-pool"}, "live": True}, "a value from a pool"),
         ("LabLease", {"slot": 7}, "comes from a pool"),

@@ -97,7 +97,7 @@ class EntryMapping:
         return next(field for field in self.fields if field.name == name)
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class KindMapping:
     """All entries of one kind, its identity, and the kinds that it refers to.
 
@@ -129,7 +129,7 @@ class KindMapping:
         is_in_key = name in self.identifiers or any(path.field == name for path in chain.from_iterable(keys))
         return not is_in_key
 
-    @property
+    @cached_property
     def fields(self) -> tuple[str, ...]:
         """Every field that an entry of this kind maps, sorted."""
         return tuple(sorted({field.name for entry in self.entries for field in entry.fields}))
@@ -161,11 +161,7 @@ class CompiledMapping:
 
     def has_field(self, kind: str, name: str) -> bool:
         """Return whether any entry maps a field of a kind."""
-        return name in self._fields_by_kind.get(kind, ())
-
-    @cached_property
-    def _fields_by_kind(self) -> dict[str, tuple[str, ...]]:
-        return {kind: mapped.fields for kind, mapped in self.kinds.items()}
+        return kind in self.kinds and name in self.kinds[kind].fields
 
     def get_identifiers(self, kind: str) -> tuple[str, ...]:
         """Return the fields that identify a kind: the mapping's identifiers, or else the schema's key.
@@ -320,18 +316,18 @@ class _Compiler:
         if self._config.uses_adapter:
             tables = [(tables[0][0], _build_adapter_entry(kind, [table for _, table in tables]))]
         entries = tuple(self._compile_entry(index, table, kind) for index, table in tables)
-        identifiers = self._choose_identifiers(kind, [table for _, table in tables])
+        declared = self._choose_identifiers(kind, [table for _, table in tables])
         for index, table in tables:
             # Use the declared fields, so that an invalid field is not also reported as missing.
-            missing = [field for field in identifiers if field not in _collect_fields(table, kind)]
+            missing = [field for field in declared if field not in _collect_fields(table, kind)]
             if missing:
                 self._add_error(
                     f"The mapping of {name} has no field for the identifier {', '.join(missing)}.",
                     checked=f"schema_mapping.{index} ({name}).fields",
-                    expected=f"a field for each identifier of the kind: {', '.join(identifiers)}",
+                    expected=f"a field for each identifier of the kind: {', '.join(declared)}",
                     found=f"no field for the identifier {', '.join(missing)}",
                 )
-        declared = identifiers
+        identifiers = declared
         peer_kinds = self._collect_peer_kinds(entries)
         if has_namespace(kind):
             identifiers = tuple(dict.fromkeys([*declared, NAMESPACE_FIELD]))

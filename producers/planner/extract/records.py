@@ -147,7 +147,7 @@ class ExcludedRow(NamedTuple):
 
 
 ExcludedRows = dict[tuple[str, Reference], ExcludedRow]
-"""Excluded rows by kind and by each reference that could mean them. A row id has no type here."""
+"""Excluded rows by kind and by each reference that could mean them. A ``RowId`` here has only its text."""
 
 
 @dataclass(slots=True, eq=False)

@@ -48,10 +48,10 @@ class SnapshotSet:
         return self
 
     def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+        self, error_type: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         if error is not None:
-            self._stack.__exit__(type(error), error, trace)
+            self._stack.__exit__(error_type, error, trace)
 
     def _open(self, writer_class: type[_Writer], side: str, kind: str, fields: tuple[str, ...]) -> _Writer:
         directory = self._run_dir / side

@@ -75,26 +75,20 @@ class SourceSide:
 
     def collect_warnings(self, mapping: CompiledMapping) -> list[str]:
         """Return warnings about misspelt or cleared columns, values that block a merge, and an incomplete read."""
-        filter_warnings = [
-            f"schema_mapping.{entry.index} ({entry.kind}).filters: no row of {entry.endpoint} has {path}"
-            for entry, path in self._list_missing_filter_paths(mapping)
-        ]
-        warnings = [*self._warn_about_fields(mapping), *filter_warnings]
+        warnings = [*self._warn_about_fields(mapping), *self._warn_about_filters(mapping)]
         warnings += [*self._warn_about_cleared(mapping), *self._warn_about_patterns()]
         if self.incomplete_read:
             warnings.append(f"Rows may be missing, so deletes wait for a decision: {self.incomplete_read}")
         return warnings
 
-    def _list_missing_filter_paths(self, mapping: CompiledMapping) -> list[tuple[EntryMapping, str]]:
-        """Return the dotted paths that an entry filters on and that no row of its endpoint has."""
-        missing = []
+    def _warn_about_filters(self, mapping: CompiledMapping) -> Iterator[str]:
         for entry in mapping.entries:
             if not self.rows[entry.endpoint].read:
                 continue
             for path in sorted({condition.path for condition in entry.filters}):
                 if (entry.endpoint, path) not in self.seen_filter_paths:
-                    missing.append((entry, ".".join(path)))
-        return missing
+                    location = f"schema_mapping.{entry.index} ({entry.kind}).filters"
+                    yield f"{location}: no row of {entry.endpoint} has {'.'.join(path)}"
 
     def _warn_about_fields(self, mapping: CompiledMapping) -> Iterator[str]:
         entries_with_rows = {record.entry.index for record in self.records}

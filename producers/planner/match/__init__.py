@@ -2,5 +2,5 @@
 
 ``references`` turns the extracted records into rows, with the help of ``identities`` and ``peers``, and ``duplicates``
 deals with rows that share an identity. ``matcher`` then pairs rows with nodes, with the help of ``row_ids`` and
-``renames``. On a branch, ``missing_nodes`` and ``taken_keys`` leave out the rows whose objects it lacks.
+``renames``. On a branch, ``missing_nodes`` leaves out the rows whose objects it lacks.
 """

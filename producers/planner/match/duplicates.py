@@ -56,12 +56,12 @@ def _find_derived_rows(groups: Sequence[Sequence[Row]]) -> list[Row]:
     derived: Counter[int] = Counter()  # By entry: the rows that are merged with rows of other ids.
     ordinary: Counter[int] = Counter()  # By entry: the other rows. Repeats of one id count once.
     for group in groups:
-        entry = group[0].record.entry.index
+        entry_index = group[0].record.entry.index
         if _has_several_ids(group):
-            derived[entry] += len(group)
+            derived[entry_index] += len(group)
         else:
-            ordinary[entry] += 1
-    derived_entries = {entry for entry in derived if derived[entry] > ordinary[entry]}
+            ordinary[entry_index] += 1
+    derived_entries = {index for index in derived if derived[index] > ordinary[index]}
     return [group[0] for group in groups if _has_several_ids(group) or group[0].record.entry.index in derived_entries]
 
 

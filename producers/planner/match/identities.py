@@ -15,7 +15,7 @@ from enum import Enum, auto
 
 from ledger.core.errors import ApplyLedgerError
 from ledger.plan.errors import UnkeyedCreateRefusedError
-from ledger.plan.keys import explain_unwritable_key, get_candidate_keys, is_usable
+from ledger.plan.keys import is_usable
 from ledger.plan.values import check_value
 from producers.errors import InvalidRowError
 from producers.planner.extract.mapping import KindMapping
@@ -54,14 +54,14 @@ class _IdentityBuilder:
 
     def advance(self, pending: Sequence[SourceRecord]) -> list[SourceRecord]:
         """Identify or fail at least one of the pending records, and return those that are still pending."""
-        # A parent named "sw1" is a row if any row has that name, and only otherwise a node. Whether one has it is
-        # open for as long as some devices are pending, so those kinds are not looked up at the destination yet.
-        waiting = self._run_round(pending, open_kinds={record.kind for record in pending})
+        # A parent named "sw1" is a row if any row has that name, and only otherwise a node. A device that is still
+        # pending may get that name, so the nodes of such kinds are ignored at first.
+        waiting = self._run_round(pending, ignored_kinds={record.kind for record in pending})
         if len(waiting) < len(pending):
             return waiting
 
         # No row can get the missing names, so nodes may supply them after all.
-        waiting = self._run_round(pending, open_kinds=set())
+        waiting = self._run_round(pending, ignored_kinds=set())
         if len(waiting) < len(pending):
             return waiting
 
@@ -73,14 +73,18 @@ class _IdentityBuilder:
 
         # All records wait for each other.
         for record in pending:
-            self._problems.add_error(record, _build_cycle_error(record), "circular identity")
+            error = InvalidRowError(
+                f"The identity of {record.label} depends on itself, or on that of a parent which does.",
+                next_action="choose identifiers that do not refer back to the object",
+            )
+            self._problems.add_error(record, error, "circular identity")
         return []
 
-    def _run_round(self, records: Sequence[SourceRecord], open_kinds: Set[str]) -> list[SourceRecord]:
-        """Try each record once, and return those that must wait. The nodes of ``open_kinds`` are not consulted."""
+    def _run_round(self, records: Sequence[SourceRecord], ignored_kinds: Set[str]) -> list[SourceRecord]:
+        """Try each record once, and return those that must wait. No node of ``ignored_kinds`` can be a parent."""
         waiting = []
         for record in records:
-            result = self._identify(record, open_kinds)
+            result = self._identify(record, ignored_kinds)
             if result is _Unknown.WAITING:
                 waiting.append(record)
             elif result is _Unknown.FAILED:
@@ -89,11 +93,11 @@ class _IdentityBuilder:
                 self._index.add(record, result)
         return waiting
 
-    def _identify(self, record: SourceRecord, open_kinds: Set[str]) -> ObjectRef | _Unknown:
+    def _identify(self, record: SourceRecord, ignored_kinds: Set[str]) -> ObjectRef | _Unknown:
         mapped = self._context.mapping.kinds[record.kind]
         parents: dict[str, list[ObjectRef]] = {}  # By field.
         for name, reference in _iter_parent_references(mapped, record):
-            parent = self._find_parent(record, name, reference, open_kinds)
+            parent = self._find_parent(record, name, reference, ignored_kinds)
             if isinstance(parent, _Unknown):
                 return parent
             parents.setdefault(name, []).append(parent)
@@ -110,7 +114,7 @@ class _IdentityBuilder:
         return (nodes[0].ref or ref) if nodes else ref  # The node's ref is equal, and sharing it saves memory.
 
     def _find_parent(
-        self, record: SourceRecord, name: str, reference: Reference, open_kinds: Set[str]
+        self, record: SourceRecord, name: str, reference: Reference, ignored_kinds: Set[str]
     ) -> ObjectRef | _Unknown:
         if isinstance(reference, RowId):
             parents = self._index.find_by_row_id(record.entry.get_field(name), reference)
@@ -118,19 +122,18 @@ class _IdentityBuilder:
                 return _Unknown.FAILED
             return self._index.get_ref(parents[0]) or _Unknown.WAITING
         kinds = self._context.mapping.kinds[record.kind].peer_kinds[name]
-        is_open = not open_kinds.isdisjoint(kinds)
-        candidates = self._index.find_by_unique_id(kinds, reference.text, rows_only=is_open)
+        refs = self._index.find_rows(kinds, reference.text)
+        if not refs and ignored_kinds.isdisjoint(kinds):
+            refs = [node.ref for node in self._index.find_nodes(kinds, reference.text) if node.ref is not None]
         # If several fit, any will do: ``references`` reports the ambiguity, and the row is skipped.
-        return candidates.refs[0] if candidates.refs else _Unknown.WAITING
+        return refs[0] if refs else _Unknown.WAITING
 
     def _names_unknown_parent(self, record: SourceRecord) -> bool:
         mapped = self._context.mapping.kinds[record.kind]
-        for name, reference in _iter_parent_references(mapped, record):
-            if isinstance(reference, UniqueId):
-                candidates = self._index.find_by_unique_id(mapped.peer_kinds[name], reference.text)
-                if not candidates.refs:
-                    return True
-        return False
+        return any(
+            isinstance(reference, UniqueId) and self._find_parent(record, name, reference, set()) is _Unknown.WAITING
+            for name, reference in _iter_parent_references(mapped, record)
+        )
 
 
 def _iter_parent_references(mapped: KindMapping, record: SourceRecord) -> Iterator[tuple[str, Reference]]:
@@ -157,13 +160,6 @@ def _build_ref(mapped: KindMapping, record: SourceRecord, parents: Mapping[str, 
 # The errors of records without an identity
 
 
-def _build_cycle_error(record: SourceRecord) -> InvalidRowError:
-    return InvalidRowError(
-        f"The identity of {record.label} depends on itself.",
-        next_action="choose identifiers that do not refer back to the object",
-    )
-
-
 def _list_missing_identifiers(mapped: KindMapping, record: SourceRecord) -> list[str]:
     """Return the identifiers for which a record has neither a usable value nor a reference."""
     missing = []
@@ -176,39 +172,14 @@ def _list_missing_identifiers(mapped: KindMapping, record: SourceRecord) -> list
 
 
 def _build_identifier_error(mapped: KindMapping, record: SourceRecord, missing: Sequence[str]) -> ApplyLedgerError:
-    """Return the error for a record that lacks some identifiers. The advice depends on whether Infrahub needs them."""
     parts = ", ".join(f"{name} is {_describe_missing(record, name)}" for name in missing)
-    key_texts = [", ".join(path.raw for path in key) for key in get_candidate_keys(mapped.kind)]
-    keys = " or ".join(f"({text})" for text in key_texts)
-    if not _covers_key(mapped, set(mapped.identifiers)):
-        # The create would fail even with all values present, so report the choice of identifiers.
-        return UnkeyedCreateRefusedError(
-            f"The identifiers of {record.label} do not cover any key of its kind.",
-            checked=f"the key of {record.label}",
-            expected=f"identifiers that cover {keys}" if keys else "a kind with a key or a uniqueness constraint",
-            found=f"identifiers {', '.join(mapped.identifiers)}, of which {parts}",
-            next_action="choose identifiers that cover the destination's key, or leave the kind out of the mapping",
-        )
-    if not _covers_key(mapped, set(mapped.identifiers).difference(missing)):
-        return UnkeyedCreateRefusedError(
-            f"{record.label} has an incomplete key: {parts}.",
-            checked=f"the key of {record.label}",
-            expected=f"a usable value for each part of {keys}",
-            found=parts,
-            next_action="exclude such rows with a filter, or add the missing part by a transform",
-        )
-    return InvalidRowError(
-        f"{record.label} has an incomplete identity: {parts}.",
-        next_action="exclude such rows with a filter, or add a name by a transform",
+    return UnkeyedCreateRefusedError(
+        f"{record.label} has an incomplete key: {parts}.",
+        checked=f"the key of {record.label}",
+        expected=f"a usable value for each of the identifiers {', '.join(mapped.identifiers)}",
+        found=parts,
+        next_action="exclude such rows with a filter, add the missing part by a transform, or choose other identifiers",
     )
-
-
-def _covers_key(mapped: KindMapping, fields: set[str]) -> bool:
-    """Return whether some fields include every part of one of Infrahub's keys for a kind."""
-    for key in (*get_candidate_keys(mapped.kind, mapped.fields), *mapped.kind.uniqueness_constraints):
-        if all(path.field in fields and explain_unwritable_key(mapped.kind, path) is None for path in key):
-            return True
-    return False
 
 
 def _describe_missing(record: SourceRecord, name: str) -> str:

@@ -1,59 +1,29 @@
-"""Find the rows that look new, although the ledger knows a node for them.
+"""Find the rows that look new, although their object is known elsewhere.
 
-If the source has claimed device sw1 and the destination lacks that node, its row has no match. There are two causes:
+The row of device sw1 has no match if the destination lacks its node. Two causes of that need care:
 
 * A person has deleted the node. The plan creates it again, and ``drift`` reports that this undoes an edit.
-* The destination is a branch, and the node was created on the default branch after the fork. The row is left out.
+* The destination is a branch, and the node was created on the default branch after the fork. Infrahub would refuse the
+  create in the middle of the run, or the merge would duplicate the object. The row is left out until a rebase.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Iterator, Sequence
+from datetime import datetime
+from typing import Any
 
+from ledger.infrahub.errors import DestinationReadError, DestinationUnavailableError
+from ledger.infrahub.nodes import NodeKey, NodeLookup
+from ledger.infrahub.reader import InfrahubReader
+from ledger.plan.keys import get_candidate_keys
 from producers.errors import PlanningError
 from producers.planner.extract.records import ObjectRef
 from producers.planner.model import Context, Draft, Matches, Row
 from producers.planner.problems import Problems
 
 
-def find_recreated_nodes(context: Context, drafts: Sequence[Draft]) -> dict[Draft, str]:
-    """Return the creates that bring back a deleted object, each with the id of the deleted node."""
-    creates = [draft for draft in drafts if draft.node is None]
-    if not creates:
-        return {}
-    deleted = _NodeIndex(context, context.claims.own.difference(context.destination.nodes, context.sync.default_only))
-    recreated = {}
-    for draft in creates:
-        if node_id := deleted.find(draft.row):
-            recreated[draft] = node_id
-    return recreated
-
-
-def block_default_only_rows(context: Context, matches: Matches, problems: Problems) -> None:
-    """Leave out the rows whose objects only the default branch has.
-
-    Infrahub refuses to create such an object on a branch if it has a key. Otherwise the merge would duplicate it.
-    """
-    node_ids = context.sync.default_only
-    if not node_ids:
-        return
-    index = _NodeIndex(context, node_ids)
-    names = {name for node_id in node_ids for name in _list_recorded_names(context, node_id)}
-    for row in matches.rows:
-        if matches.get_node(row) is None and (row.source_ref in names or index.find(row)):
-            block_until_rebased(row, problems)
-
-
-def block_until_rebased(row: Row, problems: Problems) -> None:
-    """Leave out a row whose object only the default branch has."""
-    error = PlanningError(
-        f"{row.label} exists on the default branch, but not on this branch.",
-        next_action="rebase the branch in Infrahub or, if the object was deleted on it, sync to a new branch",
-    )
-    problems.block(row.record, error, "missing from the branch")
-
-
-class _NodeIndex:
+class _ClaimedNodes:
     """Some nodes, by the names and the row ids with which this source has claimed them."""
 
     def __init__(self, context: Context, node_ids: Iterable[str]) -> None:
@@ -73,15 +43,110 @@ class _NodeIndex:
         return by_row_id or self._by_name.get(row.source_ref)
 
 
-def _list_recorded_names(context: Context, node_id: str) -> list[ObjectRef]:
-    """Return the names that this source would give a node of a mapped kind, going by the claims of all sources."""
-    state = context.claims.get(node_id)
-    if state is None:
-        return []
-    identifiers = context.mapping.kinds[state.kind].identifiers
-    names = []
-    for claim in (*state.claims.values(), *state.dropped_rows.values()):
-        values = {**claim.values, **(claim.identity or {})}  # Another source may have other identifiers.
-        if all(name in values for name in identifiers):
-            names.append(ObjectRef.build(state.kind, {name: values[name] for name in identifiers}))
-    return names
+def find_recreated_nodes(context: Context, drafts: Sequence[Draft]) -> dict[Draft, str]:
+    """Return the creates that bring back a deleted object, each with the id of the deleted node."""
+    creates = [draft for draft in drafts if draft.node is None]
+    if not creates:
+        return {}
+    deleted_ids = context.claims.own.difference(context.destination.nodes, context.sync.default_only)
+    deleted = _ClaimedNodes(context, deleted_ids)
+    recreated = {}
+    for draft in creates:
+        if node_id := deleted.find(draft.row):
+            recreated[draft] = node_id
+    return recreated
+
+
+def block_default_only_rows(context: Context, matches: Matches, problems: Problems) -> None:
+    """Leave out the rows whose objects only the default branch has.
+
+    This source's claims show the objects that it has mapped there. Those of other sources and of people are searched
+    for by key.
+    """
+    if context.sync.find_taken_keys is None:
+        return
+    claimed = _ClaimedNodes(context, context.sync.default_only)
+    searches: list[tuple[Row, NodeKey]] = []
+    for row in matches.rows:
+        if matches.get_node(row) is not None:
+            continue
+        if claimed.find(row):
+            _block_until_rebased(row, problems)
+        elif not problems.is_skipped(row.record):
+            searches += [(row, key) for key in _iter_keys(context, matches, row)]
+    if not searches:
+        return
+    are_taken = context.sync.find_taken_keys([key for _, key in searches])
+    for (row, _), is_taken in zip(searches, are_taken, strict=True):
+        if is_taken:
+            _block_until_rebased(row, problems)
+
+
+def _iter_keys(context: Context, matches: Matches, row: Row) -> Iterator[NodeKey]:
+    """Yield the keys by which Infrahub tells objects apart, as far as the row has all their values.
+
+    A new peer is no value: nothing on the default branch links to it, and if its own key is taken, the row waits too.
+    """
+    kind = context.schema.kinds[row.kind]
+    values: dict[str, Any] = {name: attribute.default for name, attribute in kind.attributes.items()}
+    values.update(row.record.values)
+    for name, peers in row.peers.items():
+        peer_ids = matches.get_ids(peers)
+        if len(peer_ids) == 1 and peer_ids[0] in context.destination.nodes:
+            values[name] = {"destination_id": peer_ids[0]}
+    for paths in get_candidate_keys(kind):
+        key = {path.field: values.get(path.field) for path in paths}
+        if None not in key.values():
+            yield row.kind, key
+
+
+def _block_until_rebased(row: Row, problems: Problems) -> None:
+    error = PlanningError(
+        f"{row.label} exists on the default branch, but not on this branch.",
+        next_action="rebase the branch in Infrahub or, if the object was deleted on it, sync to a new branch",
+    )
+    problems.block(row.record, error, "missing from the branch")
+
+
+# Reading the default branch, for ``SyncContext``
+
+
+async def read_default_only_nodes(context: Context, default_reader: InfrahubReader) -> frozenset[str]:
+    """Return the ids of the claimed nodes that the destination lacks, and that the default branch still has."""
+    wanted = [(kind, node_id, ()) for kind, node_ids in context.claims.missing.items() for node_id in node_ids]
+    if not wanted:
+        return frozenset()
+    return frozenset(await NodeLookup(default_reader, await default_reader.schema()).read(wanted))
+
+
+async def search_default_branch(
+    default_reader: InfrahubReader,
+    keys: Sequence[NodeKey],
+    *,
+    branch_nodes: Container[str],
+    default_only: Iterable[str],
+    branched_from: str,
+) -> list[bool]:
+    """Return for each key whether a node of the default branch has it, and stands in the way of a create.
+
+    A node is in the way if the branch lacks it, and it is claimed (``default_only``) or has changed since the fork.
+    Any other node gave up its key on the branch, where it was renamed or deleted.
+    """
+    try:
+        found = await NodeLookup(default_reader, await default_reader.schema()).find(keys)
+    except DestinationUnavailableError:
+        raise
+    except DestinationReadError:  # The account may view only other branches. Infrahub still refuses a taken key.
+        return [False] * len(keys)
+
+    obstacles = set(default_only)
+    undecided_kinds = set()
+    for (kind, _), node_ids in zip(keys, found, strict=True):
+        if any(node_id not in branch_nodes and node_id not in obstacles for node_id in node_ids):
+            undecided_kinds.add(kind)
+    for kind in sorted(undecided_kinds):  # This lists a whole kind, so it is the last resort.
+        for node_id, updated_at in (await default_reader.read_timestamps(kind)).items():
+            is_newer = updated_at and datetime.fromisoformat(updated_at) > datetime.fromisoformat(branched_from)
+            if is_newer and node_id not in branch_nodes:
+                obstacles.add(node_id)
+    return [not obstacles.isdisjoint(node_ids) for node_ids in found]

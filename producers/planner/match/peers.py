@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from functools import cache, partial
-from typing import Any, NamedTuple
+from typing import Any
 
 from ledger.plan.canonical import Identity
 from ledger.plan.describe import is_reference
@@ -22,18 +22,6 @@ from producers.planner.extract.mapping import NAMESPACE_FIELD, CompiledMapping, 
 from producers.planner.extract.records import Node, ObjectRef, SourceRecord
 from producers.planner.extract.references import RowId
 from producers.planner.model import Context
-
-
-class Candidates(NamedTuple):
-    """The objects that have a unique id. They are either all rows or all nodes.
-
-    Attributes:
-        refs: Their names.
-        nodes: The objects themselves, if they are nodes.
-    """
-
-    refs: Sequence[ObjectRef]
-    nodes: Sequence[Node] = ()
 
 
 class PeerIndex:
@@ -46,7 +34,7 @@ class PeerIndex:
     def __init__(self, context: Context, records: Iterable[SourceRecord]) -> None:
         self._mapping = context.mapping
         self._list_concrete_kinds = cache(context.schema.concrete_kinds)
-        self._index_nodes = cache(partial(_index_nodes, context))
+        self._get_node_index = cache(partial(_index_nodes, context))
         self._refs: dict[SourceRecord, ObjectRef] = {}
         self._first_records: dict[ObjectRef, SourceRecord] = {}
         # Both indexes are by kind and text.
@@ -86,37 +74,32 @@ class PeerIndex:
 
     def find_by_row_id(self, field: FieldMapping, reference: RowId) -> list[SourceRecord]:
         """Return the records of a field's peer kind that have a row id."""
-        peer_kind = field.reference or ""
+        peer_kind = field.reference or ""  # Every relationship has one.
         records: list[SourceRecord] = []
-        for kind in self._list_concrete_kinds(peer_kind) or (peer_kind,):
+        for kind in self._list_concrete_kinds(peer_kind):
             records += self._by_row_id.get((kind, reference.text), ())
         records = [record for record in records if reference.accepts(record.url_type, record.entry.endpoint)]
         return _drop_derived_records(records) if len(records) > 1 else records
 
-    def find_by_unique_id(self, kinds: Sequence[str], text: str, *, rows_only: bool = False) -> Candidates:
-        """Return the rows of some kinds that have a unique id, or else the nodes that have it, or else those that had.
-
-        With former ids, a source keeps working after another one has renamed a site or a tag that it links to.
-        """
-        refs = self._find_rows(kinds, text)
-        if refs or rows_only:
-            return Candidates(refs)
-        nodes = self._find_nodes(kinds, text, former=False) or self._find_nodes(kinds, text, former=True)
-        return Candidates([node.ref for node in nodes if node.ref is not None], nodes)
-
-    def is_current_id(self, kind: str, text: str) -> bool:
-        """Return whether a node of a kind has a unique id now."""
-        return text in self._index_nodes(kind, former=False)
-
-    def _find_rows(self, kinds: Sequence[str], text: str) -> list[ObjectRef]:
+    def find_rows(self, kinds: Sequence[str], text: str) -> list[ObjectRef]:
+        """Return the names of the rows of some kinds that have a unique id."""
         # This index is filled on demand, because many sources refer to peers only by row id.
         for ref in self._unindexed:
             self._by_unique_id[ref.kind, format_unique_id(self._mapping, ref.kind, ref.identity)].append(ref)
         self._unindexed.clear()
         return [ref for kind in kinds for ref in self._by_unique_id.get((kind, text), ())]
 
-    def _find_nodes(self, kinds: Sequence[str], text: str, *, former: bool) -> list[Node]:
-        return [node for kind in kinds for node in self._index_nodes(kind, former=former).get(text, ())]
+    def find_nodes(self, kinds: Sequence[str], text: str) -> list[Node]:
+        """Return the nodes of some kinds that have a unique id, or else those that had it. Try :meth:`find_rows` first.
+
+        With former ids, a source keeps working after another one has renamed a site or a tag that it links to.
+        """
+        current = [node for kind in kinds for node in self._get_node_index(kind, former=False).get(text, ())]
+        return current or [node for kind in kinds for node in self._get_node_index(kind, former=True).get(text, ())]
+
+    def is_current_id(self, kind: str, text: str) -> bool:
+        """Return whether a node of a kind has a unique id now."""
+        return text in self._get_node_index(kind, former=False)
 
 
 def _drop_derived_records(records: list[SourceRecord]) -> list[SourceRecord]:
@@ -126,8 +109,8 @@ def _drop_derived_records(records: list[SourceRecord]) -> list[SourceRecord]:
     All three records have the row's id, but a reference to that id means the rack.
     """
     not_constant = [record for record in records if not record.entry.is_constant] or records
-    is_one_row = len({record.entry.endpoint for record in not_constant}) == 1
-    if not is_one_row:
+    is_one_endpoint = len({record.entry.endpoint for record in not_constant}) == 1
+    if not is_one_endpoint:
         return not_constant
     derived_kinds: set[str | None] = set()  # The kinds that another of these records refers to, such as the room's.
     for record in not_constant:

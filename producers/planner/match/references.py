@@ -28,9 +28,6 @@ from producers.planner.problems import Problems
 
 _MAX_LISTED_KINDS = 10
 
-_NodeUses = Mapping[tuple[Node, str], str]
-"""The nodes that references mean, each with the unique id that was used, and the first ``Kind.field`` that used it."""
-
 
 @dataclass(frozen=True, slots=True)
 class SourceRows:
@@ -69,8 +66,11 @@ def resolve_references(context: Context, extracted: Sequence[SourceRecord], prob
         else:
             rows.append(_build_row(record, ref, links.share(peers)))
 
-    problems.warnings += _warn_about_former_names(index, resolver.node_uses)
-    return SourceRows(rows, unidentified, referenced=_list_referenced_nodes(context, resolver.node_uses))
+    problems.warnings += [
+        f"The source refers to {text!r}, which has been renamed to {node.label}. Update the name in the source."
+        for (_, text), node in sorted(resolver.renamed_peers.items())
+    ]
+    return SourceRows(rows, unidentified, resolver.referenced)
 
 
 def _fill_default_namespace(context: Context, record: SourceRecord) -> SourceRecord:
@@ -104,27 +104,6 @@ def _build_row(record: SourceRecord, ref: ObjectRef, peers: Mapping[str, tuple[O
     return Row(record, ref=ref, source_ref=ref, peers=peers, invalid_fields=invalid_fields)
 
 
-def _warn_about_former_names(index: PeerIndex, uses: _NodeUses) -> list[str]:
-    renamed = {(node.kind, text): node for node, text in uses if not index.is_current_id(node.kind, text)}
-    return [
-        f"The source refers to {text!r}, which has been renamed to {node.label}. Update the name in the source."
-        for (_, text), node in sorted(renamed.items())
-    ]
-
-
-def _list_referenced_nodes(context: Context, uses: _NodeUses) -> dict[str, str]:
-    referenced: dict[str, str] = {}
-
-    def add_with_ancestors(node: Node, referrer: str) -> None:
-        referenced.setdefault(node.id, referrer)
-        for parent_id in node.parent_ids:
-            add_with_ancestors(context.destination.nodes[parent_id], referrer)
-
-    for (node, _), referrer in uses.items():
-        add_with_ancestors(node, referrer)
-    return referenced
-
-
 # The object that a reference means
 
 
@@ -141,13 +120,15 @@ class _Resolver:
     """Finds the peers of records. Each ``_resolve`` method returns the peer, or records a problem and returns None.
 
     Attributes:
-        node_uses: The peers so far that are nodes and not rows. See ``_NodeUses``.
+        referenced: As in ``SourceRows``, for the references so far.
+        renamed_peers: The nodes that were found by a former unique id, by their kind and that id.
     """
 
     def __init__(
         self, context: Context, index: PeerIndex, templated_parents: Mapping[str, Set[str]], problems: Problems
     ) -> None:
-        self.node_uses: dict[tuple[Node, str], str] = {}
+        self.referenced: dict[str, str] = {}
+        self.renamed_peers: dict[tuple[str, str], Node] = {}
         self._context = context
         self._index = index
         self._templated_parents = templated_parents
@@ -194,14 +175,21 @@ class _Resolver:
         return self._resolve_among_rows(link, [other for other in same_identity if self._index.has_row(other)])
 
     def _resolve_unique_id(self, link: _Link, text: str) -> ObjectRef | None:
-        candidates = self._index.find_by_unique_id(link.peer_kinds, text)
-        if candidates.nodes:
-            return self._resolve_among_nodes(link, candidates.nodes)
-        if not candidates.refs and _may_come_from_template(link, self._templated_parents):
+        if refs := self._index.find_rows(link.peer_kinds, text):
+            return self._resolve_among_rows(link, refs)
+        nodes = self._index.find_nodes(link.peer_kinds, text)
+        if not nodes and _may_come_from_template(link, self._templated_parents):
             self._problems.needs_second_pass = True
             self._skip(link, f"its {link.field.name} comes from a template, so it waits for a second pass", None)
             return None
-        return self._resolve_among_rows(link, candidates.refs)
+        if len(nodes) != 1:
+            self._report(link, [node.label for node in nodes])
+            return None
+        (node,) = nodes
+        if not self._index.is_current_id(node.kind, text):
+            self.renamed_peers[node.kind, text] = node
+        self._mark_referenced(node, f"{link.record.kind}.{link.field.name}")
+        return node.ref
 
     def _resolve_among_rows(self, link: _Link, refs: Sequence[ObjectRef]) -> ObjectRef | None:
         if len(refs) != 1:
@@ -209,13 +197,11 @@ class _Resolver:
             return None
         return refs[0]
 
-    def _resolve_among_nodes(self, link: _Link, nodes: Sequence[Node]) -> ObjectRef | None:
-        if len(nodes) != 1:
-            self._report(link, [node.label for node in nodes])
-            return None
-        (node,) = nodes
-        self.node_uses.setdefault((node, link.reference.text), f"{link.record.kind}.{link.field.name}")
-        return node.ref
+    def _mark_referenced(self, node: Node, referrer: str) -> None:
+        if node.id not in self.referenced:
+            self.referenced[node.id] = referrer
+            for parent_id in node.parent_ids:
+                self._mark_referenced(self._context.destination.nodes[parent_id], referrer)
 
     def _skip(self, link: _Link, reason: str, because: SourceRecord | None) -> None:
         """Leave out a link that has no error of its own, and the row too if it cannot do without the link."""

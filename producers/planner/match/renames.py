@@ -49,7 +49,8 @@ def find_renames(matches: Matches, find_holders: Callable[[Row], Sequence[Node]]
         if node is None or node.ref == row.ref or problems.is_skipped(row.record):
             continue
         # A child's name changes with its parent's, but its key does not, because keys compare peers by node.
-        if node not in find_holders(row):
+        keeps_its_key = node in find_holders(row)
+        if not keeps_its_key:
             renamed[row] = node
 
     kinds = {row.kind for row in renamed}
@@ -133,10 +134,12 @@ def hold_doubtful_keys(
     """Hold the renames and creates that look accidental, and the deletes that would follow from them."""
     # Only a key that has changed in the source is in doubt. If a row still has the key that it claimed, it merely
     # undoes a rename by hand or by another source.
-    in_source = [rename for rename in renames if rename.node.id not in context.claims.find_renamed(rename.row.ref)]
-    _hold_reassigned_ids(context, matches, in_source, problems)
-    hold_similar_keys(context, [*new_rows, *(rename.row for rename in in_source)], problems)
-    _hold_deletes_of_children(matches, problems)
+    renamed_by_source = [
+        rename for rename in renames if rename.node.id not in context.claims.find_renamed(rename.row.ref)
+    ]
+    _hold_reassigned_ids(context, matches, renamed_by_source, problems)
+    hold_similar_keys(context, [*new_rows, *(rename.row for rename in renamed_by_source)], problems)
+    _hold_deletes_of_children(matches, problems)  # Last, because it extends the holds of the others.
 
 
 def _hold_reassigned_ids(context: Context, matches: Matches, renames: Sequence[Rename], problems: Problems) -> None:

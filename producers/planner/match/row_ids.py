@@ -3,8 +3,12 @@
 The claim on a node has the id of its row, such as 17 for the device sw1, so that a rename can be followed. An id counts
 only within the system that issued it, so the claim also has its *issuer*: a hash of the source's address.
 
-A source that is rebuilt gives its ids to other rows. ``renames`` holds the renames that follow from this. If a person
-rejects them, the rows are *rebound*: matched by key, until their new ids are recorded.
+A recorded id can go wrong in three ways, and each has a section below:
+
+* The source has another address. Its ids still count if it is the same system.
+* The row gets a new id while it is skipped. The claim must follow, although nothing else of that row is recorded.
+* The source is rebuilt, and gives its ids to other rows. ``renames`` holds the renames that follow from this. If a
+  person rejects them, those ids are *distrusted*: their rows are matched by key, until their new ids are recorded.
 """
 
 from __future__ import annotations
@@ -67,38 +71,44 @@ def choose_issuers(context: Context, matches: Matches) -> dict[str, str]:
 # The ids of skipped rows
 
 
-def replace_stale_row_ids(
+def update_ids_of_skipped_rows(
     context: Context, matches: Matches, changes: Sequence[ClaimChange], problems: Problems
 ) -> list[ClaimChange]:
-    """Return the claim changes of a sync, with the current ids of its skipped rows.
+    """Return the claim changes of a sync, with the outdated ids of its skipped rows replaced or cleared.
 
     The claim of a skipped row otherwise stays as it is. If sw1 had the id 17, and is invalid in the pass in which it
     gets the id 42, a later row with the id 17 would pass as a rename of sw1.
     """
-    skipped = [row for row in matches.rows if problems.is_skipped(row.record)]
-    if not skipped:
+    new_ids = _find_new_row_ids(context, matches, problems)
+    if not new_ids:
         return list(changes)
-    uses = Counter(row.source_ref for row in skipped)
     issuers = choose_issuers(context, matches)
-    by_node = {change.node: change for change in changes}
+    changes_by_node = {change.node: change for change in changes}
+    for node, ids_by_endpoint in new_ids.items():
+        change = changes_by_node.get(node.id) or _restate_claim(context, node)
+        changes_by_node[node.id] = _with_row_ids(change, ids_by_endpoint, issuers[node.kind])
+    return list(changes_by_node.values())
+
+
+def _find_new_row_ids(context: Context, matches: Matches, problems: Problems) -> dict[Node, dict[str, str]]:
+    """Return the nodes of skipped rows that are claimed with an outdated id, each with its ids from now on, if any."""
+    skipped = [row for row in matches.rows if problems.is_skipped(row.record)]
+    rows_per_name = Counter(row.source_ref for row in skipped)
+    new_ids: dict[Node, dict[str, str]] = {}
     for row in skipped:
         node = matches.get_node(row)
-        if node is None or matches.get_row(node.id) is not row:  # Another row with its name may have the node's id.
+        # Rows that share a name share its node. Only the one that has taken the node speaks for it.
+        if node is None or matches.get_row(node.id) is not row or not _has_outdated_id(context, row, node):
             continue
-        if not _has_stale_id(context, row, node):
-            continue
-        # If several rows have the node's name and none has its id, it gets no id until they are corrected.
-        is_tracked = context.sync.track_renames and uses[row.source_ref] == 1
-        row_id = row.record.row_id if is_tracked else None
-        rows = {} if row_id is None else {row.record.entry.endpoint: row_id}
-        change = by_node.get(node.id) or _restate_claim(context, node)
-        if change.claim is not None:
-            claim = change.claim.model_copy(update={"rows": rows, "issuer": issuers[row.kind] if rows else None})
-            by_node[node.id] = change.model_copy(update={"claim": claim})
-    return list(by_node.values())
+        is_only_row = rows_per_name[row.source_ref] == 1  # Otherwise there is no telling whose id is the right one.
+        if context.sync.track_renames and is_only_row and row.record.row_id is not None:
+            new_ids[node] = {row.record.entry.endpoint: row.record.row_id}
+        else:
+            new_ids[node] = {}
+    return new_ids
 
 
-def _has_stale_id(context: Context, row: Row, node: Node) -> bool:
+def _has_outdated_id(context: Context, row: Row, node: Node) -> bool:
     """Return whether a node is claimed under the row's name, but with a row id that does not lead the row to it."""
     if node.id in context.get_tracked_nodes(row.record):
         return False
@@ -113,7 +123,14 @@ def _restate_claim(context: Context, node: Node) -> ClaimChange:
     return ClaimChange(kind=node.kind, node=node.id, claim=claim, contested=contested)
 
 
-# Ids that a person has rejected
+def _with_row_ids(change: ClaimChange, ids_by_endpoint: dict[str, str], issuer: str) -> ClaimChange:
+    if change.claim is None:
+        return change
+    claim = change.claim.model_copy(update={"rows": ids_by_endpoint, "issuer": issuer if ids_by_endpoint else None})
+    return change.model_copy(update={"claim": claim})
+
+
+# Distrusted ids
 
 
 def find_nodes_with_distrusted_ids(context: Context) -> set[str]:
@@ -125,11 +142,11 @@ def find_nodes_with_distrusted_ids(context: Context) -> set[str]:
     for change in context.ledger.rejected:
         if not change.is_doubted_rename:
             continue
-        is_replaced = any(
-            change.target not in context.claims.find_by_row_id(change.operation.kind, endpoint, row_id)
+        still_stands = all(
+            change.target in context.claims.find_by_row_id(change.operation.kind, endpoint, row_id)
             for endpoint, row_id in change.row_ids.items()
         )
-        if not is_replaced:
+        if still_stands:
             node_ids.add(change.target)
     return node_ids
 
@@ -143,14 +160,14 @@ def find_rows_with_distrusted_ids(context: Context, rows: Sequence[Row]) -> set[
     node_ids = find_nodes_with_distrusted_ids(context)
     if not node_ids:
         return set()
-    refs = _find_connected_rows(context, rows, node_ids)
+    refs = _find_connected_names(context, rows, node_ids)
     for row in rows:
         if not refs.isdisjoint(row.parents):
             refs.add(row.ref)
     return {row for row in rows if row.ref in refs}
 
 
-def _find_connected_rows(context: Context, rows: Sequence[Row], node_ids: Iterable[str]) -> set[ObjectRef]:
+def _find_connected_names(context: Context, rows: Sequence[Row], node_ids: Iterable[str]) -> set[ObjectRef]:
     """Return the names of the rows whose id or key leads to one of the nodes, or to another node of such a row."""
     nodes_by_row: dict[Row, list[str]] = {}
     rows_by_node: dict[str, list[Row]] = defaultdict(list)
