@@ -125,6 +125,22 @@ def test_row_whose_key_was_taken_by_hand_after_the_fork_is_a_problem(cli: Comman
     assert read_tags(store, "early") == {"b": "old"}
 
 
+def test_key_with_a_peer_can_be_taken_after_the_fork(cli: CommandLine, store: SandboxStore) -> None:
+    maker = store.create("OrganizationManufacturer", {"name": "Arista"})
+    store.create_branch("early")
+    store.create("DcimDeviceType", {"name": "a", "manufacturer": maker})
+    cli.source(*make_tags("ab"))
+    path = cli.folder / "config.yml"
+    text = path.read_text().replace("BuiltinTag", "DcimDeviceType").replace("[name]", "[name, manufacturer]")
+    link = "name: manufacturer, static: Arista, reference: OrganizationManufacturer"
+    path.write_text(text.replace("name: description, mapping: description", link))
+
+    planned = cli.read(0, *PLAN, "--branch", "early")
+
+    assert (planned["counts"]["create"], planned["counts"]["skip"]) == (1, 1)
+    assert "rebase the branch" in planned["findings"][0]["next_action"]
+
+
 def test_blame_on_a_branch_shows_what_it_inherits(cli: CommandLine, store: SandboxStore) -> None:
     first = sync(cli, "main", make_tags("a"))
     store.create_branch("work")
