@@ -232,8 +232,8 @@ MUTANTS = (
     Mutant(
         "source cache: no delete is planned from cached rows",
         "producers/planner/run.py",
-        "(self.source_mode, self.cache.mode)",
-        "(self.cache.mode,)",
+        "(self.source_mode, self.destination_cache.mode)",
+        "(self.destination_cache.mode,)",
         "tests/incremental/test_source_cache.py::test_delete_is_never_planned_from_cached_rows",
     ),
     Mutant(

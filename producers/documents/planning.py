@@ -29,7 +29,9 @@ from producers.planner.declared_planner import (
     observe_destination,
     read_deletes,
 )
-from producers.planner.model import Context
+from producers.planner.model import ComputedPlan, Context
+from producers.planner.order.graph import Ordering
+from producers.planner.order.template_order import find_circular_creates
 from producers.planner.request import PlanRequest
 from producers.planner.result import Plan
 from producers.planner.run import Run, open_run
@@ -84,6 +86,7 @@ async def _plan(run: Run, document: Document, tenant_relationship: str | None) -
     if tenant_relationship:
         findings += check_tenants(graph, tenant_relationship, tenant_links, last.origins)
     findings += _locate_findings(plan, compiled)
+    findings += _list_circular_creates(remaining, plan.computed)
     if findings:
         raise DocumentRefusedError(findings)
 
@@ -124,6 +127,12 @@ def _locate_findings(plan: DeclaredPlan, compiled: CompiledWrites) -> list[Findi
             elif finding.code != InvalidRowError.code:
                 located[finding] = _add_label(finding, row.label)
     return [located.get(finding, finding) for finding in plan.computed.findings]
+
+
+def _list_circular_creates(context: Context, computed: ComputedPlan) -> list[Finding]:
+    ordering = Ordering(computed.operations, computed.needs)
+    errors = find_circular_creates(context, computed.matches, computed.drafts, ordering)
+    return [error.findings[0] for error in errors.values()]
 
 
 def _add_label(finding: Finding, label: str) -> Finding:

@@ -55,9 +55,9 @@ def build_coverage(
     lines += builder.cover_skipped_rows(diff)
     for node, operation in ordered.recorded:
         lines.append(builder.cover_recorded_delete(node, final[operation.operation_id]))
-    for operation in ordered.pruned.operations:
+    for operation in ordered.delete_plan.operations:
         lines.append(cover_delete(final[operation.operation_id], context.providers, orphan_of=context.source))
-    lines += cover_blocked_deletes(ordered.pruned, context.providers)
+    lines += cover_blocked_deletes(ordered.delete_plan, context.providers)
     if context.records_deletes:
         lines += builder.cover_unmatched_nodes(diff.matches)
     return lines, unchanged

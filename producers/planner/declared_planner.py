@@ -84,7 +84,7 @@ async def observe_destination(run: Run, fields: Mapping[str, Collection[str]], *
     mapping = build_mapping(await run.request.reader.schema(), fields)
     progress = run.reporter.bind_phase("reading destination")
     with SnapshotSet(run.directory, mapping, extracted_at=run.request.clock(), has_source=False) as snapshots:
-        destination = await read_destination(run.cache, mapping, snapshots, progress, run.request.explain)
+        destination = await read_destination(run.destination_cache, mapping, snapshots, progress, run.request.explain)
         await run.reporter.run_in_thread(snapshots.close)
     providers = Providers(source=provider, destination="infrahub")
     return await run.reporter.run_in_thread(run.build_context, mapping, destination, providers)

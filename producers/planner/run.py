@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
 import structlog
 
@@ -91,14 +91,6 @@ class RunDetails:
     source_rows: dict[str, EndpointRows] = field(default_factory=dict)
 
 
-class _Pass(NamedTuple):
-    """The one or two plans of a pass, with its problems and the result for each object that ``--only`` names."""
-
-    parts: Sequence[PlanPart]
-    problems: Sequence[Problem]
-    selected: Sequence[SelectedObject]
-
-
 class Run:
     """One planning run of the source ``name``.
 
@@ -106,7 +98,7 @@ class Run:
         directory: The run's directory. Its name is the run id.
         cache_policy: When to read in full. None if the run keeps no caches.
         source_cache: Reads the source, if it has a change log. The planner of a sync sets it.
-        cache: Reads the destination, incrementally if it can.
+        destination_cache: Reads the destination, incrementally if it can.
         reporter: Runs blocking work in a thread, and forwards its progress.
         warnings: What the user should know about the plan.
         details: Further fields of ``run.json``.
@@ -118,7 +110,7 @@ class Run:
         self.directory = directory
         self.cache_policy: CachePolicy | None = None
         self.source_cache: CachingSource | None = None
-        self.cache = CachingReader(request.reader)
+        self.destination_cache = CachingReader(request.reader)
         self.reporter = ProgressReporter(request.progress)
         self.warnings: list[str] = []
         self.details = RunDetails()
@@ -153,7 +145,7 @@ class Run:
 
     def _use_caches(self, policy: CachePolicy) -> None:
         self.cache_policy = policy
-        self.cache = CachingReader(self.request.reader, policy)
+        self.destination_cache = CachingReader(self.request.reader, policy)
 
     @property
     def source_mode(self) -> ReadMode:
@@ -213,9 +205,9 @@ class Run:
         write_error_table(directory, list_occurrences(findings))
         record = RunRecord(
             status=status,
-            mode=self.cache.mode,
+            mode=self.destination_cache.mode,
             source_read=self.source_cache.describe() if self.source_cache else None,
-            destination_read=self.cache.describe(),
+            destination_read=self.destination_cache.describe(),
             summary=dict(summary),
             finished_at=self.request.clock().astimezone(UTC).isoformat(timespec="microseconds"),
             ledger_position=self.request.ledger.position,
@@ -230,8 +222,8 @@ class Run:
         write_run_record(directory, record)
         return record
 
-    def _triage(self, context: Context, computed: ComputedPlan, header: PlanHeader) -> _Pass:
-        """Divide a plan into the parts of a pass, or refuse it. This writes nothing, so the run can start again."""
+    def _write_plans(self, context: Context, computed: ComputedPlan, header: PlanHeader) -> Plan:
+        """Divide a plan into the one or two plans of a pass, and write them."""
         computed = note_copied_components(context, computed)
         computed = order_after_templates(context, computed)
         wanted = record_needs(context, computed)
@@ -247,14 +239,12 @@ class Run:
             problems += write_problems
             self.warnings += warnings
         # A cache can miss a change. The next full read repairs a wrong update, but not a wrong delete.
-        is_incremental = "incremental" in (self.source_mode, self.cache.mode)
+        is_incremental = "incremental" in (self.source_mode, self.destination_cache.mode)
         if is_incremental and any(collect_removed(part.content.operations) for part in parts):
             raise FullReadRequiredError("the plan deletes objects")
         selected = [] if selection is None else explain_selection(context, computed, selection, parts)
-        return _Pass(parts, problems, selected)
 
-    def _write_plans(self, context: Context, computed: ComputedPlan, header: PlanHeader) -> Plan:
-        parts, problems, selected = self._triage(context, computed, header)
+        # Nothing has been written so far, so that the run could start again.
         self.warnings += computed.warnings
         if computed.problems.needs_second_pass:
             self.warnings.append(_TEMPLATE_WARNING)
@@ -312,7 +302,7 @@ class Run:
             source_rows=self.details.source_rows,
             source_read=self.source_mode,
             source_read_detail=record.source_read,
-            destination_read=self.cache.mode,
+            destination_read=self.destination_cache.mode,
             full_read_due_at=self._find_expiry(),
             duplicate_of=part.duplicate_of,
             backlog=part.backlog,
@@ -321,10 +311,11 @@ class Run:
 
     def _find_expiry(self) -> datetime | None:
         """Return when the first of the caches expires, or None if the destination has no cache."""
+        expiry = self.destination_cache.expiry
         source_expiry = self.source_cache.expiry if self.source_cache else None
-        if self.cache.expiry is None or source_expiry is None:
-            return self.cache.expiry
-        return min(self.cache.expiry, source_expiry)
+        if expiry is None or source_expiry is None:
+            return expiry
+        return min(expiry, source_expiry)
 
     def _write_sidecars(self, mapping: CompiledMapping) -> None:
         """Write the cursors and the schema hash, which are part of a run directory's format. The planner reads neither.
@@ -335,7 +326,7 @@ class Run:
         kinds = sorted(mapping.kinds)
         sides = {
             SOURCE_SIDE: dict.fromkeys(kinds, cursor.time.isoformat() if cursor else None),
-            DESTINATION_SIDE: dict.fromkeys(kinds) | self.cache.cursors,
+            DESTINATION_SIDE: dict.fromkeys(kinds) | self.destination_cache.cursors,
         }
         write_json(self.directory / "cursors.json", sides)
         write_durably(self.directory / "schema-sub-hash.txt", f"{compute_schema_hash(mapping)}\n".encode())

@@ -105,7 +105,7 @@ async def _plan(run: Run, loaded: LoadedConfiguration, source: Source, environ: 
     with SnapshotSet(run.directory, mapping, extracted_at=request.clock()) as snapshots:
         extracted, destination = await load_sides(
             run.source_cache or source,
-            run.cache,
+            run.destination_cache,
             mapping,
             snapshots,
             run.reporter,

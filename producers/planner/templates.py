@@ -40,17 +40,13 @@ def list_parent_fields(kind: Kind) -> list[str]:
 
 
 class TemplateTree:
-    """Tells which templates a component template belongs to, before or after the plan.
-
-    Attributes:
-        rows: The rows of all templates and component templates.
-    """
+    """Tells which templates a component template belongs to, before or after the plan."""
 
     def __init__(self, context: Context, matches: Matches) -> None:
         schema = context.schema
-        self.rows = {matches.get_id(row.ref): row for row in matches.rows if schema.is_template(row.kind)}
+        self.rows_by_id = {matches.get_id(row.ref): row for row in matches.rows if schema.is_template(row.kind)}
         self._parents: dict[ObjectId, list[ObjectId]] = defaultdict(list)
-        for object_id, row in self.rows.items():
+        for object_id, row in self.rows_by_id.items():
             for name in list_parent_fields(schema.kinds[row.kind]):
                 self._parents[object_id] += matches.get_ids(row.peers.get(name, ()))
         for kind in filter(schema.is_template, context.destination.by_id):
@@ -83,13 +79,13 @@ def skip_incomplete_copies(context: Context, matches: Matches, drafts: Sequence[
     if not creates:
         return False
     tree = TemplateTree(context, matches)
-    skipped_rows = {}  # By template.
-    for object_id, row in tree.rows.items():
+    skipped_row_by_template = {}
+    for object_id, row in tree.rows_by_id.items():
         if problems.is_skipped(row.record):
-            skipped_rows.update(dict.fromkeys(tree.find_templates([object_id]), row))
-    incomplete = [draft for draft in creates if get_template_id(draft) in skipped_rows]
+            skipped_row_by_template.update(dict.fromkeys(tree.find_templates([object_id]), row))
+    incomplete = [draft for draft in creates if get_template_id(draft) in skipped_row_by_template]
     for draft in incomplete:
-        row = skipped_rows[get_template_id(draft)]
+        row = skipped_row_by_template[get_template_id(draft)]
         problems.skip(draft.record, f"its template needs {row.label}, which is left out", because=row.record)
     return bool(incomplete)
 
@@ -97,7 +93,7 @@ def skip_incomplete_copies(context: Context, matches: Matches, drafts: Sequence[
 def _list_duplicate_components(creates: Sequence[Draft], drafts: Sequence[Draft]) -> list[Draft]:
     """Return the new components that Infrahub may copy for ``creates``, and would then reject as duplicates.
 
-    The create of any other component is an upsert, which finds the copy.
+    Most creates are upserts, which find the copy by its human-friendly id. These kinds have none that can be trusted.
     """
     templated_ids = {draft.desired.id for draft in creates}
     duplicates = []

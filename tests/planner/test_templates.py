@@ -47,6 +47,7 @@ def components(*names: str, prefix: str = "") -> list[dict[str, Any]]:
 
 
 HOST_LINKS = [relationship("object_template", "TemplateLabHost", "template"), relationship("uplink", "LabPort", "up")]
+ADDRESS_LINKS = [relationship("port", "LabPort", "address"), relationship("model", "TemplateLabPort", "model")]
 TEMPLATE = kind(
     "Host",
     [attribute("template_name", optional=False, unique=True), attribute("note")],
@@ -58,7 +59,7 @@ NODES = [
     part("Port", "Host", *components("Lane")),
     part("Lane", "Port"),
     part("Fan", "Host", has_hfid=False),
-    kind("Address", [NAME], [relationship("port", "LabPort", "address")], hfid=BY_NAME),
+    kind("Address", [NAME], ADDRESS_LINKS, hfid=BY_NAME),
     kind("Patch", [NAME], [relationship("lane", "LabLane", "patch", optional=False)], hfid=BY_NAME),
     as_template(TEMPLATE),
     part("Port", "Host", *components("Lane", prefix="Template"), prefix="Template"),
@@ -186,6 +187,25 @@ async def test_template_that_needs_its_own_object_is_a_problem(lab: DocumentLab,
     (problem,) = run.findings
     assert "must be created after a change to its template, but that change needs it" in problem.message
     assert all("create LabHost" not in tier for tier in list_tiers(run))
+
+
+async def test_document_whose_template_links_to_its_object_is_refused(lab: DocumentLab) -> None:
+    change = {"@type": "update", "object": "TemplateLabHost", "id": "t", "value": {"gateway": "#h"}}
+    (message,) = await lab.refuse(HOST, change)
+    assert "must be created after a change to its template" in message
+
+
+async def test_document_whose_template_delete_waits_for_its_object_is_refused(lab: DocumentLab) -> None:
+    host = lab.pipeline.add("TemplateLabHost", template_name="u")
+    model = lab.pipeline.add("TemplateLabPort", template_name="e3", name="e3", host=host)
+    lab.pipeline.add("LabAddress", name="a", model=model)
+    (message,) = await lab.refuse(
+        upsert("Host", h={"object_template": "u"}),
+        upsert("Port", p={"host": "#h"}),
+        upsert("Address", a={"model": None, "port": "#p"}),
+        template("reconcile", "e4", "Port", scope={"host": "u"}),
+    )
+    assert "must be created after a change to its template" in message
 
 
 async def test_create_keeps_its_template_in_spite_of_the_order_of_kinds(lab: DocumentLab) -> None:

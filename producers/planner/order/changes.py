@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Sequence, Set
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from ledger.plan.model import PlannedOperation
 from producers.errors import InvalidRowError
@@ -24,7 +24,7 @@ from producers.planner.order.dependencies import Dependencies, find_dependencies
 from producers.planner.order.graph import Ordering, order_operations
 from producers.planner.order.needs import list_referrer_needs
 from producers.planner.order.prune import Prune, plan_prune, prepare_prune
-from producers.planner.order.template_order import skip_circular_creates
+from producers.planner.order.template_order import find_circular_creates
 from producers.planner.problems import Problems, get_blocked_delete_cause
 from producers.planner.skipped import explain_unreachable, find_skipped_nodes, is_unreachable
 from producers.planner.templates import skip_incomplete_copies
@@ -41,7 +41,7 @@ class OrderedChanges:
         operations: All writes, steps and deletes, with their final tiers.
         drafts: The drafts that are not skipped.
         recorded: The deletes that are only recorded.
-        pruned: The deletes that are executed or blocked.
+        delete_plan: The deletes that are executed or blocked.
         needs: Which operations cannot be applied without which others.
         untouched: The nodes that stay as they are, claims included, because a change to them is left out.
     """
@@ -49,7 +49,7 @@ class OrderedChanges:
     operations: Sequence[PlannedOperation]
     drafts: Sequence[Draft]
     recorded: Sequence[RecordedDelete]
-    pruned: DeletePlan
+    delete_plan: DeletePlan
     needs: Sequence[Need]
     untouched: Set[str]
     warnings: Sequence[str]
@@ -66,7 +66,7 @@ def order_changes(context: Context, diff: Diff, problems: Problems) -> OrderedCh
     assumed_gone = _find_assumed_gone(context, diff, prune, problems)
     key_index = check_collisions(context, diff.matches, diff.drafts, assumed_gone, problems)
     dependencies = find_dependencies(context, diff, assumed_gone, problems)
-    ordering, executed = _skip_until_ordered(context, diff, prune, dependencies, recorded, problems)
+    ordering, delete_plan = _skip_until_ordered(context, diff, prune, dependencies, recorded, problems)
 
     # A node that a skipped row may describe is not missing from the source, so its delete is not even recorded.
     untouched = find_skipped_nodes(context, diff.matches, problems)
@@ -75,8 +75,8 @@ def order_changes(context: Context, diff: Diff, problems: Problems) -> OrderedCh
         operations=[operation for operation in ordering.operations if operation.operation_id not in omitted_ids],
         drafts=diff.list_planned_drafts(problems),
         recorded=[delete for delete in recorded if delete.node.id not in untouched],
-        pruned=executed,
-        needs=[*ordering.needs, *list_referrer_needs(prune.graph, executed.operations)],
+        delete_plan=delete_plan,
+        needs=ordering.needs,
         untouched=untouched,
         warnings=warn_about_lookalikes(key_index, diff.drafts, problems),
     )
@@ -88,8 +88,8 @@ def _find_assumed_gone(context: Context, diff: Diff, prune: Prune, problems: Pro
     A node whose key a renamed row takes is included even if its delete is blocked. The rename is then skipped together
     with that delete. Otherwise it would be a collision, which is an error that refuses the plan.
     """
-    deletes = plan_prune(context, diff, prune, problems)
-    return deletes.removed.keys() | (diff.matches.displaced & prune.candidates)
+    delete_plan = plan_prune(context, diff, prune, problems)
+    return delete_plan.removed.keys() | (diff.matches.displaced & prune.candidates)
 
 
 def _skip_until_ordered(
@@ -110,17 +110,22 @@ def _skip_until_ordered(
         drafts = diff.list_planned_drafts(problems)
         if skip_incomplete_copies(context, matches, drafts, problems):
             continue
-        executed = plan_prune(context, diff, prune, problems)  # A row that is skipped no longer unlinks anything.
-        if _skip_writes_after_blocked_deletes(drafts, dependencies, executed, problems):
+        delete_plan = plan_prune(context, diff, prune, problems)  # A row that is skipped no longer unlinks anything.
+        if _skip_writes_after_blocked_deletes(drafts, dependencies, delete_plan, problems):
             continue
-        ordering = order_operations(context, matches, drafts, dependencies, recorded, executed)
+        ordering = order_operations(context, matches, drafts, dependencies, recorded, delete_plan)
         if ordering.cycles:
             for cycle in ordering.cycles:
                 _skip_cycle(cycle, dependencies, problems)
             continue
-        if skip_circular_creates(context, matches, drafts, ordering, problems):
-            continue
-        return ordering, executed
+        referrer_needs = list_referrer_needs(prune.graph, delete_plan.operations)
+        ordering = replace(ordering, needs=[*ordering.needs, *referrer_needs])
+        # A document's deletes are still missing here, so its planner looks for circular creates once it has them.
+        circular = find_circular_creates(context, matches, drafts, ordering) if context.is_sync else {}
+        if not circular:
+            return ordering, delete_plan
+        for draft, error in circular.items():
+            problems.add_error(draft.record, error, "needed by its template")
 
 
 def _skip_dependants(context: Context, matches: Matches, dependencies: Dependencies, problems: Problems) -> None:
@@ -157,13 +162,13 @@ def _index_referrers(matches: Matches) -> dict[ObjectRef, list[_RowField]]:
 
 
 def _skip_writes_after_blocked_deletes(
-    drafts: Sequence[Draft], dependencies: Dependencies, executed: DeletePlan, problems: Problems
+    drafts: Sequence[Draft], dependencies: Dependencies, delete_plan: DeletePlan, problems: Problems
 ) -> bool:
     """Skip the writes that wait for a delete which the plan does not make, and return whether there were any."""
     has_skipped = False
     for draft in drafts:
         for node, name in dependencies.awaited_deletes.get(draft, {}).items():
-            if node.id not in executed.removed:
+            if node.id not in delete_plan.removed:
                 reason = _explain_missing_release(name, node.label)
                 problems.skip(draft.record, reason, because=get_blocked_delete_cause(node.kind))
                 has_skipped = True

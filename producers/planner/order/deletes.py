@@ -14,7 +14,6 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
-from typing import NamedTuple
 
 from ledger.infrahub.cascades import DeleteGraph, Link
 from ledger.infrahub.nodes import PeerPointer
@@ -61,7 +60,7 @@ class DeletePlan:
 
 def plan_deletes(
     context: Context,
-    graph: DeleteGraph,
+    before_writes: DeleteGraph,
     roots: Iterable[str],
     explain_kept: ExplainKept,
     drafts: Sequence[Draft],
@@ -70,7 +69,7 @@ def plan_deletes(
 
     Args:
         context: The destination and the claims.
-        graph: The roots with their cascades and links, as they were read. It is not changed.
+        before_writes: The roots with their cascades and links, as they were read. It is not changed.
         roots: The node ids to delete. Those that no longer exist are ignored.
         explain_kept: The caller's reasons why a root or a member of a cascade must stay.
         drafts: The writes that come before the deletes.
@@ -78,18 +77,18 @@ def plan_deletes(
     written_ids = {draft.desired.id for draft in drafts}
 
     def explain_any_kept(node_id: str) -> str | None:
-        reason = _explain_protected(context, graph, node_id) or explain_kept(node_id)
+        reason = _explain_protected(context, before_writes, node_id) or explain_kept(node_id)
         return reason or ("is updated by this plan" if node_id in written_ids else None)
 
-    after_writes = _apply_writes(graph, drafts)
-    schedule = schedule_deletes(after_writes, graph.objects.keys() & roots, explain_any_kept)
+    after_writes = _apply_writes(before_writes, drafts)
+    tiers, blocked = schedule_deletes(after_writes, before_writes.objects.keys() & roots, explain_any_kept)
 
-    objects = _name_objects(graph.objects.values(), context.destination)
-    unlinking_writes = _find_unlinking_writes(graph, drafts)
+    objects = _name_objects(before_writes.objects.values(), context.destination)
+    unlinking_writes = _find_unlinking_writes(before_writes, drafts)
     operations = []
-    removed: dict[str, str] = {}
+    removed: dict[str, str] = {}  # By the deletes so far.
     prerequisites = {}
-    for tier, cascades in enumerate(schedule.tiers):
+    for tier, cascades in enumerate(tiers):
         for cascade in cascades:
             operation = _build_delete(cascade, objects, tier)
             operations.append(operation)
@@ -97,7 +96,7 @@ def plan_deletes(
                 after_writes, cascade, removed, unlinking_writes
             )
             removed.update(dict.fromkeys(cascade, operation.operation_id))
-    return DeletePlan(objects, schedule.blocked, operations, removed, prerequisites)
+    return DeletePlan(objects, blocked, operations, removed, prerequisites)
 
 
 def _explain_protected(context: Context, graph: DeleteGraph, node_id: str) -> str | None:
@@ -106,7 +105,7 @@ def _explain_protected(context: Context, graph: DeleteGraph, node_id: str) -> st
     namespace = context.destination.default_namespace
     if namespace is not None and node_id == namespace.id:
         return "is the default namespace"
-    if node_id not in graph.objects:  # It was not read with the cascade, so one of the drafts links it in.
+    if node_id not in graph.objects:  # It was not read with the cascade, so a draft links it in. "It" is the root.
         return "is added to it by this plan"
     return None
 
@@ -141,7 +140,6 @@ def _find_unlinking_writes(graph: DeleteGraph, drafts: Sequence[Draft]) -> dict[
 
 
 def _list_written_links(graph: DeleteGraph, draft: Draft) -> list[Link]:
-    """Return the links that a draft writes to the objects of a graph."""
     holder = PeerPointer(draft.row.kind, draft.desired.id)
     links = []
     for name in draft.list_changed_links():
@@ -150,7 +148,6 @@ def _list_written_links(graph: DeleteGraph, draft: Draft) -> list[Link]:
 
 
 def _list_removed_links(graph: DeleteGraph, draft: Draft) -> list[Link]:
-    """Return the links of a graph that a draft removes."""
     held = [link for link in graph.links.get(draft.desired.id, ()) if link.holder.id == draft.desired.id]
     if not held:  # As for most drafts.
         return []
@@ -209,42 +206,34 @@ def _find_prerequisites(
 # Which roots are blocked
 
 
-class Schedule(NamedTuple):
-    """The deletes of some roots.
-
-    Attributes:
-        tiers: The cascades to delete, in groups that run one after the other. Referrers go before what they refer to.
-        blocked: The reason for each root that stays, by node id.
-    """
-
-    tiers: list[list[Cascade]]
-    blocked: dict[str, str]
+_Schedule = tuple[list[list[Cascade]], dict[str, str]]
+"""The cascades to delete, in tiers that run one after the other, and the reason for each root that is blocked."""
 
 
-def schedule_deletes(graph: DeleteGraph, roots: Iterable[str], explain_kept: ExplainKept) -> Schedule:
-    """Return the order of some deletes, and why the others are blocked.
+def schedule_deletes(graph: DeleteGraph, roots: Iterable[str], explain_kept: ExplainKept) -> _Schedule:
+    """Return the order of some deletes, referrers first, and why the others are blocked.
 
     ``graph`` has the links as they will be when the deletes start. A root in the cascade of another shares its fate.
     """
     cascades = {root: graph.get_cascade(root) for root in sorted(roots)}
     blocked: dict[str, str] = {}
-    attempt = _try_to_delete_all(graph, cascades, explain_kept)
-    while attempt.blocked:  # A blocked root keeps its references, which can block further roots.
-        blocked |= _include_inner_roots(graph, cascades, attempt.blocked)
+    while True:  # A blocked root keeps its references, which can block further roots.
+        tiers, newly_blocked = _try_to_delete_all(graph, cascades, explain_kept)
+        if not newly_blocked:
+            return tiers, blocked
+        blocked |= _include_inner_roots(graph, cascades, newly_blocked)
         cascades = {root: cascade for root, cascade in cascades.items() if root not in blocked}
-        attempt = _try_to_delete_all(graph, cascades, explain_kept)
-    return Schedule(attempt.tiers, blocked)
 
 
-def _try_to_delete_all(graph: DeleteGraph, cascades: Mapping[str, Cascade], explain_kept: ExplainKept) -> Schedule:
-    """Return the tiers of all roots, or else the roots that would be blocked even if all others were deleted."""
+def _try_to_delete_all(graph: DeleteGraph, cascades: Mapping[str, Cascade], explain_kept: ExplainKept) -> _Schedule:
+    """Return the tiers of all roots, or else no tiers, and the roots that are blocked even if all others go."""
     deleted_ids = {member for cascade in cascades.values() for member in cascade}
     blocked = {}
     for root, cascade in cascades.items():
         if blockers := _list_blockers(graph, cascade, deleted_ids, explain_kept):
             blocked[root] = _join_blockers(blockers)
     if blocked:
-        return Schedule([], blocked)
+        return [], blocked
     return _simulate_deletes(graph, cascades.keys())
 
 
@@ -283,7 +272,7 @@ def _include_inner_roots(
 # The order of the others
 
 
-def _simulate_deletes(graph: DeleteGraph, roots: Collection[str]) -> Schedule:
+def _simulate_deletes(graph: DeleteGraph, roots: Collection[str]) -> _Schedule:
     """Carry out the deletes on a copy of the graph, tier by tier. The roots that can never go are blocked."""
     simulated = graph.copy()
     remaining = list(roots)
@@ -292,12 +281,12 @@ def _simulate_deletes(graph: DeleteGraph, roots: Collection[str]) -> Schedule:
         cascades = [simulated.get_cascade(root) for root in remaining]
         tier = _find_ready_cascades(simulated, cascades) or _find_ready_parts(simulated, cascades)
         if not tier:  # Every cascade has a mandatory reference from another.
-            return Schedule([], {cascade[0]: _explain_cycle(simulated, cascade) for cascade in cascades})
+            return [], {cascade[0]: _explain_cycle(simulated, cascade) for cascade in cascades}
         tiers.append(tier)
         deleted_ids = {member for cascade in tier for member in cascade}
         simulated.remove_links(link for member in deleted_ids for link in simulated.links[member])
         remaining = [root for root in remaining if root not in deleted_ids]
-    return Schedule(tiers, {})
+    return tiers, {}
 
 
 def _find_ready_cascades(graph: DeleteGraph, cascades: Sequence[Cascade]) -> list[Cascade]:

@@ -9,7 +9,8 @@ peer which has no room for another link. Such a write must wait for the update o
 :func:`find_dependencies` takes the diff and gives these waits, which ``graph`` turns into an order. If nothing in the
 plan releases what a write takes, its row gets an error now, instead of stopping the run later.
 
-A *draft* is a planned create or update. An *end* is one object's side of a link, such as the ``port`` of an address.
+A *draft* is a planned create or update. An *end* is one object's side of a link. In the second example, q writes its
+*own end*, ``addresses``. The address is the *peer*, its ``port`` is the *peer's end*, and p is the *holder* of that.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from typing import NamedTuple
 from producers.errors import InvalidRowError
 from producers.planner.diff import Diff
 from producers.planner.extract.records import Node
-from producers.planner.model import Context, Draft, End, ObjectId
+from producers.planner.model import Context, DesiredObject, Draft, End, ObjectId
 from producers.planner.order.links import (
     LimitedEnd,
     LinkChange,
@@ -49,23 +50,23 @@ class Dependencies:
     Attributes:
         awaited_writes: The writes that must release something first.
         awaited_deletes: The nodes that must be gone first, each with the field that needs it.
-        awaited_fields: The fields whose old values something may wait for, such as the ``addresses`` of port p.
+        ends_to_unlink_early: The ends for whose old peers something waits, such as the ``addresses`` of port p.
         unique_values: Who has each unique value before and after the plan.
     """
 
     awaited_writes: Mapping[Draft, Sequence[AwaitedWrite]]
     awaited_deletes: Mapping[Draft, Mapping[Node, str]]
-    awaited_fields: Set[End]
+    ends_to_unlink_early: Set[End]
     unique_values: UniqueValues
 
 
 class _Wait(NamedTuple):
-    """That a field of a draft waits for the write or the delete by which another object gives up ``released_field``."""
+    """That a field of a draft waits for another object's write or delete. A write may have to unlink an end for it."""
 
     draft: Draft
     field: str
     releaser_id: ObjectId
-    released_field: str
+    unlinked_end: End | None = None
 
 
 def find_dependencies(context: Context, diff: Diff, deleted_ids: Set[str], problems: Problems) -> Dependencies:
@@ -75,7 +76,7 @@ def find_dependencies(context: Context, diff: Diff, deleted_ids: Set[str], probl
     """
     reporter = _Reporter(context, diff, problems)
     unique_values = UniqueValues(context.schema, context.destination, diff.drafts, deleted_ids)
-    waits = _check_links(context, diff, deleted_ids, reporter)
+    waits = _check_links(context, diff, deleted_ids, problems)
     for draft in diff.drafts:
         waits += _check_unique_values(draft, unique_values, reporter)
 
@@ -88,10 +89,10 @@ def find_dependencies(context: Context, diff: Diff, deleted_ids: Set[str], probl
         else:
             awaited_writes.setdefault(wait.draft, []).append(AwaitedWrite(wait.field, drafts[wait.releaser_id]))
 
-    awaited_fields = {(wait.releaser_id, wait.released_field) for wait in waits}
+    ends_to_unlink_early = {wait.unlinked_end for wait in waits if wait.unlinked_end}
     if awaited_deletes:  # Otherwise all deletes come last, when every link has been given up anyway.
-        awaited_fields.update(_list_ends_with_deleted_peers(diff.drafts, deleted_ids))
-    return Dependencies(awaited_writes, awaited_deletes, awaited_fields, unique_values)
+        ends_to_unlink_early.update(_list_ends_with_deleted_peers(diff.drafts, deleted_ids))
+    return Dependencies(awaited_writes, awaited_deletes, ends_to_unlink_early, unique_values)
 
 
 def _list_ends_with_deleted_peers(drafts: Sequence[Draft], deleted_ids: Set[str]) -> list[End]:
@@ -123,11 +124,6 @@ class _Reporter:
             message = f"Field {name!r} of {draft.row.label} cannot be written: {problem}."
             self._problems.add_error(draft.record, InvalidRowError(message, next_action=advice), f"{name} {subject}")
 
-    def is_never_created(self, object_id: ObjectId) -> bool:
-        """Return whether an object is new and its row is skipped, so that no link to it will be written."""
-        item = self._objects.get(object_id)
-        return item is not None and item.node is None and self._problems.is_skipped(item.record)
-
     def describe(self, object_id: ObjectId) -> str:
         """Return the name of an object in an error about another one."""
         if item := self._objects.get(object_id):
@@ -139,8 +135,9 @@ class _Reporter:
 # Links. A write changes a link from its own end, but the rules of the peer's end decide whether Infrahub accepts it.
 
 
-def _check_links(context: Context, diff: Diff, deleted_ids: Set[str], reporter: _Reporter) -> list[_Wait]:
+def _check_links(context: Context, diff: Diff, deleted_ids: Set[str], problems: Problems) -> list[_Wait]:
     """Check each added or removed link on its own, and then together those that share a peer's end."""
+    reporter = _Reporter(context, diff, problems)
     changes: list[LinkChange] = []
     for draft in diff.drafts:
         for name in draft.list_changed_links():
@@ -153,7 +150,7 @@ def _check_links(context: Context, diff: Diff, deleted_ids: Set[str], reporter: 
         if change.peer_id in deleted_ids and is_required_by_peer(change.own_end, change.peer_end):
             # A device stops listing a deleted interface, which must keep its device for as long as it exists.
             waits.append(_wait_for_peer(change))
-        elif _contradicts_peer(change, wanted_links) and not reporter.is_never_created(change.peer_id):
+        elif _contradicts_peer(change, wanted_links) and not _is_never_created(diff.objects[change.peer_id], problems):
             problem = f"{reporter.describe(change.peer_id)} contradicts it in {change.peer_end.name}"
             advice = "make both ends agree, or set only one of them"
             reporter.add_error(change.draft, change.own_end.name, "contradicts its reverse", problem, advice)
@@ -167,7 +164,11 @@ def _check_links(context: Context, diff: Diff, deleted_ids: Set[str], reporter: 
 
 
 def _wait_for_peer(change: LinkChange) -> _Wait:
-    return _Wait(change.draft, change.own_end.name, change.peer_id, change.peer_end.name)
+    return _Wait(change.draft, change.own_end.name, change.peer_id, unlinked_end=change.peer_end_id)
+
+
+def _is_never_created(peer: DesiredObject, problems: Problems) -> bool:
+    return peer.node is None and problems.is_skipped(peer.record)
 
 
 def _contradicts_peer(change: LinkChange, wanted_links: Mapping[End, Set[ObjectId]]) -> bool:
@@ -185,13 +186,13 @@ def _check_removals(end: LimitedEnd, deleted_ids: Set[str], reporter: _Reporter)
     """
     if end.capacity != 1 or end.relationship.optional:
         return []
-    if end.has_own_write:
+    if end.peer_has_write:
         return [_wait_for_peer(removal) for removal in end.removals.values()]
 
-    peer, name = reporter.describe(end.object_id), end.relationship.name
-    if end.object_id in deleted_ids:
-        # The site's end is mandatory too, or its write would simply wait for the delete. Infrahub then refuses the
-        # delete for as long as the link exists, and the write for as long as the device exists.
+    peer, name = reporter.describe(end.peer_id), end.relationship.name
+    if end.peer_id in deleted_ids:
+        # ``_check_links`` has let a site with an optional end wait for the delete, so this one is mandatory. Infrahub
+        # refuses the delete for as long as the link exists, and the write for as long as the device exists.
         problem = f"{peer} can be neither deleted nor unlinked first, because both ends of the link are mandatory"
         advice = "keep the peer, or make one end of the relationship optional in the schema"
     else:
@@ -214,26 +215,29 @@ def _check_additions(end: LimitedEnd, deleted_ids: Set[str], reporter: _Reporter
     leaving_holders = sorted(end.holders - end.final_holders)
     waits = []
     for addition in end.additions.values():
-        draft, name = addition.draft, addition.own_end.name
-        for holder in leaving_holders:
-            # Both the peer's own write and the holder's write may remove the old link. The peer's is preferred, unless
-            # the addition's own end has a limit too: the peer may then wait for room there, which would be a cycle.
-            may_form_cycle = holder in end.removals and has_limit(addition.own_end)
-            if end.has_own_write and not may_form_cycle:
-                waits.append(_wait_for_peer(addition))
-            elif holder in end.removals:
-                waits.append(_Wait(draft, name, holder, end.removals[holder].own_end.name))
-            elif holder in deleted_ids:
-                waits.append(_Wait(draft, name, holder, name))
-            # Otherwise the peer's own row omits the holder but has no write, so the plan has nothing to wait for.
-    return waits
+        waits += [_wait_for_room(end, addition, holder, deleted_ids) for holder in leaving_holders]
+    return [wait for wait in waits if wait is not None]
+
+
+def _wait_for_room(end: LimitedEnd, addition: LinkChange, holder: ObjectId, deleted_ids: Set[str]) -> _Wait | None:
+    """Let port q wait for whatever takes the address from port p: the write of the address or of p, or p's delete."""
+    removal = end.removals.get(holder)
+    # If q has a limit too, the address's write may wait for room in q, which would be a cycle. So prefer p's write.
+    prefers_removal = removal is not None and has_limit(addition.own_end)
+    if end.peer_has_write and not prefers_removal:
+        return _wait_for_peer(addition)
+    if removal is not None:
+        return _Wait(addition.draft, addition.own_end.name, holder, unlinked_end=(holder, removal.own_end.name))
+    if holder in deleted_ids:
+        return _Wait(addition.draft, addition.own_end.name, holder)
+    return None  # The address's row omits p but has no write, so the plan has nothing to wait for.
 
 
 def _report_full_end(end: LimitedEnd, reporter: _Reporter) -> None:
-    peer, name = reporter.describe(end.object_id), end.relationship.name
+    peer, name = reporter.describe(end.peer_id), end.relationship.name
     limit = f"one {name}" if end.capacity == 1 else f"{end.capacity} peers in {name}"
     advice = "remove the other link"
-    if not end.is_mapped and len(end.additions) == 1:
+    if not end.peer_maps_end and len(end.additions) == 1:
         advice = f"set {name} on the peer to move it, or {advice}"
     first, second = sorted(end.final_holders)[:2]
     for addition in end.additions.values():
@@ -260,5 +264,5 @@ def _check_unique_values(draft: Draft, unique_values: UniqueValues, reporter: _R
             # Any of the fields can be the one that waits. If two objects swap values, only a field that can be null
             # for a while breaks the cycle, so prefer that.
             name = next((name for name in changed if unique_values.can_be_null(draft, name)), changed[0])
-            waits.append(_Wait(draft, name, releaser_id, name))
+            waits.append(_Wait(draft, name, releaser_id))
     return waits

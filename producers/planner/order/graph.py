@@ -12,14 +12,18 @@ for". An edge belongs to the field that needs it. To break a cycle, ``tiers`` dr
 preferences, or else picks a field to *defer*. ``steps`` then splits that write into a main operation and a later *step*
 that writes the field, and the graph is sorted once more.
 
+A key cannot be deferred. If a and b swap their names, ``steps`` adds a *temporary rename* of a before anything is
+sorted. That releases a's old name for b, which is the *key taker*.
+
 A *draft* is a planned create or update. A *recorded* delete is only a note in the plan, unlike an *executed* one.
 No function here changes the graph that it is given.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from typing import NamedTuple
 
 from ledger.plan.describe import is_reference
 from ledger.plan.model import PlannedOperation
@@ -50,51 +54,57 @@ class Ordering:
     cycles: Sequence[Sequence[Draft]] = ()
 
 
+class _OperationGraph(NamedTuple):
+    """Some operations and their edges. Both have the same keys, which are the vertices."""
+
+    operations: dict[str, PlannedOperation]
+    edges: Graph
+
+
 def order_operations(
     context: Context,
     matches: Matches,
     drafts: Sequence[Draft],
     dependencies: Dependencies,
     recorded: Sequence[RecordedDelete],
-    executed: DeletePlan,
+    delete_plan: DeletePlan,
 ) -> Ordering:
     """Give a tier to every write and delete, or return the cycles that prevent it.
 
-    ``executed`` must have every delete that one of the ``drafts`` waits for.
+    ``delete_plan`` has the executed deletes, which must include every one that the ``drafts`` wait for.
     """
-    renames = find_temporary_renames(context, dependencies, drafts)
-    operations = {draft.operation_id: draft.operation for draft in drafts}  # By vertex, without the executed deletes.
-    operations |= {rename.operation.operation_id: rename.operation for rename in renames}
-    operations |= {delete.operation.operation_id: delete.operation for delete in recorded}
+    writes = _WriteGraphBuilder(context, matches, drafts, dependencies, delete_plan).build()
+    unsplit = _merge(writes, _build_recorded_deletes(drafts, recorded), _build_awaited_deletes(writes, delete_plan))
+    positions = _find_positions(unsplit, context.mapping.order)
+    graph, deferred_by_order = _apply_kind_order(unsplit, positions)
 
-    graph = _WriteEdges(context, matches, drafts, dependencies, executed).build_graph(renames)
-    graph |= _build_recorded_delete_graph(drafts, recorded)
-    graph |= _build_awaited_delete_graph(drafts, dependencies, executed)
-
-    # An ``order:`` in the configuration gives positions to these operations. Steps and executed deletes come after.
-    kind_order = context.mapping.order
-    positions = {vertex: kind_order.index(item.kind) for vertex, item in operations.items()} if kind_order else {}
-    graph, deferred_by_order = _apply_kind_order(graph, drafts, positions)
-
-    result = assign_tiers(graph, deferred_by_order)
+    result = assign_tiers(graph.edges, deferred_by_order)
     if result.deferred and not result.cycles:
         to_split = [draft for draft in drafts if draft.operation_id in result.deferred]
         splits = [split_draft(context, dependencies, draft, result.deferred[draft.operation_id]) for draft in to_split]
-        operations |= {split.main.operation_id: split.main for split in splits}
-        operations |= {split.step.operation_id: split.step for split in splits}
-        graph = _add_steps(graph, result.tiers, splits, executed)
-        result = assign_tiers(graph)
+        graph = _add_steps(graph, result.tiers, splits, delete_plan)
+        result = assign_tiers(graph.edges)
     if result.cycles:
-        return Ordering(cycles=_list_cycle_drafts(result.cycles, operations, drafts))
+        return Ordering(cycles=_list_cycle_drafts(result.cycles, graph, drafts))
 
-    tiers = follow_positions(graph, result.tiers, positions, len(kind_order)) if positions else result.tiers
-    return Ordering(_set_tiers(operations.values(), executed, tiers), _list_needs(graph, executed))
+    tiers = result.tiers
+    if positions:
+        tiers = follow_positions(graph.edges, tiers, positions, len(context.mapping.order))
+    return Ordering(_set_tiers(graph, delete_plan, tiers), _list_needs(graph, delete_plan))
+
+
+def _merge(*graphs: _OperationGraph) -> _OperationGraph:
+    merged = _OperationGraph({}, {})
+    for graph in graphs:
+        merged.operations.update(graph.operations)
+        merged.edges.update(graph.edges)
+    return merged
 
 
 # Writes
 
 
-class _WriteEdges:
+class _WriteGraphBuilder:
     """Finds what each write waits for."""
 
     def __init__(
@@ -103,30 +113,32 @@ class _WriteEdges:
         matches: Matches,
         drafts: Sequence[Draft],
         dependencies: Dependencies,
-        executed: DeletePlan,
+        delete_plan: DeletePlan,
     ) -> None:
         self._context = context
         self._matches = matches
         self._dependencies = dependencies
-        self._executed = executed
+        self._delete_plan = delete_plan
         self._drafts = {draft.desired.id: draft for draft in drafts}
         self._renamed = {draft.desired.id: draft for draft in drafts if _changes_key(context, draft)}
 
-    def build_graph(self, temporary_renames: Sequence[TemporaryRename]) -> Graph:
-        """Return the edges of every draft and every temporary rename."""
-        graph = {draft.operation_id: self._list_edges(draft) for draft in self._drafts.values()}
-        for rename in temporary_renames:
-            vertex = rename.operation.operation_id
-            graph[vertex] = self._list_temporary_rename_edges(rename)
-            graph[rename.draft.operation_id].append(Edge(vertex))
-            successor = rename.successor.operation_id
-            graph[successor] = [self._redirect_key_edge(edge, rename) for edge in graph[successor]]
-        return graph
+    def build(self) -> _OperationGraph:
+        """Return the drafts and the temporary renames. Their edges lead to each other and to executed deletes."""
+        drafts = list(self._drafts.values())
+        operations = {draft.operation_id: draft.operation for draft in drafts}
+        edges = {draft.operation_id: self._list_edges(draft) for draft in drafts}
+        for rename in find_temporary_renames(self._context, self._dependencies, drafts):
+            vertex, key_taker = rename.operation.operation_id, rename.key_taker.operation_id
+            operations[vertex] = rename.operation
+            edges[vertex] = self._list_temporary_rename_edges(rename)
+            edges[rename.draft.operation_id].append(Edge(vertex))
+            edges[key_taker] = [self._redirect_key_edge(edge, rename) for edge in edges[key_taker]]
+        return _OperationGraph(operations, edges)
 
     def _list_edges(self, draft: Draft) -> list[Edge]:
         """Return an edge to each operation that a draft must follow, and a soft one to each that it should follow."""
         awaited = list(self._dependencies.awaited_writes.get(draft, ()))
-        edges = self._list_delete_edges(draft)
+        soft_edges = []
         for name, pointers in draft.links.items():
             written_peers = [self._drafts[pointer.id] for pointer in pointers if pointer.id in self._drafts]
             for peer in written_peers:
@@ -134,17 +146,17 @@ class _WriteEdges:
                     awaited.append(AwaitedWrite(name, peer))
                 else:
                     # An existing peer can be linked at any time. Updating it first only makes the plan easier to read.
-                    edges.append(Edge(peer.operation_id, name, soft=True))
+                    soft_edges.append(Edge(peer.operation_id, name, soft=True))
             if self._renamed:  # Most plans rename nothing, so save the search.
                 awaited += [AwaitedWrite(name, peer) for peer in self._iter_renamed(draft.desired.peers[name])]
         waiting_fields = {write.field for write in awaited}
         deferrable = {name for name in waiting_fields if can_defer(self._context, self._dependencies, draft, name)}
-        edges += [Edge(earlier.operation_id, name, deferrable=name in deferrable) for name, earlier in awaited]
-        return edges
+        write_edges = [Edge(earlier.operation_id, name, deferrable=name in deferrable) for name, earlier in awaited]
+        return [*write_edges, *self._list_delete_edges(draft), *soft_edges]
 
     def _list_delete_edges(self, draft: Draft) -> list[Edge]:
         awaited = self._dependencies.awaited_deletes.get(draft, {})
-        return [Edge(self._executed.removed[node.id], name) for node, name in awaited.items()]
+        return [Edge(self._delete_plan.removed[node.id], name) for node, name in awaited.items()]
 
     def _iter_renamed(self, refs: Collection[ObjectRef]) -> Iterator[Draft]:
         """Yield the renames without which the writer would not find some peers: their own, and those of parents."""
@@ -160,17 +172,19 @@ class _WriteEdges:
 
         Unlike the draft, a temporary rename does not wait for the release of the new key.
         """
-        key_edges = list_key_edges(self._context, self._dependencies, rename.draft)
         identity_edges = [edge for edge in self._list_edges(rename.draft) if edge.field in rename.operation.identity]
-        parent_edges = [edge for edge in identity_edges if edge not in key_edges]
+        parent_edges = [edge for edge in identity_edges if not self._waits_for_key(rename.draft, edge)]
         return [*parent_edges, *self._list_delete_edges(rename.draft)]
 
     def _redirect_key_edge(self, edge: Edge, rename: TemporaryRename) -> Edge:
-        """Let the successor wait for the temporary rename instead of the draft, because that releases the old key."""
-        key_edges = list_key_edges(self._context, self._dependencies, rename.successor)
-        if edge in key_edges and edge.target == rename.draft.operation_id:
+        """Let the key taker wait for the temporary rename instead of the draft, because that releases the old key."""
+        if edge.target == rename.draft.operation_id and self._waits_for_key(rename.key_taker, edge):
             return replace(edge, target=rename.operation.operation_id)
         return edge
+
+    def _waits_for_key(self, draft: Draft, edge: Edge) -> bool:
+        key_edges = list_key_edges(self._context, self._dependencies, draft)
+        return not edge.soft and any(edge.field == key.field and edge.target == key.target for key in key_edges)
 
 
 def _changes_key(context: Context, draft: Draft) -> bool:
@@ -181,37 +195,41 @@ def _changes_key(context: Context, draft: Draft) -> bool:
 # Deletes
 
 
-def _build_recorded_delete_graph(drafts: Sequence[Draft], recorded: Sequence[RecordedDelete]) -> Graph:
+def _build_recorded_deletes(drafts: Sequence[Draft], recorded: Sequence[RecordedDelete]) -> _OperationGraph:
     """Place each recorded delete after the operations on objects that refer to it, as a person would delete."""
     vertices = {delete.node.id: delete.operation.operation_id for delete in recorded}
-    graph: Graph = {vertex: [] for vertex in vertices.values()}
+    edges: Graph = {vertex: [] for vertex in vertices.values()}
     updates = [(draft.node, draft.operation) for draft in drafts if draft.node is not None]
     for referrer, operation in [*updates, *recorded]:
         for name, peer in referrer.iter_links():
             if peer.id in vertices and peer.id != referrer.id:
-                graph[vertices[peer.id]].append(Edge(operation.operation_id, name, soft=True))
-    return graph
+                edges[vertices[peer.id]].append(Edge(operation.operation_id, name, soft=True))
+    return _OperationGraph({delete.operation.operation_id: delete.operation for delete in recorded}, edges)
 
 
-def _build_awaited_delete_graph(drafts: Sequence[Draft], dependencies: Dependencies, executed: DeletePlan) -> Graph:
+def _build_awaited_deletes(writes: _OperationGraph, delete_plan: DeletePlan) -> _OperationGraph:
     """Return the executed deletes that a write waits for, directly or not. The others stay out of the graph."""
-    awaited: list[str] = []
-    for draft in drafts:
-        awaited += [executed.removed[node.id] for node in dependencies.awaited_deletes.get(draft, ())]
-    reachable = find_reachable(executed.prerequisites, awaited)
-    graph = {}
-    for delete, prerequisites in executed.prerequisites.items():
-        if delete in reachable:
-            graph[delete] = [Edge(prerequisite) for prerequisite in prerequisites]
-    return graph
+    targets = {edge.target for edges in writes.edges.values() for edge in edges}
+    awaited = find_reachable(delete_plan.prerequisites, targets & delete_plan.prerequisites.keys())
+    operations = {delete.operation_id: delete for delete in delete_plan.operations if delete.operation_id in awaited}
+    edges = {vertex: [Edge(earlier) for earlier in delete_plan.prerequisites[vertex]] for vertex in operations}
+    return _OperationGraph(operations, edges)
 
 
 # An explicit ``order:`` of kinds
 
 
+def _find_positions(graph: _OperationGraph, kind_order: Sequence[str]) -> dict[str, int]:
+    """Return the position of each vertex's kind. Executed deletes and later steps have none, and follow all kinds."""
+    if not kind_order:
+        return {}
+    operations = graph.operations.items()
+    return {vertex: kind_order.index(item.kind) for vertex, item in operations if not item.is_executed_delete}
+
+
 def _apply_kind_order(
-    graph: Graph, drafts: Sequence[Draft], positions: Mapping[str, int]
-) -> tuple[Graph, dict[str, set[str]]]:
+    graph: _OperationGraph, positions: Mapping[str, int]
+) -> tuple[_OperationGraph, dict[str, set[str]]]:
     """Return a graph in which no create must wait for the create of a later kind, and the fields to defer, by vertex.
 
     An optional reference to a later kind is deferred, and keeps its edge for the step to take over. A mandatory one
@@ -219,41 +237,52 @@ def _apply_kind_order(
     """
     if not positions:
         return graph, {}
-    creates = {draft.operation_id for draft in drafts if draft.node is None}
+    creates = {vertex for vertex, operation in graph.operations.items() if operation.action == "create"}
     kept_edges: Graph = {vertex: [] for vertex in creates}
     deferred: dict[str, set[str]] = {}
     for vertex in creates:
-        for edge in graph[vertex]:
+        for edge in graph.edges[vertex]:
             is_to_later_kind = edge.target in creates and positions[edge.target] > positions[vertex]
             if not is_to_later_kind:
                 kept_edges[vertex].append(edge)
             elif edge.deferrable:
                 kept_edges[vertex].append(edge)
                 deferred.setdefault(vertex, set()).add(edge.field)
-    return graph | kept_edges, deferred
+    return _OperationGraph(graph.operations, graph.edges | kept_edges), deferred
 
 
 # Steps
 
 
-def _add_steps(graph: Graph, tiers: Mapping[str, int], splits: Sequence[Split], executed: DeletePlan) -> Graph:
+def _add_steps(
+    unsplit: _OperationGraph, tiers: Mapping[str, int], splits: Sequence[Split], delete_plan: DeletePlan
+) -> _OperationGraph:
     """Return a graph in which each step follows its main operation, and takes over the edges of its fields.
 
-    ``tiers`` are those of ``graph`` without the edges of the deferred fields.
+    A main operation has the id of its draft, and so replaces it. ``tiers`` ignore the edges of the deferred fields.
     """
-    extended: Graph = {}
-    for vertex, edges in graph.items():  # A draft is split only once, so nothing more can be deferred.
-        extended[vertex] = [replace(edge, deferrable=False) if edge.deferrable else edge for edge in edges]
+    operations = dict(unsplit.operations)
+    edges: Graph = {}
+    for vertex, old_edges in unsplit.edges.items():  # A draft is split only once, so nothing more can be deferred.
+        edges[vertex] = [replace(edge, deferrable=False) if edge.deferrable else edge for edge in old_edges]
     for split in splits:
         main, step = split.main.operation_id, split.step.operation_id
-        extended[step] = [Edge(main), *(edge for edge in extended[main] if edge.field in split.deferred)]
-        extended[main] = [edge for edge in extended[main] if edge.field not in split.deferred]
-    for vertex, edge in [*_iter_turns_at_null(graph, tiers, splits), *_iter_late_unlinks(graph, splits, executed)]:
-        extended[vertex].append(edge)
-    return extended
+        operations[main], operations[step] = split.main, split.step
+        edges[step] = [Edge(main), *(edge for edge in edges[main] if edge.field in split.deferred)]
+        edges[main] = [edge for edge in edges[main] if edge.field not in split.deferred]
+    for vertex, edge in _iter_edges_between_nulls(unsplit.edges, tiers, splits):
+        edges[vertex].append(edge)
+
+    # A delete that waits for a draft must wait for its step too, if the old links stay until then.
+    steps = {split.main.operation_id: split.step.operation_id for split in splits if split.keeps_old_links}
+    for delete in delete_plan.prerequisites.keys() & edges.keys():  # The other deletes follow all writes anyway.
+        edges[delete] += [Edge(steps[main]) for main in delete_plan.prerequisites[delete] if main in steps]
+    return _OperationGraph(operations, edges)
 
 
-def _iter_turns_at_null(graph: Graph, tiers: Mapping[str, int], splits: Sequence[Split]) -> Iterator[tuple[str, Edge]]:
+def _iter_edges_between_nulls(
+    unsplit: Graph, tiers: Mapping[str, int], splits: Sequence[Split]
+) -> Iterator[tuple[str, Edge]]:
     """Yield the edges that let only one object at a time have a unique attribute set to null, as two nulls collide.
 
     If a and b swap their serial numbers, and so do c and d, then c may become null only after the step of a has given
@@ -264,7 +293,7 @@ def _iter_turns_at_null(graph: Graph, tiers: Mapping[str, int], splits: Sequence
     # for an object that needs the null itself. Sorting makes such a cycle rare. One that remains is reported.
     def rank(split: Split) -> tuple[int, str]:
         vertex = split.main.operation_id
-        return max(tiers.get(edge.target, 0) for edge in graph[vertex]), vertex
+        return max(tiers.get(edge.target, 0) for edge in unsplit[vertex]), vertex
 
     last_steps: dict[UniqueValue, str] = {}  # For each null, the step that ends the latest turn.
     for split in sorted(splits, key=rank):
@@ -274,43 +303,33 @@ def _iter_turns_at_null(graph: Graph, tiers: Mapping[str, int], splits: Sequence
             last_steps[null] = split.step.operation_id
 
 
-def _iter_late_unlinks(graph: Graph, splits: Sequence[Split], executed: DeletePlan) -> Iterator[tuple[str, Edge]]:
-    """Yield an edge from each delete that waits for a draft to that draft's step, if old links stay until then."""
-    steps = {split.main.operation_id: split.step.operation_id for split in splits if split.keeps_old_links}
-    for delete, prerequisites in executed.prerequisites.items():
-        if delete in graph:  # The other deletes follow all writes anyway.
-            yield from ((delete, Edge(steps[vertex])) for vertex in prerequisites if vertex in steps)
-
-
 # The result
 
 
 def _list_cycle_drafts(
-    cycles: Sequence[Sequence[str]], operations: Mapping[str, PlannedOperation], drafts: Sequence[Draft]
+    cycles: Sequence[Sequence[str]], graph: _OperationGraph, drafts: Sequence[Draft]
 ) -> list[list[Draft]]:
     """Return the drafts along each cycle, without repeats. All operations of one draft have the same ``target``."""
     drafts_by_target = {draft.operation.target: draft for draft in drafts}
     found = []
     for cycle in cycles:
-        # An executed delete can be part of a cycle, but has no draft.
-        targets = [operations[vertex].target for vertex in cycle if vertex in operations]
-        found.append([drafts_by_target[target] for target in dict.fromkeys(targets)])
+        targets = dict.fromkeys(graph.operations[vertex].target for vertex in cycle)
+        found.append([drafts_by_target[target] for target in targets if target in drafts_by_target])  # Not deletes.
     return found
 
 
-def _set_tiers(
-    operations: Iterable[PlannedOperation], executed: DeletePlan, tiers: Mapping[str, int]
-) -> list[PlannedOperation]:
+def _set_tiers(graph: _OperationGraph, delete_plan: DeletePlan, tiers: Mapping[str, int]) -> list[PlannedOperation]:
     # The deletes that no write waits for go last, so that a run that stops has deleted as little as possible.
     first_free_tier = max(tiers.values(), default=-1) + 1
-    final_tiers = {delete.operation_id: first_free_tier + delete.tier for delete in executed.operations}
+    final_tiers = {delete.operation_id: first_free_tier + delete.tier for delete in delete_plan.operations}
     final_tiers.update(tiers)
-    all_operations = [*operations, *executed.operations]
-    return [item.model_copy(update={"tier": final_tiers[item.operation_id]}) for item in all_operations]
+    operations = [item for item in graph.operations.values() if not item.is_executed_delete]
+    operations += delete_plan.operations
+    return [item.model_copy(update={"tier": final_tiers[item.operation_id]}) for item in operations]
 
 
-def _list_needs(graph: Graph, executed: DeletePlan) -> list[Need]:
-    needs = executed.list_needs()
-    for vertex, edges in graph.items():
+def _list_needs(graph: _OperationGraph, delete_plan: DeletePlan) -> list[Need]:
+    needs = delete_plan.list_needs()
+    for vertex, edges in graph.edges.items():
         needs += [Need(vertex, edge.target) for edge in edges if not edge.soft]
     return needs

@@ -47,25 +47,25 @@ class LinkChange:
 
 @dataclass(frozen=True, slots=True)
 class LimitedEnd:
-    """An end that has room for a limited number of links, and that the writes of other objects change.
+    """A peer's end that has room for a limited number of links, and that the writes of other objects change.
 
     Attributes:
-        object_id, relationship: The end, such as an address and its ``port``.
+        peer_id, relationship: The end, such as an address and its ``port``.
         holders: The objects that are linked to it now, such as port p.
         final_holders: Those that are linked to it after the plan, such as port q.
         additions, removals: The changes by which other objects link to it or let go of it, by those objects.
-        is_mapped: Whether the address's own row gives a value for this end.
-        has_own_write: Whether that row also leads to a write, which replaces the old links with the new ones at once.
+        peer_maps_end: Whether the address's row gives a value for this end.
+        peer_has_write: Whether that row also leads to a write, which replaces the old links with the new ones at once.
     """
 
-    object_id: ObjectId
+    peer_id: ObjectId
     relationship: Relationship
     holders: Set[ObjectId]
     final_holders: Set[ObjectId]
     additions: Mapping[ObjectId, LinkChange]
     removals: Mapping[ObjectId, LinkChange]
-    is_mapped: bool
-    has_own_write: bool
+    peer_maps_end: bool
+    peer_has_write: bool
 
     @property
     def capacity(self) -> int:
@@ -130,16 +130,16 @@ def iter_limited_ends(
         additions = {change.object_id: change for change in group if change.is_added}
         removals = {change.object_id: change for change in group if not change.is_added}
         staying = {holder for holder in holders[end_id] if holder not in removals and holder not in deleted_ids}
-        is_mapped = end_id in wanted_links
+        peer_maps_end = end_id in wanted_links
         yield LimitedEnd(
-            object_id=group[0].peer_id,
+            peer_id=group[0].peer_id,
             relationship=group[0].peer_end,
             holders=holders[end_id],
-            final_holders=wanted_links[end_id] if is_mapped else staying.union(additions),
+            final_holders=wanted_links[end_id] if peer_maps_end else staying.union(additions),
             additions=additions,
             removals=removals,
-            is_mapped=is_mapped,
-            has_own_write=is_mapped and group[0].peer_id in written_ids,
+            peer_maps_end=peer_maps_end,
+            peer_has_write=peer_maps_end and group[0].peer_id in written_ids,
         )
 
 

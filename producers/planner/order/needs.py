@@ -37,33 +37,6 @@ class _Relink(NamedTuple):
     peer: str
 
 
-def list_referrer_needs(graph: DeleteGraph, deletes: Iterable[PlannedOperation]) -> list[Need]:
-    """Return that each delete needs the changes to the objects that refer to it. ``graph`` is the observed one."""
-    needs = []
-    for delete in deletes:
-        members = [item.id for item in delete.cascade or ()]
-        needs += [Need(delete.target, link.holder.id) for link in graph.find_references(members)]
-    return needs
-
-
-def list_first_delete_needs(context: Context, diff: Diff, deleted: Sequence[Node]) -> list[Need]:
-    """Return the writes that take a key, a unique value or a peer from a node that a document deletes first.
-
-    The writes were planned against a destination that lacks these nodes, so this puts them back to find out.
-    """
-    if not deleted:
-        return []
-    context = replace(context, destination=context.destination.including(deleted))
-    dependencies = find_dependencies(context, diff, {node.id for node in deleted}, Problems())
-    deleted_by_ref = {node.ref: node for node in deleted}
-    needs = []
-    for draft in diff.drafts:
-        needs += [Need(draft.operation_id, node.id) for node in dependencies.awaited_deletes.get(draft, ())]
-        if draft.row.ref in deleted_by_ref:
-            needs.append(Need(draft.operation_id, deleted_by_ref[draft.row.ref].id))
-    return needs
-
-
 def record_needs(context: Context, computed: ComputedPlan) -> PlanContent:
     """Return the content of a plan, with the needs of each change on its coverage line or else on its claim."""
     content = PlanContent(computed.operations, computed.coverage, computed.claims)
@@ -71,7 +44,7 @@ def record_needs(context: Context, computed: ComputedPlan) -> PlanContent:
     # If both ends write one link, either write alone would make the other's change too.
     both_ends = [Need(writer, peer) for writer, peer in relinks if _Relink(writer=peer, peer=writer) in relinks]
     claim_needs = [*_iter_link_needs(context, content, relinks), *_iter_rename_needs(content)]
-    needs = _group_by_target(content, [*computed.needs, *both_ends, *claim_needs])
+    needs = group_needs(content, [*computed.needs, *both_ends, *claim_needs])
 
     coverage = [_with_needs(line, needs.get(line.target or "")) for line in content.coverage]
     if content.claims is None:
@@ -85,19 +58,16 @@ def _with_needs(item: _Item, needs: list[str] | None) -> _Item:
     return item.model_copy(update={"needs": needs}) if needs else item
 
 
-def _group_by_target(content: PlanContent, needs: Iterable[Need]) -> dict[str, list[str]]:
+def group_needs(content: PlanContent, needs: Iterable[Need]) -> dict[str, list[str]]:
     """Return the sorted needs of each change. Needs of objects that the plan does not change are dropped."""
     targets = content.targets
-    # The members of a cascade have no operation of their own. Their claims are released by the delete of their root.
-    roots = {}
-    for operation in content.operations:
-        for member in operation.cascade or ():
-            if member.id != operation.target:
-                roots[member.id] = operation.target
     # A ``Need`` may name a change by one of its operations, or by a member of its cascade. These give its target.
-    aliases = {operation.operation_id: operation.target for operation in content.operations} | roots
-
-    grouped: dict[str, set[str]] = defaultdict(set, {member: {root} for member, root in roots.items()})
+    aliases = {operation.operation_id: operation.target for operation in content.operations}
+    grouped: dict[str, set[str]] = defaultdict(set)
+    for operation in content.operations:
+        for member in (operation.cascade or ())[1:]:  # The first is the object that the delete names.
+            aliases[member.id] = operation.target
+            grouped[member.id].add(operation.target)  # Only that delete may release the member's claim.
     for need in needs:
         dependant = aliases.get(need.dependant, need.dependant)
         needed = aliases.get(need.needed, need.needed)
@@ -140,7 +110,7 @@ def _iter_link_needs(context: Context, content: PlanContent, relinks: set[_Relin
 
 
 def _list_changed_peers(change: ClaimChange, previous: Claim | None) -> set[str]:
-    """Return the peers that the single ends in a claim gain or lose."""
+    """Return the peers that a claim gains or loses in its ``links``, which are its ends of cardinality one."""
     before = previous.links if previous else {}
     after = change.claim.links if change.claim else {}
     return {peer for _, peer in before.items() ^ after.items()}
@@ -168,3 +138,33 @@ def _iter_ancestors(identity: Mapping[str, Any]) -> Iterator[bytes]:
             if is_reference(item):
                 yield identity_bytes(item["peer_kind"], item["identity"])
                 yield from _iter_ancestors(item["identity"])
+
+
+# Needs that other stages add to a plan
+
+
+def list_referrer_needs(graph: DeleteGraph, deletes: Iterable[PlannedOperation]) -> list[Need]:
+    """Return that each delete needs the changes to the objects that refer to it. ``graph`` is the observed one."""
+    needs = []
+    for delete in deletes:
+        members = [item.id for item in delete.cascade or ()]
+        needs += [Need(delete.target, link.holder.id) for link in graph.find_references(members)]
+    return needs
+
+
+def list_first_delete_needs(context: Context, diff: Diff, deleted: Sequence[Node]) -> list[Need]:
+    """Return the writes that take a key, a unique value or a peer from a node that a document deletes first.
+
+    The writes were planned against a destination that lacks these nodes, so this puts them back to find out.
+    """
+    if not deleted:
+        return []
+    context = replace(context, destination=context.destination.including(deleted))
+    dependencies = find_dependencies(context, diff, {node.id for node in deleted}, Problems())
+    deleted_by_ref = {node.ref: node for node in deleted}
+    needs = []
+    for draft in diff.drafts:
+        needs += [Need(draft.operation_id, node.id) for node in dependencies.awaited_deletes.get(draft, ())]
+        if draft.row.ref in deleted_by_ref:
+            needs.append(Need(draft.operation_id, deleted_by_ref[draft.row.ref].id))
+    return needs

@@ -7,6 +7,12 @@ that the source has dropped the devices sw1 and sw2, and that a new device takes
 * Without it, only sw2 is, because a write *replaces* it: the write takes its key, a unique value or a peer. A guard
   holds such a delete for a person.
 
+A replaced node is usually dropped, but a *displaced* one need not be. That is a node whose key a renamed row takes. It
+is a candidate even if it must stay, so that the plan reports its delete as blocked, which explains the skipped rename.
+
+An *adopted* node existed before any source mapped it. Without ``--prune-adopted``, it is deleted only if it is
+replaced, and a person must then confirm that. Otherwise it stays, and blocks any delete that cascades to it.
+
 :func:`prepare_prune` chooses the candidates, and reads what their deletes would affect. :func:`plan_prune` turns them
 into deletes. It can be called again when more rows have been skipped, which can only take deletes away.
 """
@@ -36,14 +42,14 @@ class Prune:
     Attributes:
         graph: The candidates with their cascades and links, as they were read.
         candidates: The nodes to delete, unless something blocks that.
-        awaited_by_renames: The candidates whose key a renamed row takes.
         dropped: All nodes that the source has dropped. A cascade may include one that is not a candidate itself.
+        displaced: The replaced nodes whose key a renamed row takes.
     """
 
     graph: DeleteGraph
     candidates: Set[str] = frozenset()
-    awaited_by_renames: Set[str] = frozenset()
     dropped: Set[str] = frozenset()
+    displaced: Set[str] = frozenset()
 
 
 def prepare_prune(context: Context, diff: Diff, problems: Problems) -> Prune:
@@ -60,21 +66,17 @@ def prepare_prune(context: Context, diff: Diff, problems: Problems) -> Prune:
     skipped = find_skipped_nodes(context, diff.matches, problems)  # A bad row is no evidence that its object is gone.
     dropped = {node_id for node_id in without_row - skipped if _is_own(context, node_id)}
     replaced = _find_replaced(context, read_cascades, diff, dropped, problems)
+    for node_id in replaced:
+        if _is_protected_as_adopted(context, node_id):
+            problems.hold_delete(node_id, _ADOPTED)
+
     candidates = set(replaced)
     if context.options.prune_mode:
-        candidates.update(node_id for node_id in dropped if not _needs_prune_adopted(context, node_id))
+        candidates.update(node_id for node_id in dropped if not _is_protected_as_adopted(context, node_id))
     if not candidates:
         return nothing
-
-    for node_id in replaced:
-        if _needs_prune_adopted(context, node_id):  # Even --prune is no consent to deleting it.
-            problems.hold_delete(node_id, _ADOPTED)
-    return Prune(
-        graph=_read_graph(context, read_cascades, candidates),
-        candidates=candidates,
-        awaited_by_renames=replaced & diff.matches.displaced,
-        dropped=dropped,
-    )
+    graph = _read_graph(context, read_cascades, candidates)
+    return Prune(graph, candidates, dropped, displaced=replaced & diff.matches.displaced)
 
 
 def plan_prune(context: Context, diff: Diff, prune: Prune, problems: Problems) -> DeletePlan:
@@ -90,13 +92,12 @@ def plan_prune(context: Context, diff: Diff, prune: Prune, problems: Problems) -
         is_mapped = node is not None and node.kind in context.mapping.kinds
         if node_id in skipped or (is_mapped and node_id not in prune.dropped):
             return "may still be in the source"
-        if _needs_prune_adopted(context, node_id) and node_id not in prune.candidates:
+        if _is_protected_as_adopted(context, node_id) and node_id not in prune.candidates:
             return "was adopted (see --prune-adopted)"
         return None
 
-    # A node that a skipped row may describe is not to be deleted. But if a rename waits for its key, it is still tried,
-    # so that the plan reports the delete as blocked and thereby explains why that rename is left out.
-    roots = (prune.candidates - skipped) | prune.awaited_by_renames
+    # A node that a skipped row may describe stays. A displaced one is tried even then, to be reported as blocked.
+    roots = (prune.candidates - skipped) | prune.displaced
     return plan_deletes(context, prune.graph, roots, explain_kept, diff.list_planned_drafts(problems))
 
 
@@ -106,8 +107,7 @@ def _is_own(context: Context, node_id: str) -> bool:
     return not claims.list_other_claimants(node_id) and claims.get_last_claimant(node_id) == context.source
 
 
-def _needs_prune_adopted(context: Context, node_id: str) -> bool:
-    """Return whether a node existed before any source mapped it, and ``--prune-adopted`` was not given."""
+def _is_protected_as_adopted(context: Context, node_id: str) -> bool:
     state = context.claims.get(node_id)
     return state is not None and state.created_by is None and not context.options.prune_adopted
 
@@ -120,21 +120,22 @@ def _find_replaced(
 ) -> set[str]:
     """Return the nodes that must make room for a write, with the dropped nodes that must go along with them."""
     drafts = diff.list_planned_drafts(problems)
-    in_the_way: set[str] = set()
-    # Matching has marked a node as displaced if a renamed row wants its key. It goes only if that rename is planned.
+    displaced: set[str] = set()  # Matching has marked the nodes for all renames. Only the planned renames count here.
     for draft in drafts:
         namesakes = context.destination.find(draft.row.ref)
-        in_the_way.update(node.id for node in namesakes if node.id in diff.matches.displaced)
+        displaced.update(node.id for node in namesakes if node.id in diff.matches.displaced)
+
+    dropped_in_the_way = displaced.intersection(dropped)
     if dropped and drafts:
         # Suppose that all dropped nodes go, and see which of them a write waits for. Errors are reported later.
         dependencies = find_dependencies(context, diff, dropped, Problems())
         for draft in drafts:
-            in_the_way.update(node.id for node in dependencies.awaited_deletes.get(draft, ()))
-    return in_the_way | _find_attached(context, read_cascades, in_the_way & dropped, dropped)
+            dropped_in_the_way.update(node.id for node in dependencies.awaited_deletes.get(draft, ()))
+    return displaced | _include_attached(context, read_cascades, dropped_in_the_way, dropped)
 
 
-def _find_attached(context: Context, read_cascades: ReadCascades, node_ids: Set[str], dropped: Set[str]) -> set[str]:
-    """Return the other dropped nodes that are in the cascades of some nodes or refer to them, directly or not."""
+def _include_attached(context: Context, read_cascades: ReadCascades, node_ids: Set[str], dropped: Set[str]) -> set[str]:
+    """Return some nodes, and the dropped nodes that are in their cascades or refer to them, directly or not."""
     found = set(node_ids)
     unread = set(node_ids)
     while unread:
@@ -142,18 +143,20 @@ def _find_attached(context: Context, read_cascades: ReadCascades, node_ids: Set[
         referrers = {link.holder.id for link in graph.find_references(graph.objects)}
         unread = referrers.union(graph.objects).intersection(dropped) - found
         found |= unread
-    return found - node_ids
+    return found
 
 
 # Cascades
 
 
 def _read_graph(context: Context, read_cascades: ReadCascades, node_ids: Set[str]) -> DeleteGraph:
-    """Read some nodes with their cascades, and without the references that go with them."""
+    """Read some nodes with their cascades, but without the references to them that their own rows have made.
+
+    An interface refers to its cable. If the cable's row has listed its interfaces, they do not block its delete.
+    """
     nodes = context.destination.nodes
     graph = read_cascades([PeerPointer(nodes[node_id].kind, node_id) for node_id in node_ids])
     for link in graph.find_references(graph.objects):
-        # An interface refers to its cable. If the cable's row has listed its interfaces, they do not block its delete.
         if _is_mapped_only_on_peer(context, graph, link) and _is_made_by_this_source(context, link):
             graph.remove_links([link])
     return graph

@@ -97,25 +97,24 @@ def split_draft(context: Context, dependencies: Dependencies, draft: Draft, defe
         deferred=deferred,
         main=build_operation(interim, main_fields, context.schema),
         step=build_operation(draft.desired, deferred, context.schema, step=1),
-        null_values=dependencies.unique_values.list_null_values(draft, nulled),
+        null_values=dependencies.unique_values.list_values_if_null(draft, nulled),
         keeps_old_links=bool(omitted),
     )
 
 
 def _must_unlink_early(dependencies: Dependencies, draft: Draft, name: str) -> bool:
-    """Return whether something waits for an update to let go of the old peers of a relationship."""
-    return draft.node is not None and (draft.desired.id, name) in dependencies.awaited_fields
+    return draft.node is not None and (draft.desired.id, name) in dependencies.ends_to_unlink_early
 
 
 # Keys that are swapped
 
 
 class TemporaryRename(NamedTuple):
-    """An ``operation`` that moves the object of ``draft`` out of the way, so that ``successor`` can take its key."""
+    """An ``operation`` that moves the object of ``draft`` out of the way, so that ``key_taker`` can take its key."""
 
     draft: Draft
     operation: PlannedOperation
-    successor: Draft
+    key_taker: Draft
 
 
 def find_temporary_renames(
@@ -132,7 +131,7 @@ def find_temporary_renames(
         first, last = waiting[cycle[0]], waiting[cycle[-1]]  # Each waits for the next, and the last for the first.
         operation = _build_temporary_rename(context, first)
         if operation is not None:
-            renames.append(TemporaryRename(first, operation, successor=last))
+            renames.append(TemporaryRename(first, operation, key_taker=last))
     return renames
 
 

@@ -4,8 +4,8 @@ Infrahub copies a template only once, while it creates an object. If a plan adds
 creates sw1 from that template, sw1 must therefore come after that change, or it would never get the interface.
 
 :func:`order_after_templates` takes a finished plan and moves such creates to later tiers. That is impossible if the
-change itself needs sw1, as when the template links to it. :func:`skip_circular_creates` reports that case earlier,
-while rows can still be left out.
+change itself needs sw1, as when the template links to it. Such a create is *circular*, which is an error of its row:
+a sync skips that row, and a document is refused. A revert never creates an object from a template.
 
 A change is named by its *target*: the node id or, for a new object, the operation id of its create.
 """
@@ -13,69 +13,53 @@ A change is named by its *target*: the node id or, for a new object, the operati
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import replace
 
 from ledger.plan.model import PlannedOperation
-from ledger.plan.split import PlanContent, find_dependants, find_needed, find_reachable
+from ledger.plan.split import PlanContent, find_reachable
 from producers.errors import InvalidRowError
 from producers.planner.model import ComputedPlan, Context, Draft, Matches, Need, ObjectId, shift_tiers
 from producers.planner.order.graph import Ordering
-from producers.planner.order.needs import record_needs
-from producers.planner.problems import Problems
+from producers.planner.order.needs import group_needs
 from producers.planner.templates import TemplateTree, get_template_id, list_parent_fields, list_templated_creates
 
 
-def skip_circular_creates(
-    context: Context, matches: Matches, drafts: Sequence[Draft], ordering: Ordering, problems: Problems
-) -> bool:
-    """Add an error to each create that a change to its own template needs, and return whether there were any."""
+def find_circular_creates(
+    context: Context, matches: Matches, drafts: Sequence[Draft], ordering: Ordering
+) -> dict[Draft, InvalidRowError]:
+    """Return the error of each circular create. ``ordering`` must have all operations of the plan, with their needs."""
     template_needs = _list_template_needs(context, matches, drafts, ordering.operations)
-    delays = _compute_delays(ordering.operations, template_needs)
-    if not delays:
-        return False
-    targets = {operation.operation_id: operation.target for operation in ordering.operations}
-    all_needs: dict[str, list[str]] = defaultdict(list)
-    for dependant, needed in [*ordering.needs, *template_needs]:  # The former name operations, and the latter targets.
-        all_needs[targets.get(dependant, dependant)].append(targets.get(needed, needed))
-
-    circular = _find_circular_needs(delays, all_needs)
-    for draft in _list_dependants(drafts, circular):
-        error = InvalidRowError(
+    unmet = _compute_delays(ordering.operations, template_needs)
+    if not unmet:
+        return {}
+    needs = group_needs(PlanContent(ordering.operations), [*ordering.needs, *template_needs])
+    needed_by_change = {change: find_reachable(needs, [change]) for change in {need.needed for need in unmet}}
+    circular = {create for create, change in unmet if create in needed_by_change[change]}
+    return {
+        draft: InvalidRowError(
             f"{draft.row.label} must be created after a change to its template, but that change needs it.",
-            next_action="leave out the template's link that leads to this object, and add it once the object exists",
+            next_action="leave out the link that leads from that change to this object, and add it in a later plan",
         )
-        problems.add_error(draft.record, error, "needed by its template")
-    return bool(circular)
+        for draft in drafts
+        if draft.operation.target in circular
+    }
 
 
 def order_after_templates(context: Context, computed: ComputedPlan) -> ComputedPlan:
     """Return a plan in which each create from a template needs and follows all changes to that template.
 
-    This takes the finished plan, because a document's deletes are planned apart from its writes.
+    This takes the finished plan, because a document's deletes are planned apart from its writes. The plan must have no
+    circular create.
     """
     template_needs = _list_template_needs(context, computed.matches, computed.drafts, computed.operations)
-    if not template_needs:
-        return computed
-    plan = replace(computed, needs=[*computed.needs, *template_needs])
-    unmet = _compute_delays(plan.operations, template_needs).keys()
-    if not unmet:
-        return plan
-
-    content = record_needs(context, plan)
-    # ``skip_circular_creates`` has seen neither the deletes of a document nor the claims, so a cycle may remain.
-    circular = _find_circular_needs(unmet, content.needs)
-    warnings = [
-        f"{draft.row.label} copies its template before a change to it, because that change needs the object."
-        for draft in _list_dependants(plan.drafts, circular)
-    ]
+    plan = replace(computed, needs=[*computed.needs, *template_needs]) if template_needs else computed
     # Suppose that sw1 is created from template A and sw2 from B, and that the change to B links to sw1. The first round
     # moves sw1 behind the change to A, but takes the change to B along, so sw2 needs a second round. A need that is met
     # stays met, and each round meets at least one more, because none of them is circular.
-    while delays := _compute_delays(plan.operations, unmet - circular):
-        moved = _find_moved_changes(context, plan.operations, content, delays.keys())
-        plan = shift_tiers(plan, max(delays.values()), moved)
-    return replace(plan, warnings=[*plan.warnings, *warnings])
+    while delays := _compute_delays(plan.operations, template_needs):
+        plan = shift_tiers(plan, max(delays.values()), _find_moved_changes(context, plan, delays.keys()))
+    return plan
 
 
 def _list_template_needs(
@@ -125,28 +109,18 @@ def _compute_delays(operations: Sequence[PlannedOperation], needs: Collection[Ne
     return delays
 
 
-def _find_circular_needs(needs: Collection[Need], all_needs: Mapping[str, Iterable[str]]) -> set[Need]:
-    """Return those of some needs whose template change needs the create in turn, directly or not."""
-    changes = {need.needed for need in needs}
-    needed_by_change = {change: find_reachable(all_needs, [change]) for change in changes}
-    return {need for need in needs if need.dependant in needed_by_change[need.needed]}
-
-
-def _list_dependants(drafts: Sequence[Draft], needs: Iterable[Need]) -> list[Draft]:
-    targets = {need.dependant for need in needs}
-    return [draft for draft in drafts if draft.operation.target in targets]
-
-
-def _find_moved_changes(
-    context: Context, operations: Sequence[PlannedOperation], content: PlanContent, unmet: Collection[Need]
-) -> set[str]:
+def _find_moved_changes(context: Context, plan: ComputedPlan, unmet: Collection[Need]) -> set[str]:
     """Return the creates that are too early, and the changes that must move by as much to keep their order."""
-    moved = {need.dependant for need in unmet}
+    # Claims are left out. They have no tier, so what they need says nothing about the order.
+    needs = group_needs(PlanContent(plan.operations), plan.needs)
+    dependants: dict[str, list[str]] = defaultdict(list)
+    for dependant, targets in needs.items():
+        for target in targets:
+            dependants[target].append(dependant)
+
     # The executed deletes at the end of the plan stay last, unless they change a template or precede such a change.
-    last_write = max(operation.tier for operation in operations if operation.action != "delete")
-    awaited = find_needed(content, {need.needed for need in unmet})
-    for operation in operations:
-        is_for_template = context.schema.is_template(operation.kind) or operation.target in awaited
-        if operation.is_executed_delete and operation.tier > last_write and not is_for_template:
-            moved.add(operation.target)
-    return moved.union(find_dependants(content, moved))
+    last_write = max(operation.tier for operation in plan.operations if operation.action != "delete")
+    last_deletes = [item for item in plan.operations if item.is_executed_delete and item.tier > last_write]
+    awaited = find_reachable(needs, {need.needed for need in unmet})
+    moved_deletes = {item.target for item in last_deletes if not context.schema.is_template(item.kind)} - awaited
+    return find_reachable(dependants, moved_deletes.union(need.dependant for need in unmet))

@@ -109,7 +109,7 @@ def _break_all_cycles(graph: Graph, result: Tiers) -> None:
     while components:
         for component in components:
             if not _drop_soft_edges(graph, component):
-                _break_cycles(graph, component, result)
+                _defer_or_report(graph, component, result)
         # Removing edges creates no cycles, so only these components need another pass.
         components = _find_cyclic_components(graph, [vertex for item in components for vertex in sorted(item)])
 
@@ -140,7 +140,7 @@ def _drop_soft_edges(graph: Graph, component: frozenset[str]) -> bool:
     return has_dropped
 
 
-def _break_cycles(graph: Graph, component: frozenset[str], result: Tiers) -> None:
+def _defer_or_report(graph: Graph, component: frozenset[str], result: Tiers) -> None:
     """Remove at least one edge from a component, by deferring fields or else by reporting a cycle."""
     cycles = list(_iter_cycles(graph, component))
     closing_fields = [(cycle[-1], closing_edge.field) for cycle, closing_edge in cycles if closing_edge.deferrable]

@@ -96,7 +96,7 @@ class UniqueValues:
         final_holders = self.get_final_holders(value)
         return [holder for holder in self._before.get(value, ()) if holder not in final_holders]
 
-    def list_null_values(self, draft: Draft, names: Collection[str]) -> list[UniqueValue]:
+    def list_values_if_null(self, draft: Draft, names: Collection[str]) -> list[UniqueValue]:
         """Return the values that an object would take if a write set some of its changed attributes to null."""
         values = self._list_final_values(draft, nulls=names)
         return [value for value in values if any(name in value.constraint.fields for name in names)]
@@ -106,7 +106,8 @@ class UniqueValues:
         attribute = draft.desired.kind.attributes.get(name)
         if draft.node is None or attribute is None or not attribute.optional or name in draft.operation.identity:
             return False
-        return not any(value in self._before or value in self._after for value in self.list_null_values(draft, [name]))
+        values = self.list_values_if_null(draft, [name])
+        return not any(value in self._before or value in self._after for value in values)
 
     def _find_touched_constraints(
         self, destination: DestinationSide, drafts: Sequence[Draft], deleted_ids: Set[str]
