@@ -92,8 +92,8 @@ MUTANTS = (
     Mutant(
         "a delivery that has ended still covers its branch",
         "consumers/writer/run.py",
-        "delivery is not None and delivery.is_running else",
-        "delivery is not None else",
+        "if delivery is not None and delivery.is_running:",
+        "if delivery is not None:",
         "tests/writer/test_delivery.py::test_delivery_covers_only_its_own_plan_and_only_while_it_lasts",
     ),
     Mutant(

@@ -3,6 +3,9 @@
 A plan lists everything that a delete removes, its *cascade*, with values and links. Say it deletes the device ``sw1``
 with the interface ``eth0``. The plan is stale if ``sw1`` has since gained ``eth1``, if ``eth0`` has a new description,
 or if a cable now refers to ``eth0``. Links that the plan itself drops, by an update or another delete, do not count.
+
+The *graph* is the destination as it is now. Its ``links`` decide what a delete would remove and unlink, and a check may
+take some out to look ahead. Its ``objects`` stay as they were read, and are compared with the reviewed ones.
 """
 
 from __future__ import annotations
@@ -40,12 +43,12 @@ class DeleteCheck:
                 self._last_link_writes[operation.destination_id, reference.field] = operation.operation_id
 
     async def check_remaining(self) -> list[Finding]:
-        """Return the findings for all remaining deletes, assuming that updates drop the links that are in their way."""
+        """Return the findings for all remaining deletes, looking ahead to the links that will be gone by then."""
         remaining = self._artifact.operations[self._history.done :]
         deletes = [operation for operation in remaining if operation.is_executed_delete]
         graph = await self._read(deletes)
-        for links in list(graph.links.values()):
-            graph.remove_links([link for link in links if self._is_yet_to_be_written(link)])
+        for links in list(graph.links.values()):  # Assume that updates drop the links that are in a delete's way.
+            graph.remove_links([link for link in links if self._will_be_rewritten(link)])
         findings = []
         for operation in deletes:
             if operation.operation_id not in self._history.in_doubt:  # Otherwise the server may still be deleting it.
@@ -71,7 +74,7 @@ class DeleteCheck:
         """Return the findings for one delete, with its place in the document if it comes from one."""
         findings = list(self._compare(operation, graph))
         if not findings:
-            return []
+            return []  # Finding the origin searches the whole plan.
         origin = self._artifact.describe_origin(operation).rstrip(".")
         if not origin:
             return findings
@@ -84,7 +87,15 @@ class DeleteCheck:
             return
         members = set(graph.get_cascade(operation.target))
         for node_id in sorted(members & graph.refused.keys()):
-            yield from _report_undeletable(label, f"{graph.get_label(node_id)} {graph.refused[node_id]}")
+            reason = f"{graph.get_label(node_id)} {graph.refused[node_id]}"
+            yield from RefusalError(
+                f"{reason}.",
+                checked=f"the delete of {label}",
+                expected="objects that can be deleted from this branch",
+                found=reason,
+                next_action="create a new plan for this branch",
+                remedy=Remedy.REPLAN,
+            ).findings
 
         changes = self._list_cascade_changes(operation, graph, members)
         for change in changes:
@@ -102,30 +113,30 @@ class DeleteCheck:
     def _list_cascade_changes(self, operation: PlannedOperation, graph: DeleteGraph, members: set[str]) -> list[str]:
         """Describe how the objects that the delete would remove now, ``members``, differ from the reviewed ones."""
         reviewed = {removed.id: removed for removed in operation.cascade or ()}
-        changes = [f"it also removes {graph.get_label(node_id)}" for node_id in sorted(members - reviewed.keys())]
+        changes = [f"that it also removes {graph.get_label(node_id)}" for node_id in sorted(members - reviewed.keys())]
         spared = [removed for removed in reviewed.values() if removed.id not in members]
-        changes += [f"it no longer removes {self._format(removed)}" for removed in spared]
+        changes += [f"that it no longer removes {self._format(removed)}" for removed in spared]
         written = members.intersection(self._history.node_ids.values())  # A create can upsert an existing node.
-        changes += [f"this run has written {graph.get_label(node_id)}" for node_id in sorted(written)]
+        changes += [f"that this run has written {graph.get_label(node_id)}" for node_id in sorted(written)]
         for link in graph.find_references(members):
-            goes_anyway = link.holder.id in self._removed or self._is_yet_to_be_written(link)
-            if not goes_anyway and not self._is_reviewed_loss(link, reviewed.get(link.peer.id)):
-                changes.append(graph.describe_link(link))
-        return [f"that {change}" for change in changes]
+            if not self._is_planned_loss(link, reviewed.get(link.peer.id)):
+                changes.append(f"that {graph.describe_link(link)}")
+        return changes
 
-    def _is_reviewed_loss(self, link: Link, removed: RemovedObject | None) -> bool:
-        """Return whether the plan lists an optional link with the deleted object, and means to drop it that way."""
+    def _is_planned_loss(self, link: Link, reviewed_peer: RemovedObject | None) -> bool:
+        """Return whether the plan means an object, the link's holder, to lose its reference to a deleted peer."""
+        if link.holder.id in self._removed:
+            return True
+        if (link.holder.id, link.field) in self._last_link_writes:
+            return self._will_be_rewritten(link)  # If the write is done, the link should be gone by now.
+        # Infrahub drops an optional link together with its peer. The review must have shown that link.
         end = self._schema.kinds[link.holder.kind].relationships[link.field]
         reverse = self._schema.find_reverse(end, link.peer.kind)
-        if removed is None or reverse is None or not end.optional:
+        if reviewed_peer is None or reverse is None or not end.optional:
             return False
-        is_listed = link.holder.id in removed.links.get(reverse.name, {})
-        return is_listed and not self._is_written_by_plan(link.holder.id, link.field)
+        return link.holder.id in reviewed_peer.links.get(reverse.name, {})
 
-    def _is_written_by_plan(self, node_id: str, relationship: str) -> bool:
-        return (node_id, relationship) in self._last_link_writes
-
-    def _is_yet_to_be_written(self, link: Link) -> bool:
+    def _will_be_rewritten(self, link: Link) -> bool:
         operation_id = self._last_link_writes.get((link.holder.id, link.field))
         return operation_id is not None and not self._history.has_success(operation_id)
 
@@ -149,7 +160,7 @@ class DeleteCheck:
                 yield self._report_changed(reviewed, name, expected="no new peer", found=f"{now[peer]} {peer}")
             for peer in sorted(before.keys() - now.keys() - self._removed.keys()):
                 reverse = self._schema.find_reverse(relationship, before[peer])
-                is_dropped_by_plan = reverse is not None and self._is_written_by_plan(peer, reverse.name)
+                is_dropped_by_plan = reverse is not None and (peer, reverse.name) in self._last_link_writes
                 if not is_dropped_by_plan:
                     yield self._report_changed(reviewed, name, expected=f"{before[peer]} {peer}", found="no such peer")
 
@@ -162,14 +173,3 @@ class DeleteCheck:
 
     def _format(self, item: PlannedOperation | RemovedObject) -> str:
         return format_object(item.kind, item.identity, secrets=self._secrets)
-
-
-def _report_undeletable(label: str, reason: str) -> Sequence[Finding]:
-    return RefusalError(
-        f"{reason}.",
-        checked=f"the delete of {label}",
-        expected="objects that can be deleted from this branch",
-        found=reason,
-        next_action="create a new plan for this branch",
-        remedy=Remedy.REPLAN,
-    ).findings

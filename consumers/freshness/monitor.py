@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import math
 import time
-from typing import Literal, NamedTuple
+from typing import Literal
 
 from consumers.freshness.deletes import DeleteCheck
 from consumers.freshness.observations import lacks_observed_values
@@ -28,17 +28,6 @@ MAX_AGE = 30.0
 """The number of seconds after which the rest of a batch is checked again."""
 
 
-class _Batch(NamedTuple):
-    """The operations that a check covers, and the time at which it began to read."""
-
-    ordinals: range
-    started_at: float
-
-    @property
-    def age(self) -> float:
-        return time.monotonic() - self.started_at
-
-
 class FreshnessMonitor:
     """Checks one run: first with :meth:`check_plan`, and then with the other methods. The reader's errors propagate.
 
@@ -54,10 +43,11 @@ class FreshnessMonitor:
         self._mode: FreshnessMode = "none"
         self._writes: WriteCheck | None = None  # Stays None in mode "none".
         self._deletes: DeleteCheck | None = None  # Stays None if the plan executes no delete.
-        self._batch = _Batch(range(0), 0.0)
+        self._batch = range(0)  # The ordinals that the last check covers.
+        self._batch_read_at = 0.0
 
     async def check_plan(
-        self, mode: FreshnessMode | None, artifact: PlanArtifact, schema: DestinationSchema, reader: NodeReader | None
+        self, mode: FreshnessMode | None, artifact: PlanArtifact, schema: DestinationSchema, reader: NodeReader
     ) -> list[Finding]:
         """Return the findings for all remaining operations of a valid plan.
 
@@ -65,25 +55,25 @@ class FreshnessMonitor:
         deletes are checked in every mode.
 
         Raises:
-            RefusalError: The requested check is impossible.
+            RefusalError: The mode is ``objects``, but the plan has no observed values.
         """
-        checks_by_default = artifact.manifest.coverage is not None and reader is not None
-        self._mode = mode or ("objects" if checks_by_default else "none")
+        self._mode = mode or ("none" if artifact.manifest.coverage is None else "objects")
         self._set_result("unchecked")
-        has_deletes = any(operation.is_executed_delete for operation in artifact.operations)
-        if self._mode == "none" and not has_deletes:
-            return []
-        if reader is None:
-            raise self._build_error("the destination cannot be read")
-
         findings = []
-        if has_deletes:
+        if any(operation.is_executed_delete for operation in artifact.operations):
             self._deletes = DeleteCheck(artifact, schema, reader, self._history)
             findings += await self._deletes.check_remaining()
         if self._mode == "none":
             return findings
         if lacks_observed_values(artifact):
-            raise self._build_error("the plan has no observed values")
+            reason = "the plan has no observed values"
+            raise RefusalError(
+                f"The freshness of run {self._history.run_id} cannot be checked, because {reason}.",
+                checked=f"--freshness {self._mode}",
+                expected="a plan and a destination that support it",
+                found=reason,
+                next_action="apply it with --freshness none",
+            )
         self._writes = await asyncio.to_thread(WriteCheck, artifact, schema, reader, self._history)
         self._start_batch(self._history.done, self._batch_size)
         findings += await self._writes.check_remaining()
@@ -94,7 +84,7 @@ class FreshnessMonitor:
         """Return whether the operation needs :meth:`check_batch` before it is sent."""
         if self._writes is None:
             return False
-        return ordinal not in self._batch.ordinals or self._batch.age > MAX_AGE
+        return ordinal not in self._batch or time.monotonic() - self._batch_read_at > MAX_AGE
 
     async def check_batch(self, start: int) -> list[Finding]:
         """Return the findings for the batch that begins at ordinal ``start``, the run's next operation."""
@@ -112,18 +102,19 @@ class FreshnessMonitor:
         if self._deletes is None:
             return []
         findings = await self._deletes.check_next(operation)
-        if findings and self._mode != "none":
+        if findings and self._mode != "none":  # The result of mode "none" is always "unchecked".
             self._set_result("stale")
         return findings
 
     def _start_batch(self, start: int, size: int) -> None:
         """Start a batch before it is read, because what is read first ages while the check goes on."""
-        self._batch = _Batch(range(start, start + size), time.monotonic())
+        self._batch = range(start, start + size)
+        self._batch_read_at = time.monotonic()
 
     def _choose_batch_size(self, start: int) -> int:
         """Return no more operations than the run, at its current rate, will send before the check expires."""
-        sent = start - self._batch.ordinals.start
-        seconds = self._batch.age
+        sent = start - self._batch.start
+        seconds = time.monotonic() - self._batch_read_at
         if not sent or seconds <= 0:
             return self._batch_size
         operations_per_second = sent / seconds
@@ -131,12 +122,3 @@ class FreshnessMonitor:
 
     def _set_result(self, result: Literal["fresh", "stale", "unchecked"]) -> None:
         self.result = Freshness(mode=self._mode, result=result)
-
-    def _build_error(self, reason: str) -> RefusalError:
-        return RefusalError(
-            f"The freshness of run {self._history.run_id} cannot be checked, because {reason}.",
-            checked=f"--freshness {self._mode}",
-            expected="a plan and a destination that support it",
-            found=reason,
-            next_action="apply it with --freshness none",
-        )

@@ -45,8 +45,8 @@ async def find_misnamed(
     misnamed: list[str] = []
     for chunk in iter_batches(artifact.operations, _CHUNK_SIZE):
         parts = await _read_unchanged_parts(after_plan, schema, observations, chunk)
-        # A peer in an identity may match either way: one lookup knows the plan's renames, the other what it deletes.
         suspects = await _find_mismatches(after_plan, parts)
+        # ``after_plan`` knows the peers that the plan renames, but not those that it deletes. A plain lookup does.
         before_plan = NodeLookup(reader, schema)
         for node, identity, _ in await _find_mismatches(before_plan, suspects):
             misnamed.append(f"{format_object(node.kind, identity, secrets=secrets)} (node {node.id})")
@@ -57,7 +57,7 @@ async def _read_unchanged_parts(
     lookup: NodeLookup, schema: DestinationSchema, observations: Observations, operations: Sequence[PlannedOperation]
 ) -> list[_IdentityPart]:
     """Return the parts of the operations' identities that the plan does not change."""
-    named: list[tuple[str, str, Identity]] = []
+    named: list[tuple[str, str, Identity]] = []  # Kind, node id and identity.
     for operation in operations:
         if operation.destination_id:
             named.append((operation.kind, operation.destination_id, operation.identity))
@@ -65,7 +65,7 @@ async def _read_unchanged_parts(
     nodes = await lookup.read(named)
     parts = []
     for kind, node_id, identity in named:
-        for name in identity.keys() - observations.get_values(node_id).keys():
+        for name in identity.keys() - observations.get_changed_fields(node_id):
             if node_id in nodes and is_readable(schema.kinds[kind], name):
                 parts.append(_IdentityPart(nodes[node_id], identity, name))
     return parts

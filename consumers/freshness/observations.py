@@ -5,6 +5,7 @@ If a plan changes the MTU of an interface from 1500 to 9000, it has observed ``{
 
 from __future__ import annotations
 
+from collections.abc import KeysView
 from typing import Any
 
 from consumers.writer.history import RunHistory
@@ -27,13 +28,12 @@ class Observations:
 
     Attributes:
         values: The values that the plan replaces, by node id and field. Peers are given by their names.
-        peer_ids: The node ids of those peers, by node id and field, if the plan has them. ``removed`` ones are omitted.
         removed: The objects that the plan deletes, by node id.
     """
 
     def __init__(self, artifact: PlanArtifact) -> None:
         self.values: dict[str, dict[str, Any]] = {}
-        self.peer_ids: dict[tuple[str, str], list[str]] = {}
+        self._peer_ids: dict[tuple[str | None, str], list[str]] = {}  # By node id and field, without ``removed``.
         self.removed = collect_removed(artifact.operations)
         self._nodes_by_update: dict[str | None, str] = {}  # By operation id.
         for line in artifact.coverage or ():
@@ -44,11 +44,22 @@ class Observations:
             values = self.values.setdefault(node_id, {})
             values.update({name: difference.observed for name, difference in line.differences.items()})
             for name, peers in line.peer_ids.items():
-                self.peer_ids[node_id, name] = [peer for peer in peers if peer not in self.removed]
+                self._peer_ids[node_id, name] = [peer for peer in peers if peer not in self.removed]
 
-    def get_values(self, node_id: str | None) -> dict[str, Any]:
-        """Return the values that the plan replaces on a node. A new object has no id, and no such values."""
-        return {} if node_id is None else self.values.get(node_id, {})
+    def get_changed_fields(self, node_id: str | None) -> KeysView[str]:
+        """Return the fields that the plan changes on an existing node. A new object has no id, and no such fields."""
+        return self.values.get(node_id or "", {}).keys()
+
+    def get_value(self, node_id: str | None, name: str, desired: Any) -> Any:
+        """Return a field's value at planning: None for a new object, and ``desired`` if the plan does not change it."""
+        return None if node_id is None else self.values.get(node_id, {}).get(name, desired)
+
+    def get_comparable_value(self, node_id: str | None, name: str, desired: Any) -> Any:
+        """Return the same value with its peers given by node id, if the plan has those. A peer's name can change."""
+        peer_ids = self._peer_ids.get((node_id, name))
+        if peer_ids is None:
+            return self.get_value(node_id, name, desired)
+        return [{"destination_id": peer_id} for peer_id in peer_ids]
 
     def create_lookup(self, reader: NodeReader, schema: DestinationSchema, history: RunHistory) -> NodeLookup:
         """Return a lookup that finds objects by the names that they have once the plan is applied."""

@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from consumers.freshness.observations import Observations
+from consumers.writer.history import RunHistory
 from ledger.core.schema import PROFILES_FIELD, TEMPLATE_FIELD, DestinationSchema
 from ledger.plan.canonical import Identity, canonical_operation_id
 from ledger.plan.describe import is_reference
@@ -23,30 +24,28 @@ class OwnWrites:
     """The side effects of a run's operations. Each sort has one method that records it, and one that asks about it.
 
     Objects are given by ``PlannedOperation.target``, which all operations on one object share.
-
-    Attributes:
-        growth: The number of objects that the run has created, less those that it has deleted, by kind.
     """
 
     def __init__(self, schema: DestinationSchema, observations: Observations, steps: _Steps) -> None:
         """Start without any write. ``steps`` has the further updates of each object that is written more than once."""
-        self.growth: Counter[str] = Counter()
         self._schema = schema
         self._steps = steps
         self._updated_identifiers = _collect_updated_identifiers(schema, observations, steps)
+        self._applied_count = 0
+        self._growth: Counter[str] = Counter()  # The objects created, less those deleted, by kind.
         self._first_values: dict[tuple[str, str], Any] = {}  # By target and field.
         self._written_ends: set[tuple[str | None, str | None]] = set()  # Node id and relationship identifier.
         self._changed_profile_fields: set[str] = set()
         self._targets_with_new_profiles: set[str] = set()
         self._templated_create_ids: set[str] = set()
 
-    def add_applied(self, operation: PlannedOperation, node_id: str | None) -> None:
-        """Record an operation that has succeeded. Call this once for each."""
-        self.add_attempted(operation, node_id)
-        if operation.action == "create":
-            self.growth[operation.kind] += 1
-        for removed in operation.cascade or ():
-            self.growth[removed.kind] -= 1
+    def catch_up(self, operations: Sequence[PlannedOperation], history: RunHistory) -> None:
+        """Record those of the plan's ``operations`` that have been applied since the last call."""
+        for operation in operations[self._applied_count : history.done]:
+            if not operation.is_recorded_delete:
+                self.add_attempted(operation, history.node_ids.get(operation.operation_id))
+                self._record_growth(operation)
+        self._applied_count = history.done
 
     def add_attempted(self, operation: PlannedOperation, node_id: str | None) -> None:
         """Record an operation that may have been written. A repeat has no effect."""
@@ -55,15 +54,27 @@ class OwnWrites:
         self._record_profiles(operation)
         self._record_template(operation)
 
+    # Sizes: creates and deletes change the number of objects of a kind.
+
+    def _record_growth(self, operation: PlannedOperation) -> None:
+        if operation.action == "create":
+            self._growth[operation.kind] += 1
+        for removed in operation.cascade or ():
+            self._growth[removed.kind] -= 1
+
+    def subtract_from(self, sizes: Mapping[str, int]) -> dict[str, int]:
+        """Return the number of objects that each kind would have without the run."""
+        return {kind: size - self._growth[kind] for kind, size in sizes.items()}
+
     # Steps: between two writes of one object, a field has neither its observed nor its desired value.
 
     def _record_step(self, operation: PlannedOperation) -> None:
         if operation.target in self._steps:
             for name, value in operation.field_values.items():
-                self._first_values.setdefault((operation.target, name), value)  # The last one is the desired value.
+                self._first_values.setdefault((operation.target, name), value)
 
     def get_intermediate_values(self, operation: PlannedOperation, name: str) -> list[Any]:
-        """Return the value that an earlier step gave to a field, if any."""
+        """Return the value of a field's first write, or nothing. A second write gives it the desired value."""
         key = operation.target, name
         return [self._first_values[key]] if key in self._first_values else []
 
@@ -72,7 +83,7 @@ class OwnWrites:
     def _record_links(self, operation: PlannedOperation, node_id: str | None) -> None:
         for reference in operation.relationships or ():
             identifier = self._schema.kinds[operation.kind].relationships[reference.field].identifier
-            if identifier in self._updated_identifiers:  # No check will ask about any other.
+            if identifier in self._updated_identifiers:  # No check asks about any other, so this saves memory.
                 self._written_ends.add((node_id, identifier))
 
     def wrote_link(self, node_id: str | None, identifier: str | None) -> bool:

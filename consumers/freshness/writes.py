@@ -54,19 +54,12 @@ class _Write(NamedTuple):
     node_id: str | None
 
 
-class _ChangedField(NamedTuple):
-    """A field that a write would overwrite, and that may no longer have its observed value.
-
-    Attributes:
-        node: The object as it is now.
-        observed: The value at planning, as a message shows it.
-        accepted: All values with which the field is fresh.
-    """
+class _SuspectField(NamedTuple):
+    """A field that does not plainly have its observed value on ``node``. It is fresh with any ``accepted`` value."""
 
     operation: PlannedOperation
     node: ObservedObject
     name: str
-    observed: Any
     desired: Any
     accepted: list[Any]
 
@@ -74,7 +67,7 @@ class _ChangedField(NamedTuple):
 class WriteCheck:
     """Compares the remaining creates and updates of one valid plan with the destination.
 
-    ``history`` tells how far the run has come, so the same instance serves all checks of a run.
+    Call :meth:`check_remaining` once, and then :meth:`check_next` for each batch. ``history`` tells how far the run is.
     """
 
     def __init__(
@@ -89,50 +82,37 @@ class WriteCheck:
         self._observations = Observations(artifact)
         self._steps = group_steps(artifact.operations)  # The further updates of objects that are written twice.
         self._own_writes = OwnWrites(schema, self._observations, self._steps)
-        self._noted_count = 0  # How many operations ``_own_writes`` knows.
         self._sizes_without_run: dict[str, int] = {}  # By kind, as ``check_remaining`` found them.
 
     async def check_remaining(self) -> list[Finding]:
         """Return the findings for all operations that have not succeeded."""
-        self._note_applied_operations()
+        self._own_writes.catch_up(self._operations, self._history)
         operations = self._operations[self._history.done :]
         created_kinds = {operation.kind for operation in operations if operation.action == "create"}
         sizes = await self._reader.counts(sorted(created_kinds))
-        self._sizes_without_run = self._subtract_own_writes(sizes)
+        self._sizes_without_run = self._own_writes.subtract_from(sizes)
         empty_kinds = {kind for kind, size in sizes.items() if size == 0}
-        return await self._check(operations, kinds_with_free_keys=empty_kinds)
+        return await self._check(operations, skip_creates_of=empty_kinds)
 
     async def check_next(self, count: int) -> list[Finding]:
-        """Return the findings for the next ``count`` operations, which :meth:`check_remaining` has checked before."""
-        self._note_applied_operations()
+        """Return the findings for the next ``count`` operations."""
+        self._own_writes.catch_up(self._operations, self._history)
         operations = self._operations[self._history.done : self._history.done + count]
         # A search by a composite key also returns siblings, which would make a large first load quadratic. So it is
         # repeated only if somebody else has changed the number of objects of the kind.
         composite_kinds = {item.kind for item in operations if item.action == "create" and len(item.identity) > 1}
-        sizes = self._subtract_own_writes(await self._reader.counts(sorted(composite_kinds)))
+        sizes = self._own_writes.subtract_from(await self._reader.counts(sorted(composite_kinds)))
         unchanged_kinds = {kind for kind, size in sizes.items() if size == self._sizes_without_run.get(kind)}
-        return await self._check(operations, kinds_with_free_keys=unchanged_kinds)
+        return await self._check(operations, skip_creates_of=unchanged_kinds)
 
-    def _note_applied_operations(self) -> None:
-        for operation in self._operations[self._noted_count : self._history.done]:
-            if not operation.is_recorded_delete:
-                self._own_writes.add_applied(operation, self._history.node_ids.get(operation.operation_id))
-        self._noted_count = self._history.done
-
-    def _subtract_own_writes(self, sizes: Mapping[str, int]) -> dict[str, int]:
-        return {kind: size - self._own_writes.growth[kind] for kind, size in sizes.items()}
-
-    async def _check(
-        self, operations: Sequence[PlannedOperation], *, kinds_with_free_keys: Container[str]
-    ) -> list[Finding]:
-        """Check the updates, and the creates of all kinds but ``kinds_with_free_keys``."""
+    async def _check(self, operations: Sequence[PlannedOperation], *, skip_creates_of: Container[str]) -> list[Finding]:
         lookup = self._observations.create_lookup(self._reader, self._schema, self._history)
         findings: list[Finding] = []
-        to_check = [operation for operation in operations if _may_overwrite(operation, kinds_with_free_keys)]
+        to_check = [operation for operation in operations if _needs_check(operation, skip_creates_of)]
         for chunk in iter_batches(to_check, _CHUNK_SIZE):
             writes = await self._list_writes(lookup, chunk)
             for write in writes:
-                if self._is_in_doubt(write.operation):
+                if self._is_in_doubt(write.operation):  # Its side effects, too, excuse changed fields below.
                     self._own_writes.add_attempted(write.operation, write.node_id)
             nodes = await self._read_nodes(lookup, writes)
             findings += self._check_existence(writes, nodes)
@@ -177,7 +157,7 @@ class WriteCheck:
         kind = self._schema.kinds[operation.kind]
         unsent = (operation.payload or {}).keys() & kind.relationships.keys()  # A null relationship is not sent.
         if operation.action == "update" and self._partial_updates:  # Nor is an unchanged part of the identity.
-            unsent |= operation.identity.keys() - self._observations.get_values(operation.destination_id).keys()
+            unsent |= operation.identity.keys() - self._observations.get_changed_fields(operation.destination_id)
         values = merge_steps(operation, self._steps.get(operation.target, ())).field_values
         return {name: value for name, value in values.items() if name not in unsent and is_readable(kind, name)}
 
@@ -210,61 +190,52 @@ class WriteCheck:
     async def _check_fields(
         self, lookup: NodeLookup, writes: Sequence[_Write], nodes: Mapping[str, ObservedObject]
     ) -> list[Finding]:
-        changed: list[_ChangedField] = []
+        suspects: list[_SuspectField] = []
         for write in writes:
             if write.node_id is not None and write.node_id in nodes:
-                changed += self._find_changed_fields(lookup, write, nodes[write.node_id])
+                suspects += self._find_suspects(lookup, write, nodes[write.node_id])
 
         accepted_peers = []
-        for field in changed:
-            if field.name not in field.node.attributes:
+        for field in suspects:
+            is_relationship = field.name not in field.node.attributes
+            if is_relationship:
                 accepted_peers += field.accepted
-        await lookup.resolve(accepted_peers)
+        await lookup.resolve(accepted_peers)  # ``_is_fresh`` sends no request, and needs the ids of these peers.
 
-        stale = [field for field in changed if not self._is_fresh(lookup, field)]
+        stale = [field for field in suspects if not self._is_fresh(lookup, field)]
         current_values = await lookup.describe([(field.node, field.name) for field in stale])
         return [self._report_field(field, current) for field, current in zip(stale, current_values, strict=True)]
 
-    def _find_changed_fields(self, lookup: NodeLookup, write: _Write, node: ObservedObject) -> Iterator[_ChangedField]:
-        """Yield the fields that do not plainly have their observed value. Most do, and need no further request."""
+    def _find_suspects(self, lookup: NodeLookup, write: _Write, node: ObservedObject) -> Iterator[_SuspectField]:
+        """Yield the fields that need a closer look. Most have their observed value, and need no further request."""
         operation = write.operation
         if self._own_writes.is_templated(operation.kind, operation.identity):
             return  # The plan does not know what a template supplies.
         for name, desired in sorted(write.desired.items()):
-            observed, observed_by_id = self._get_observed(operation, name, desired)
-            if not lookup.matches(node, name, observed_by_id):
-                accepted = [observed_by_id, desired, *self._own_writes.get_intermediate_values(operation, name)]
-                yield _ChangedField(operation, node, name, observed, desired, accepted)
+            observed = self._observations.get_comparable_value(operation.destination_id, name, desired)
+            if not lookup.matches(node, name, observed):
+                accepted = [observed, desired, *self._own_writes.get_intermediate_values(operation, name)]
+                yield _SuspectField(operation, node, name, desired, accepted)
 
-    def _get_observed(self, operation: PlannedOperation, name: str, desired: Any) -> tuple[Any, Any]:
-        """Return a field's value at planning twice: to show, and to compare. A peer's name can change, its id not."""
-        node_id = operation.destination_id
-        if node_id is None:  # The object is new.
-            return None, None
-        # A plan may send a field that it does not change. It then lists no difference.
-        observed = self._observations.get_values(node_id).get(name, desired)
-        peer_ids = self._observations.peer_ids.get((node_id, name))
-        if peer_ids is None:
-            return observed, observed
-        return observed, [{"destination_id": peer_id} for peer_id in peer_ids]
-
-    def _is_fresh(self, lookup: NodeLookup, field: _ChangedField) -> bool:
+    def _is_fresh(self, lookup: NodeLookup, field: _SuspectField) -> bool:
         """Return whether a field has an accepted value, or differs from one only through the run's own writes."""
-        node, name = field.node, field.name
-        if any(lookup.matches(node, name, value) for value in field.accepted):
-            return True
-        has_changed_profile = self._own_writes.changed_profile(field.operation, name)
-        if name in node.attributes:
-            return has_changed_profile and is_unset(node, name)
-        if has_changed_profile and name in self._schema.find_suppliable_fields(node.kind, [PROFILES_FIELD]):
-            return True
-        return self._is_partly_written(lookup, field)
+        has_accepted_value = any(lookup.matches(field.node, field.name, value) for value in field.accepted)
+        return has_accepted_value or self._follows_changed_profile(field) or self._is_partly_written(lookup, field)
 
-    def _is_partly_written(self, lookup: NodeLookup, field: _ChangedField) -> bool:
+    def _follows_changed_profile(self, field: _SuspectField) -> bool:
+        if not self._own_writes.changed_profile(field.operation, field.name):
+            return False
+        if field.name in field.node.attributes:
+            return is_unset(field.node, field.name)
+        return field.name in self._schema.find_suppliable_fields(field.node.kind, [PROFILES_FIELD])
+
+    def _is_partly_written(self, lookup: NodeLookup, field: _SuspectField) -> bool:
         """Return whether the run itself has moved a relationship from an accepted value towards its desired peers.
 
         For example, a rack's devices are to go from {a} to {b, c}. Once the run has set the rack of b, they are {a, b}.
         """
+        if field.name in field.node.attributes:
+            return False
         current: set[str | None] = {peer.id for peer in get_pointers(field.node, field.name)}
         desired = lookup.get_peer_ids(field.desired)
         for value in field.accepted:
@@ -276,17 +247,17 @@ class WriteCheck:
                 return True
         return False
 
-    def _may_have_moved(self, field: _ChangedField, peer_ids: set[str | None]) -> bool:
+    def _may_have_moved(self, field: _SuspectField, peer_ids: set[str | None]) -> bool:
         """Return whether the run's own writes can explain that all these peers joined or left a relationship."""
         if field.name in field.node.many and self._is_in_doubt(field.operation):
             return True  # The operation may have written only some of its peers.
         identifier = self._schema.kinds[field.operation.kind].relationships[field.name].identifier
         return all(self._own_writes.wrote_link(peer_id, identifier) for peer_id in peer_ids)
 
-    def _report_field(self, field: _ChangedField, current: Any) -> Finding:
+    def _report_field(self, field: _SuspectField, current: Any) -> Finding:
         operation, name = field.operation, field.name
         label = self._format(operation)
-        values = [field.observed, field.desired, current]
+        values = [self._observations.get_value(operation.destination_id, name, field.desired), field.desired, current]
         observed, desired, found = format_values(operation.kind, name, values, secrets=self._secrets)
         message = f"The {name} of {label} has changed since planning."
         if operation.action == "create":
@@ -319,7 +290,7 @@ class WriteCheck:
 
     def _list_new_keys(self, write: _Write) -> list[_Key]:
         """Return the unique keys that an update changes, if the plan gives all their values."""
-        changed_fields = self._observations.get_values(write.operation.destination_id).keys()
+        changed_fields = self._observations.get_changed_fields(write.operation.destination_id)
         if not changed_fields:
             return []
         kind = self._schema.kinds[write.operation.kind]
@@ -335,14 +306,14 @@ class WriteCheck:
         return format_object(operation.kind, operation.identity, secrets=self._secrets)
 
 
-def _may_overwrite(operation: PlannedOperation, kinds_with_free_keys: Container[str]) -> bool:
+def _needs_check(operation: PlannedOperation, skip_creates_of: Container[str]) -> bool:
     if operation.action == "create":
-        return operation.kind not in kinds_with_free_keys
+        return operation.kind not in skip_creates_of
     return operation.action == "update"
 
 
 def _list_create_keys(create: PlannedOperation, kind: Kind) -> list[_Key]:
-    """Return the values by which the destination, and then the source, would recognise the object of a create."""
+    """Return the key by which Infrahub would find a create's object, and the source's identity if that differs."""
     values = {name: attribute.default for name, attribute in kind.attributes.items()} | create.field_values
     for paths in get_candidate_keys(kind):
         key = {path.field: values.get(path.field) for path in paths}

@@ -52,7 +52,7 @@ class AdmittedPlan:
     observed: ObservedValues | None
     notes: Mapping[str, str]
     freshness: FreshnessMonitor
-    branches: BranchClient | None = None
+    branches: BranchClient
 
 
 def read_committed_plan(root: Path, commit: PlanCommit) -> RawPlanArtifact:
@@ -140,7 +140,7 @@ class Admission:
         # _check_files has reported a destination of another type. The second test only tells the type checker so.
         if findings or not isinstance(writes, PlannedWriteDestination):
             raise self._build_refusal(findings)
-        if artifact.manifest.lineage and self.destination.with_lineage:
+        if artifact.manifest.lineage:
             writes = self.destination.with_lineage(artifact.manifest.lineage)
         return AdmittedPlan(
             artifact=artifact,
@@ -272,8 +272,7 @@ class Admission:
             artifact.manifest,
             source=self.commit.source,
             bindings=self.bindings,
-            # Without observed values, freshness cannot stand in for the revision.
-            is_approved=self.approved is not None and not lacks_observed_values(artifact),
+            relies_on_freshness=self.approved is not None and not lacks_observed_values(artifact),
         )
         return [] if error is None else error.findings
 

@@ -73,7 +73,6 @@ class ApplyLoop:
         self._history = log.history
         self._keeper = log.keeper
         self._settings = log.keeper.settings
-        self._branches = plan.branches
         self._peers = plan.destination.new_peer_resolver()
         self._started_at = read_clock()
         self._may_have_sent = False  # Whether the attempt in flight may have sent a write. An exception records this.
@@ -184,7 +183,7 @@ class ApplyLoop:
             self._report_progress("merging")
             await self._control.sleep(self._settings.poll_interval)
             await self._wait_until_settled()
-            if self._branches is None or not await self._control.read(self._branches.is_merging):
+            if not await self._control.read(self._plan.branches.is_merging):
                 return
 
     async def _check(self, check: Callable[[], Awaitable[list[Finding]]]) -> None:

@@ -146,11 +146,10 @@ async def _build_request(admission: Admission, artifact: PlanArtifact, holds: li
     warnings = []
     if lacks_observed_values(artifact):
         warnings.append("it has no observed values, so its freshness cannot be checked")
-    if reader is not None:
-        misnamed = await find_misnamed(artifact, schema, reader, admission.history)
-        if misnamed:
-            example = shorten_text(misnamed[0], 300)
-            warnings.append(f"Infrahub has another name for {len(misnamed):,} of its objects: check {example}")
+    misnamed = await find_misnamed(artifact, schema, reader, admission.history)
+    if misnamed:
+        example = shorten_text(misnamed[0], 300)
+        warnings.append(f"Infrahub has another name for {len(misnamed):,} of its objects: check {example}")
     return ApprovalRequested(
         plan_checksum=commit.plan_checksum,
         source=commit.source,

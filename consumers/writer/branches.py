@@ -140,7 +140,7 @@ async def record_endings(
         ledger: The ledger.
         branches: A client for any branch of the server.
         claim: Takes the lease of one of its branches. Without it, this waits for a worker to do the recording.
-        own_branch_id: The branch that the caller is about to write to. Only the other branches are then looked at.
+        own_branch_id: The branch that the caller is about to write to. It is skipped, and so are all proposals.
         on_wait: Receives the name of the branch when this first has to wait.
 
     Raises:
@@ -150,7 +150,7 @@ async def record_endings(
     is_first_wait = True
     while ending := await _find_next_ending(ledger, branches, own_branch_id):
         if await _try_recording(ending, claim):
-            continue
+            continue  # That ending is closed in the ledger, so the next search finds another or none.
         if read_clock() > deadline:
             raise UnavailableError(
                 f"The end of branch '{ending.branch}' is not recorded yet.",
@@ -261,7 +261,7 @@ async def _stop_abandoned_run(session: WriterSession, life: BranchLife) -> None:
             log = await branch_session.open_log(command.run_id)
             if log.history.run.running:
                 log.add_stop(WRITER_ACTOR, _BRANCH_ENDED)
-            if log.history.started:
+            if log.history.started:  # A run that has not started has nothing to end.
                 await log.finish([command.inbox_id])
 
 
@@ -294,10 +294,10 @@ def _build_closed(life: BranchLife, merge: Merge | None) -> BranchClosed:
     )
 
 
-async def _record_late_merge(session: WriterSession, branch: str) -> None:
+async def _record_late_merge(session: WriterSession, branch_name: str) -> None:
     """Record a proposal as merged if a person has merged its branch after it was closed."""
     for proposal in await session.ledger.list_proposals(session.binding_id):
-        if proposal.branch == branch and proposal.state in ("rejected", "withdrawn"):
+        if proposal.branch == branch_name and proposal.state in ("rejected", "withdrawn"):
             log = await session.open_log(proposal.run_id)
             approval = log.history.run.approval
             rejected = approval.request if approval and approval.rejection else None
@@ -317,9 +317,8 @@ async def _find_proposal_ending(ledger: Ledger, branches: BranchClient) -> _Endi
     changes = {change.id: change for change in listed}
     for proposal in proposals:
         change = changes.get(str(proposal.id))  # None if it was deleted.
-        was_branch_merged = await ledger.was_branch_merged(proposal)
-        is_branch_open = was_branch_merged is None
-        if is_branch_open and change is not None and not change.has_ended:
+        was_branch_merged = await ledger.was_branch_merged(proposal)  # None while the branch is open.
+        if was_branch_merged is None and change is not None and not change.has_ended:
             continue
         is_merged = was_branch_merged is True or (change is not None and change.state == "merged")
         closed_by = change.updated_by if change is not None and change.state == "closed" else None

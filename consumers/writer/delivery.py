@@ -50,8 +50,8 @@ async def check_delivery(admission: Admission, artifact: PlanArtifact) -> bool:
     if run.proposal is None and not needs_proposal:
         return False
 
-    branches = admission.destination.branches
-    if branches is None or not (await branches.read_own()).is_default:
+    branch = await admission.destination.branches.read_own()
+    if not branch.is_default:
         raise _build_refusal(commit, f"{commit.binding} is not a default branch", "plan for the default branch")
     if admission.history.started:
         raise _build_refusal(commit, "it has begun to write to the default branch")

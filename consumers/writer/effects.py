@@ -74,9 +74,9 @@ class PlanEffects:
 
     @classmethod
     async def read(
-        cls, artifact: PlanArtifact, schema: DestinationSchema, history: RunHistory, reader: NodeReader | None
+        cls, artifact: PlanArtifact, schema: DestinationSchema, history: RunHistory, reader: NodeReader
     ) -> PlanEffects:
-        """Return the effects of the remaining operations. Without a ``reader``, these are only updated attributes."""
+        """Return the effects of the remaining operations."""
         effects = cls(artifact, schema, history)
         await effects._add_operations(reader)
         return effects
@@ -85,7 +85,7 @@ class PlanEffects:
         """Return the node id for the id of a create whose node exists. Any other id is returned unchanged."""
         return self._history.node_ids.get(target) or self.existing.get(target, target)
 
-    async def _add_operations(self, reader: NodeReader | None) -> None:
+    async def _add_operations(self, reader: NodeReader) -> None:
         """Add the operations in order, so that an identity means what it will mean at that point of the run.
 
         Each step of a batch needs the one before it. Matching the creates tells which node each operation writes. Its
@@ -94,10 +94,9 @@ class PlanEffects:
         writes = [operation for operation in self._operations[self._history.done :] if operation.action != "delete"]
         for _, tier in groupby(writes, key=lambda operation: operation.tier):
             for batch in iter_batches(tier, READ_BATCH_SIZE):
-                if reader is not None:
-                    lookup = NodeLookup(reader, self._schema, self._get_known_node, removed=self.removed)
-                    await self._match_creates(batch, lookup)
-                    await self._add_links(batch, lookup)
+                lookup = NodeLookup(reader, self._schema, self._get_known_node, removed=self.removed)
+                await self._match_creates(batch, lookup)
+                await self._add_links(batch, lookup)
                 for operation in batch:
                     self._add_values(operation)
                     self._add_identity(operation)

@@ -76,7 +76,7 @@ async def _has_any_value(
     A branch-agnostic write does not count, because it reaches the default branch without a merge.
     """
     reader, kind = destination.reader, destination.schema.node(kind_name)
-    if reader is None or kind is None or kind.is_branch_agnostic:
+    if kind is None or kind.is_branch_agnostic:
         return False
     if field is None:
         return bool(await reader.find(kind_name, FieldSelection(), {"id": list(values)}))

@@ -20,10 +20,13 @@ from ledger.plan.manifest import PlanManifest
 from ledger.plan.model import collect_removed
 from ledger.plan.read import PlanArtifact
 from ledger.proposals import Proposal, collect_claimed_nodes, describe_branch
-from ledger.store.errors import StoreError
+from ledger.store.errors import LeaseHeldError, StoreError
 from ledger.store.ledger import Ledger
 
 _log = structlog.get_logger(__name__)
+
+_MAX_FAILED_REMOVALS = 10
+"""Without the permission to delete, every run would otherwise try every branch that has ever expired."""
 
 
 async def withdraw_own_proposal(session: WriterSession, manifest: PlanManifest, source: str) -> None:
@@ -105,21 +108,28 @@ async def list_expired_proposals(ledger: Ledger, binding_id: int, retention_days
 
 
 async def remove_expired_branches(session: WriterSession) -> None:
-    """Delete the branches of expired proposals. If Infrahub fails or refuses, the next call tries again."""
+    """Delete the branches of expired proposals. One that cannot be deleted is left for the next call."""
     retention_days = session.keeper.settings.retention_days
+    failures = 0
     for proposal in await list_expired_proposals(session.ledger, session.binding_id, retention_days):
+        is_server_ready = False
         try:
             async with session.open_branches() as branches:
+                await record_endings(session.ledger, branches, session.claim_branch)  # A deletion would hide a merge.
+                is_server_ready = True
                 await _remove_branch(session, branches, proposal)
+        except LeaseHeldError:
+            continue  # The branch is deleted, but its writer has yet to notice. The next call records the removal.
         except (StoreError, LeaseLostError):
             raise
         except ApplyLedgerError as error:
             _log.warning("branch not removed", branch=proposal.branch, error=str(error))
-            return  # An outage or a missing permission would stop the others too.
+            failures += 1
+            if not is_server_ready or failures == _MAX_FAILED_REMOVALS:
+                return
 
 
 async def _remove_branch(session: WriterSession, branches: BranchClient, proposal: Proposal) -> None:
-    await record_endings(session.ledger, branches, session.claim_branch)  # A deletion would hide a merge.
     branch = await branches.find(proposal.branch)
     # A branch that is gone, or that somebody else has made under this name, is only recorded as removed.
     if branch is not None and branch.description == describe_branch(proposal.run_id):

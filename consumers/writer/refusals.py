@@ -18,12 +18,12 @@ from ledger.store.inbox import RunCommand
 from ledger.store.ledger import Ledger
 
 POSTPONING_ERRORS = (ConfigurationError, UnavailableError)
-"""Problems of the writer or its surroundings, not of the plan. The command stays open and is tried again."""
+"""Problems that are not the plan's, and after which a writer keeps its lease and tries the command again."""
 
 _EXHAUSTION_ERRNOS = frozenset({errno.ENOMEM, errno.EMFILE, errno.ENFILE, errno.ENOSPC, errno.EDQUOT})
 
 
-def raise_if_postponed(run_id: str, exception: Exception) -> None:
+def raise_unless_plans_fault(run_id: str, exception: Exception) -> None:
     """Raise if an exception is no reason to refuse the plan, because a later attempt may not meet it."""
     if isinstance(exception, (StoreError, LeaseLostError, LeaseExpiringError, *POSTPONING_ERRORS)):
         raise exception
@@ -50,37 +50,28 @@ def describe_exception(run_id: str, exception: Exception) -> Sequence[Finding]:
     if isinstance(exception, ApplyLedgerError):
         return [_complete_finding(finding) for finding in exception.findings]
     if isinstance(exception, StopRequested):
-        return _describe_stop(run_id, exception)
-    return _describe_internal_error(exception)
-
-
-def _complete_finding(finding: Finding) -> Finding:
-    """Give all four parts of a refusal (G11) to a general error, such as a rejected token."""
-    if finding.checked:
-        return finding
-    parts = {"checked": "the plan and its destination", "expected": "both to be readable", "found": finding.code}
-    return finding.model_copy(update=parts)
-
-
-def _describe_stop(run_id: str, stop: StopRequested) -> Sequence[Finding]:
-    return StoppedBeforeStartError(
-        f"Run {run_id} was stopped by {stop.actor} before it started.",
-        checked=f"run {run_id}, while connecting to its destination",
-        expected="no stop request",
-        found=f"stopped by {stop.actor}: {stop.reason}",
-        next_action="use `apply-ledger resume` to start it again",
-    ).findings
-
-
-def _describe_internal_error(exception: Exception) -> Sequence[Finding]:
-    """Describe an internal error without its text, which may contain secrets (G12)."""
+        return StoppedBeforeStartError(
+            f"Run {run_id} was stopped by {exception.actor} before it started.",
+            checked=f"run {run_id}, while connecting to its destination",
+            expected="no stop request",
+            found=f"stopped by {exception.actor}: {exception.reason}",
+            next_action="use `apply-ledger resume` to start it again",
+        ).findings
     return RefusalError(
         "An internal error occurred while the plan was being checked.",
         checked="the plan, before the first write",
         expected="a completed check",
-        found=f"internal error: {type(exception).__name__}",
+        found=f"internal error: {type(exception).__name__}",  # Its text may contain secrets (G12).
         next_action="report the traceback in the log, then resume the run with a fixed version",
     ).findings
+
+
+def _complete_finding(finding: Finding) -> Finding:
+    """Give all four parts of a refusal (G11) to a general error, such as a rejected token."""
+    if finding.checked:  # Only a ``RefusalError`` sets this.
+        return finding
+    parts = {"checked": "the plan and its destination", "expected": "both to be readable", "found": finding.code}
+    return finding.model_copy(update=parts)
 
 
 async def record_refusal(
@@ -96,7 +87,7 @@ async def record_refusal(
 
 
 async def _truncate_findings(ledger: Ledger, findings: Sequence[Finding]) -> tuple[list[Finding], Truncation | None]:
-    """Return the findings that fit into an event. If some do not, store the full list and refer to it (G11)."""
+    """Return the findings that fit into an event. If some do not, store as many as a detail holds (G11)."""
     encoded = [canonical_json_bytes(finding.model_dump(mode="json")) for finding in findings]
     kept = _count_fitting(encoded, MAX_BODY_BYTES // 2)  # The other half is for the event's other fields.
     if kept == len(findings):

@@ -33,13 +33,14 @@ async def check_renamed_peers(
 ) -> list[Finding]:
     """Report the peers that another source has renamed. The destination is read only to confirm the ledger."""
     peers = await asyncio.to_thread(_collect_peers, artifact.operations, history)
-    if not peers or destination.reader is None:
+    if not peers:
         return []
-    nodes = {key: ids[-1] for key, ids in (await ledger.find_nodes_by_key(binding_id, peers)).items()}
-    ownership = await ledger.read_ownership(binding_id, set(nodes.values()))
+    holders = await ledger.find_nodes_by_key(binding_id, peers)  # The ids of the nodes that have had each key.
+    latest_holders = {key: node_ids[-1] for key, node_ids in holders.items()}
+    ownership = await ledger.read_ownership(binding_id, set(latest_holders.values()))
     suspects: list[tuple[NodeKey, str]] = []
-    for key, node in nodes.items():
-        renamer = _find_renamer(ownership.objects.get(node), peers[key])
+    for key, node_id in latest_holders.items():
+        renamer = _find_renamer(ownership.objects.get(node_id), peers[key])
         if renamer is not None and renamer != source:
             suspects.append((peers[key], renamer))
         await asyncio.sleep(0)  # Let the lease be renewed.

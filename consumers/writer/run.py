@@ -20,12 +20,7 @@ from tempfile import TemporaryDirectory
 from typing import Literal, cast
 
 from consumers.freshness.monitor import FreshnessMonitor
-from consumers.writer.admission import (
-    Admission,
-    AdmittedPlan,
-    read_committed_plan,
-    require_valid_location,
-)
+from consumers.writer.admission import Admission, AdmittedPlan, read_committed_plan, require_valid_location
 from consumers.writer.apply import ApplyLoop, Ending, MergeInProgress, RefusedMidway
 from consumers.writer.approval import check_approval
 from consumers.writer.branches import prepare_branch
@@ -45,7 +40,7 @@ from consumers.writer.log import RunLog
 from consumers.writer.narrowing import narrow_rejected, record_withdrawals
 from consumers.writer.policy import record_policy, record_schema
 from consumers.writer.proposals import remove_expired_branches, withdraw_own_proposal, withdraw_rival_proposals
-from consumers.writer.refusals import describe_exception, raise_if_postponed, record_refusal
+from consumers.writer.refusals import describe_exception, raise_unless_plans_fault, record_refusal
 from consumers.writer.session import WriterSession
 from consumers.writer.settings import Failpoint
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding, RefusalError
@@ -66,9 +61,7 @@ from ledger.plan.errors import get_refusal_exit_code
 from ledger.plan.read import PlanArtifact, RawPlanArtifact
 from ledger.proposals import get_branch_name
 from ledger.store.inbox import RunCommand
-from ledger.store.ledger import Ledger
 from ledger.store.log import BindingRow
-from ledger.store.proposals import RecordedDelivery
 
 CommandEnding = Literal[
     Ending, "plan.refused", "approval.requested", "plan.rejected", "plan.superseded", "run.proposed", "delivery.failed"
@@ -146,24 +139,21 @@ async def _execute(session: WriterSession, command: RunCommand, signals: Signals
 
     attributes: Attributes = {"apply_ledger.run_id": command.run_id, "apply_ledger.operations": commit.operations_count}
     with span("apply", parent=commit.traceparent, attributes=attributes) as run_span:
-        delivery = await _find_running_delivery(session.ledger, commit)
-        outcome = await _Run(session, command, log, signals, commit, policy, delivery).execute()
+        delivered_from = None
+        delivery = await session.ledger.find_delivery(commit)
+        if delivery is not None and delivery.is_running:  # Once it has ended, the commit is an ordinary one.
+            delivered_from, policy = delivery.binding_id, delivery.policy
+        outcome = await _Run(session, command, log, signals, commit, policy, delivered_from).execute()
         if outcome.ending not in ("run.applied", "run.proposed", "approval.requested", "plan.superseded"):
             run_span.set_error(outcome.ending)
         return outcome
 
 
-async def _find_running_delivery(ledger: Ledger, commit: PlanCommit) -> RecordedDelivery | None:
-    """Return the delivery that has sent a commit to its branch. Once that has ended, the commit is an ordinary one."""
-    delivery = await ledger.find_delivery(commit)
-    return delivery if delivery is not None and delivery.is_running else None
-
-
 class _Run:
     """The execution of one valid command.
 
-    ``delivery`` is set only for the writer of a delivered run's own branch. The default branch's writer has then
-    decided that the plan may be applied, and under which policy.
+    ``delivered_from`` is set only on a delivered run's own branch, and is the id of the default branch's binding. The
+    default branch's writer has then decided on the plan, so this one only admits and applies it.
     """
 
     def __init__(
@@ -174,27 +164,27 @@ class _Run:
         signals: Signals,
         commit: PlanCommit,
         policy: Policy,
-        delivery: RecordedDelivery | None,
+        delivered_from: int | None,
     ) -> None:
         self._session = session
         self._command = command
         self._log = log
         self._signals = signals
         self._commit = commit
-        self._policy = policy if delivery is None else delivery.policy
-        self._delivery = delivery
+        self._policy = policy
+        self._is_delivered = delivered_from is not None
+        self._approval_binding_id = delivered_from or session.binding_id  # Its log has the run's request, if any.
         self._run_id = command.run_id
         self._history = log.history
         self._ledger = session.ledger
         self._keeper = session.keeper
         self._guard = LeaseGuard(session.keeper)
-        base_id = None if delivery is None else delivery.binding_id
-        self._control = RunControl(session.ledger, session.keeper, command.run_id, signals, base_id)
+        self._control = RunControl(session.ledger, session.keeper, command.run_id, signals, delivered_from)
         self._freshness = FreshnessMonitor(log.history, batch_size=session.keeper.settings.freshness_batch_size)
 
     async def execute(self) -> RunOutcome:
-        if self._history.run.running and self._history.run.proposal is not None:
-            # The last writer died while delivering. A refusal now could leave an unrecorded Proposed Change behind.
+        died_while_delivering = self._history.run.running and self._history.run.proposal is not None
+        if died_while_delivering:  # A refusal now could leave an unrecorded Proposed Change behind.
             return await self._deliver(is_takeover=True)
 
         self._keeper.hooks.on_failpoint(Failpoint.BEFORE_ADMISSION)
@@ -206,16 +196,16 @@ class _Run:
                 destination_policy = await record_policy(self._ledger, self._keeper, destination.schema, base)
                 admission = await self._build_admission(destination, destination_policy)
                 plan = await admission.admit(raw)
-                decision = await self._decide(admission, plan.artifact)
+                decision = "direct" if self._is_delivered else await self._decide(admission, plan.artifact)
             except Exception as exception:  # noqa: BLE001 - unexpected ones are raised again
                 return await self._end_after(exception)
 
             self._keeper.hooks.on_failpoint(Failpoint.BEFORE_PLAN_STORED)
             if isinstance(decision, PlanSuperseded):
-                return await self._end_at_gate("plan.superseded", decision)
+                return await self._end_at_gate(decision)
             await self._accept_plan(plan.artifact)
             if isinstance(decision, ApprovalRequested):
-                return await self._end_at_gate("approval.requested", decision)
+                return await self._end_at_gate(decision)
             if decision == "proposed_change":
                 await self._record_delivery_start(plan.artifact)
                 return await self._deliver(is_takeover=False)
@@ -224,10 +214,9 @@ class _Run:
     # Admission
 
     async def _read_plan(self, resources: AsyncExitStack) -> RawPlanArtifact:
-        binding_id = self._find_deciding_binding()
-        if binding_id is not None and await self._ledger.is_remainder(binding_id, self._run_id):
+        if await self._ledger.is_remainder(self._approval_binding_id, self._run_id):
             # What is left of a partly rejected or withdrawn request exists only in the ledger.
-            return (await self._ledger.read_plan(binding_id, self._run_id)).raw
+            return (await self._ledger.read_plan(self._approval_binding_id, self._run_id)).raw
         root = self._keeper.settings.artifact_root
         if isinstance(root, Path):
             return await asyncio.to_thread(read_committed_plan, root, self._commit)
@@ -236,12 +225,6 @@ class _Run:
         downloads = Path(resources.enter_context(TemporaryDirectory(prefix="apply-ledger-run-")))
         await asyncio.to_thread(root.fetch, self._commit.artifact, downloads)
         return await asyncio.to_thread(read_committed_plan, downloads, self._commit)
-
-    def _find_deciding_binding(self) -> int | None:
-        """Return the binding whose log has the run's request for approval, or None if it cannot have made one."""
-        if self._delivery is not None:
-            return self._delivery.binding_id
-        return self._session.binding_id if self._history.endings else None  # A request is one of the endings.
 
     async def _open_destination(self, resources: AsyncExitStack) -> OpenDestination:
         opening = self._session.opener(self._session.binding, run_id=self._run_id, guard=self._guard)
@@ -253,14 +236,10 @@ class _Run:
                 f"The client's timeout of {destination.request_timeout:g} s exceeds the writer's {timeout:g} s.",
                 next_action="configure the same timeout for both",
             )
-        if destination.reader is None:
-            return destination
         return replace(destination, reader=ControlledReader(destination.reader, self._control))
 
     async def _prepare_branch(self, destination: OpenDestination) -> BindingRow | None:
         """Record what has happened to the server's branches. On a branch, return the default branch's binding."""
-        if destination.branches is None:
-            return None
         base_id = await self._control.read(partial(prepare_branch, self._session, destination.branches, self._history))
         return None if base_id is None else await self._ledger.get_binding_by_id(base_id)
 
@@ -276,13 +255,12 @@ class _Run:
             freshness=self._freshness,
             destination_policy=destination_policy,
             approved=await self._read_approved_request(),
-            is_delivered=self._delivery is not None,
+            is_delivered=self._is_delivered,
         )
 
     async def _read_approved_request(self) -> ApprovalRequested | None:
         """Return the run's approved request, or None if the run has never asked for approval."""
-        binding_id = self._find_deciding_binding()
-        approval = None if binding_id is None else await self._ledger.get_approval(binding_id, self._run_id)
+        approval = await self._ledger.get_approval(self._approval_binding_id, self._run_id)
         if approval is None:
             return None
         if approval.state != "approved" or approval.request.plan_checksum != self._commit.plan_checksum:
@@ -298,31 +276,29 @@ class _Run:
 
         This also closes the Proposed Changes that the plan withdraws or conflicts with.
         """
-        if self._delivery is not None:
-            return "direct"
-        wait = await check_approval(admission, artifact)
-        if wait is not None:
+        gate_event = await check_approval(admission, artifact)
+        if gate_event is not None:
             await self._control.raise_if_stopped()  # Otherwise an approval would undo the stop.
-        if isinstance(wait, PlanSuperseded):
-            return wait  # A duplicate has no effect at all.
+        if isinstance(gate_event, PlanSuperseded):
+            return gate_event  # A duplicate has no effect at all.
 
         # This precedes ``check_delivery``, which refuses a plan while its source has an open proposal.
         await withdraw_own_proposal(self._session, artifact.manifest, self._commit.source)
-        if wait is not None:
-            return wait
+        if gate_event is not None:
+            return gate_event
         must_deliver = await check_delivery(admission, artifact)
         await withdraw_rival_proposals(self._session, artifact, self._commit.source)
         return "proposed_change" if must_deliver else "direct"
 
     async def _accept_plan(self, artifact: PlanArtifact) -> None:
-        """Store the plan, so that an audit needs only the database, and record what it withdraws."""
+        """Store the plan for audits, pause the schedule if it is a revert, and record what it withdraws."""
         binding_id, commit = self._session.binding_id, self._commit
         await self._ledger.store_plan(binding_id, artifact, source=commit.source)
         if artifact.manifest.reverts is not None:  # The next scheduled pass would undo the revert.
             reason = f"Run {self._run_id} reverts {artifact.manifest.reverts}."
             await self._ledger.pause_source(binding_id, self._run_id, actor=commit.actor, reason=reason)
-        is_new = self._history.run.approval is None and not self._history.started
-        if is_new and self._delivery is None:
+        is_first_admission = self._history.run.approval is None and not self._history.started
+        if is_first_admission and not self._is_delivered:
             await record_withdrawals(self._ledger, self._keeper, artifact.manifest, commit.source)
 
     # Delivering
@@ -365,41 +341,32 @@ class _Run:
     async def _record_start(self, base: BindingRow | None) -> None:
         """Record ``run.started`` or ``run.resumed``, unless the last writer left the run open."""
         self._keeper.hooks.on_failpoint(Failpoint.BEFORE_RUN_STARTED)
+        actor, reason = get_requester(self._command)
+        policy, freshness = self._policy, self._freshness.result
         if not self._history.started:
-            self._log.add_event("run.started", self._build_started(base))
+            started = RunStarted(
+                plan_checksum=self._commit.plan_checksum,
+                operations_count=self._commit.operations_count,
+                policy=policy,
+                source=self._commit.source,
+                base_position=None if base is None else base.head_position,
+                actor=actor,
+                reason=reason,
+                freshness=freshness,
+            )
+            self._log.add_event("run.started", started)
         elif not self._history.run.running:
-            self._log.add_event("run.resumed", self._build_resumed())
+            if actor is None or reason is None or has_started_run(self._command, self._history):
+                actor, reason = WRITER_ACTOR, "takeover from the previous writer"  # Nobody has asked for it.
+            ordinal = self._history.done
+            resumed = RunResumed(actor=actor, reason=reason, from_ordinal=ordinal, policy=policy, freshness=freshness)
+            self._log.add_event("run.resumed", resumed)
         await self._log.flush()
         self._keeper.hooks.on_failpoint(Failpoint.AFTER_RUN_STARTED)
 
-    def _build_started(self, base: BindingRow | None) -> RunStarted:
-        actor, reason = get_requester(self._command)
-        return RunStarted(
-            plan_checksum=self._commit.plan_checksum,
-            operations_count=self._commit.operations_count,
-            policy=self._policy,
-            source=self._commit.source,
-            base_position=None if base is None else base.head_position,
-            actor=actor,
-            reason=reason,
-            freshness=self._freshness.result,
-        )
-
-    def _build_resumed(self) -> RunResumed:
-        actor, reason = get_requester(self._command)
-        if actor is None or reason is None or has_started_run(self._command, self._history):
-            actor, reason = WRITER_ACTOR, "takeover from the previous writer"  # Nobody has asked for this resumption.
-        return RunResumed(
-            actor=actor,
-            reason=reason,
-            from_ordinal=self._history.done,
-            policy=self._policy,
-            freshness=self._freshness.result,
-        )
-
     # Closing the command, where the apply loop does not
     #
-    # A stop command that one of these leaves open does no harm: ``prepare_queue`` or the next resume closes it.
+    # Only ``_finish`` also closes a stop command. After the others, ``prepare_queue`` or the next resume does.
 
     async def _end_after(self, exception: Exception) -> RunOutcome:
         """End a run whose admission or delivery has raised, so that its command does not block the inbox (G10).
@@ -408,7 +375,7 @@ class _Run:
         """
         if isinstance(exception, ShutdownRequested):
             return RunOutcome(self._run_id, "left_open")
-        raise_if_postponed(self._run_id, exception)
+        raise_unless_plans_fault(self._run_id, exception)
         if isinstance(exception, StopRequested) and self._history.run.running:  # Any other run has nothing to stop.
             ending = self._log.add_stop(exception.actor, exception.reason)
             await self._finish()
@@ -423,9 +390,11 @@ class _Run:
         await record_refusal(self._ledger, self._log, self._command, findings, self._freshness.result)
         return RunOutcome(self._run_id, "plan.refused", tuple(findings))
 
-    async def _end_at_gate(self, kind: CommandEnding, body: ApprovalRequested | PlanSuperseded) -> RunOutcome:
+    async def _end_at_gate(self, body: ApprovalRequested | PlanSuperseded) -> RunOutcome:
         """Close the command without starting the run, so that it blocks nobody."""
-        if self._history.run.running:  # Ownership takes in a run's writes only when it ends.
+        kind: CommandEnding = "plan.superseded" if isinstance(body, PlanSuperseded) else "approval.requested"
+        was_left_open = self._history.run.running
+        if was_left_open:  # Ownership takes in a run's writes only when it ends.
             self._log.add_stop(WRITER_ACTOR, "the policy has changed")
         self._log.add_event(kind, body)
         await self._log.finish([self._command.inbox_id])

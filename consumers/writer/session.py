@@ -51,11 +51,9 @@ class WriterSession:
 
     @asynccontextmanager
     async def open_branches(self) -> AsyncIterator[BranchClient]:
-        """Connect to a server that is known to have branches. Every request is checked against the lease."""
+        """Connect to the server. Every request is checked against the lease."""
         await self.keeper.renew_if_needed()
         async with self.opener(self.binding, run_id="", guard=LeaseGuard(self.keeper)) as destination:
-            if destination.branches is None:
-                raise TypeError(f"{self.binding} has no branches.")
             yield destination.branches
 
     async def update_projections(self) -> None:

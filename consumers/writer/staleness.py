@@ -4,8 +4,8 @@ A plan is stale if another run of the same source had an effect, or its claims w
 Monday's plan from NetBox would otherwise undo Tuesday's. The evidence is the source's revision in the manifest, which
 the plan's checksum covers (G1). For a plan without one, creation times decide.
 
-A held plan waits while its source goes on applying its other changes, so these do not make it stale. Passes withdraw
-what the source no longer asks for, and freshness is checked after the approval.
+A held plan waits while its source goes on applying its other changes. Once it waits, these do not make it stale: passes
+withdraw what the source no longer asks for, and freshness is checked after the approval.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ async def check_staleness(
     *,
     source: str,
     bindings: Sequence[DestinationBinding],
-    is_approved: bool = False,
+    relies_on_freshness: bool,
 ) -> StalePlanError | None:
     """Return an error if the plan is stale, otherwise None. The writes of its own run do not make it stale.
 
@@ -38,25 +38,18 @@ async def check_staleness(
         manifest: The plan's manifest.
         source: The source that created the plan.
         bindings: The names of the destination. A revision says nothing about any other.
-        is_approved: Whether the plan was approved, and its freshness is checked in place of its revision.
+        relies_on_freshness: Whether the plan has waited, and its observed values are checked in place of its revision.
     """
     planned, planned_binding = manifest.source_revision, manifest.destination_binding
     is_same_destination = planned_binding is not None and any(planned_binding.same_as(name) for name in bindings)
     if planned is not None and is_same_destination:
         current = await ledger.get_source_revision(binding_id, source, without_run=manifest.run_id)
-        expected, found = _describe_revision(planned), _describe_revision(current)
-        if current.transfers != planned.transfers:
-            message = f"Claims of source '{source}' were released or transferred after this plan was created."
-            return _stale_error(message, source, expected=expected, found=found)
         if current == planned:
             return None
-        # The revision of a plan that waits is expected to move on, so one of the checks below decides instead.
-        waits_for_decision = manifest.holds or is_approved
-        if not waits_for_decision:
-            verb = "applied" if current.merges == planned.merges else "merged"
-            message = f"Another plan of source '{source}' was {verb} after this one was created."
-            return _stale_error(message, source, expected=expected, found=found)
-    if is_approved:
+        may_move_on = manifest.holds or relies_on_freshness  # One of the checks below then decides.
+        if current.transfers != planned.transfers or not may_move_on:
+            return _build_revision_error(source, planned, current)
+    if relies_on_freshness:
         return await _check_since_start(ledger, binding_id, manifest.run_id, source)
     return await _check_by_time(ledger, binding_id, manifest, source)
 
@@ -68,6 +61,15 @@ async def _check_since_start(ledger: Ledger, binding_id: int, run_id: str, sourc
         return None
     message = f"Another plan of source '{source}' was applied after this one had started."
     return _stale_error(message, source, expected="no later run of this source", found=f"run {later_run}")
+
+
+def _build_revision_error(source: str, planned: SourceRevision, current: SourceRevision) -> StalePlanError:
+    if current.transfers != planned.transfers:
+        message = f"Claims of source '{source}' were released or transferred after this plan was created."
+    else:
+        verb = "applied" if current.merges == planned.merges else "merged"
+        message = f"Another plan of source '{source}' was {verb} after this one was created."
+    return _stale_error(message, source, expected=_describe_revision(planned), found=_describe_revision(current))
 
 
 def _describe_revision(revision: SourceRevision) -> str:

@@ -89,8 +89,7 @@ async def dry_run(
             destination_policy=enforced,
         )
         try:
-            if opened.branches is not None:
-                require_writable(await opened.branches.read_own())
+            require_writable(await opened.branches.read_own())
             admitted = await admission.admit(read_committed_plan(settings.cache_dir, commit))
             wait = await check_approval(admission, admitted.artifact)
             if isinstance(wait, ApprovalRequested):

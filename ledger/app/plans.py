@@ -195,7 +195,7 @@ async def find_staleness(ledger: Ledger, binding_id: int, manifest: PlanManifest
         manifest,
         source=manifest.source,
         bindings=[manifest.destination_binding],
-        is_approved=has_waited,
+        relies_on_freshness=has_waited,
     )
     if error is None:
         return []

@@ -324,17 +324,17 @@ class OpenDestination:
         writes: The write surface. Admission refuses any object that is not a ``PlannedWriteDestination``.
         schema: The schema of the branch at the time of opening.
         request_timeout: The total time limit of one request, in seconds.
-        with_lineage: Returns a write surface that also records a source and an owner, if the destination stores them.
-        reader: Reads objects for the freshness check, if the destination can.
-        branches: The branches of its server, if it has any.
+        with_lineage: Returns a write surface that also records a source and an owner.
+        reader: Reads objects for the checks of freshness and ownership.
+        branches: The branches of its server.
     """
 
     writes: PlannedWriteDestination | object
     schema: DestinationSchema
     request_timeout: float
-    with_lineage: Callable[[Lineage], PlannedWriteDestination] | None = None
-    reader: NodeReader | None = None
-    branches: BranchClient | None = None
+    with_lineage: Callable[[Lineage], PlannedWriteDestination]
+    reader: NodeReader
+    branches: BranchClient
 
 
 class DestinationOpener(Protocol):

@@ -6,11 +6,7 @@ from dataclasses import dataclass
 
 from aiokafka import AIOKafkaClient
 from aiokafka.admin import AIOKafkaAdminClient, NewTopic
-from aiokafka.errors import (
-    NodeNotReadyError,
-    TopicAlreadyExistsError,
-    for_code,
-)
+from aiokafka.errors import NodeNotReadyError, TopicAlreadyExistsError, for_code
 from aiokafka.protocol.api import Request, RequestStruct, Response
 from aiokafka.protocol.types import Boolean, CompactArray, CompactString, Int16, Int32, Int64, Schema, TaggedFields
 

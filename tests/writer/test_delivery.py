@@ -295,6 +295,20 @@ async def test_branches_of_ended_proposals_are_removed_after_retention(lab: Deli
     await lab.verify()
 
 
+@pytest.mark.slow
+async def test_branch_that_cannot_be_deleted_does_not_keep_the_others(lab: DeliveryLab) -> None:
+    await lab.propose(hosts(a="1"))
+    lab.close()
+    await lab.propose(hosts(b="1"), source="cmdb")
+    lab.close()
+    lab.pipeline.retention_days = 0
+    lab.fail(mutation="BranchDelete", answer=FaultAnswer.PERMISSION_DENIED)
+    await lab.admit_anything()
+    assert len(lab.branches) == 1
+    await lab.admit_anything()
+    assert lab.branches == []
+
+
 # Crashes and lost responses
 
 

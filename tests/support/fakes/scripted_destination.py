@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import uuid
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from typing import Any
 
 from ledger.core.binding import DestinationBinding
 from ledger.core.schema import Attribute, DestinationSchema, Kind, parse_key_path
+from ledger.infrahub.branches import Branch, BranchClient
 from ledger.infrahub.destination import OpenDestination, PeerResolver, PlannedWriteDestination
 from ledger.infrahub.errors import OutcomeUnknownError, ProvenUnwrittenError
 from ledger.infrahub.gateway import DispatchGuard
+from ledger.infrahub.nodes import FieldSelection, ObservedObject
 from ledger.plan.canonical import identity_bytes
 from ledger.plan.model import PlannedOperation
 
@@ -63,6 +65,34 @@ class RememberingResolver:
 
     def remember(self, kind: str, identity: Mapping[str, Any], node_id: str) -> None:
         self.known[identity_bytes(kind, identity)] = node_id
+
+
+class _EmptyReader:
+    """Finds no object. Tests of freshness and ownership use the sandbox."""
+
+    async def counts(self, kinds: Sequence[str]) -> Mapping[str, int]:
+        return dict.fromkeys(kinds, 0)
+
+    async def find(
+        self, kind: str, fields: FieldSelection, filters: Mapping[str, Sequence[Any]]
+    ) -> list[ObservedObject]:
+        return []
+
+    async def is_default_branch(self) -> bool:
+        return True
+
+
+class _OnlyBranch(BranchClient):
+    """Shows a binding's branch as the default one, on a server without any other."""
+
+    def __init__(self, binding: DestinationBinding) -> None:
+        self.binding = binding
+
+    async def read_own(self) -> Branch:
+        return Branch(id="only", name=self.binding.branch, status="OPEN", base=None, branched_from="", description="")
+
+    async def is_merging(self) -> bool:
+        return False
 
 
 @dataclass
@@ -122,4 +152,7 @@ class ScriptedDestination(PlannedWriteDestination):
             writes=self if self.surface is None else self.surface,
             schema=self.schema,
             request_timeout=self.request_timeout,
+            with_lineage=lambda _lineage: self,
+            reader=_EmptyReader(),
+            branches=_OnlyBranch(binding),
         )
