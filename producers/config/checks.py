@@ -107,10 +107,7 @@ def _check_supported_keys(config: SyncConfiguration) -> Iterator[ConfigurationEr
 
 
 def _unsupported_key_error(key: str, reason: str) -> ConfigurationError:
-    return ConfigurationError(
-        f"The configuration key {key} is not supported: {reason}.",
-        next_action="remove the key from the file",
-    )
+    return _key_error(key, f"is not supported: {reason}", "remove the key from the file")
 
 
 def _check_flags(config: SyncConfiguration) -> Iterator[ConfigurationError]:
@@ -148,16 +145,14 @@ def _check_entry(index: int, entry: EntryTable, unknown: list[UnknownKey]) -> It
         if mapped.mapping is None and not mapped.has_static:
             problem = "needs 'mapping' or 'static'" + format_unknown_keys(unknown, f"{table}.fields.{position}")
             yield _key_error(f"{location}.fields.{mapped.name}", problem, "add one of them")
-    for condition in entry.filters:
+    for part in (*entry.filters, *entry.transforms):
         try:
-            compile_filter(condition)
+            if isinstance(part, FilterTable):
+                compile_filter(part)
+            elif isinstance(part, TransformTable):
+                compile_transform(part)
         except ConfigurationError as exc:
-            yield exc
-    for transform in entry.transforms:
-        try:
-            compile_transform(transform)
-        except ConfigurationError as exc:
-            yield exc
+            yield ConfigurationError(f"{location}: {exc.message}", next_action=exc.next_action)
 
 
 def _key_error(key: str, problem: str, next_action: str) -> ConfigurationError:

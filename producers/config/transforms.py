@@ -7,6 +7,7 @@ Expressions run in Jinja's immutable sandbox. A missing column is an error. A re
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import cache
@@ -77,26 +78,10 @@ def _load_environment() -> _SandboxedNativeEnvironment:
 
 @dataclass(frozen=True, slots=True)
 class CompiledTransform:
-    """A compiled transform expression."""
+    """A compiled expression, and the column that takes its result."""
 
     field: str
-    _template: Template
-
-    def apply(self, row: dict[str, Any]) -> None:
-        """Assign the expression's result to its field of ``row``.
-
-        Raises:
-            InvalidRowError: The expression failed for this row.
-        """
-        try:
-            result = _join_output(self._template.generate(row))
-            _require_defined(result)
-        except Exception as exc:  # A user's expression can raise anything.
-            raise InvalidRowError(
-                f"The transform of {self.field!r} failed: {exc}.",
-                next_action="correct the expression, or filter out the rows that it cannot handle",
-            ) from exc
-        row[self.field] = result
+    template: Template
 
 
 def compile_transform(transform: TransformTable) -> CompiledTransform:
@@ -112,7 +97,30 @@ def compile_transform(transform: TransformTable) -> CompiledTransform:
             f"The transform of {transform.field!r} is not a valid Jinja2 expression: {str(exc).rstrip('.')}.",
             next_action="correct the expression",
         ) from exc
-    return CompiledTransform(field=transform.field, _template=template)
+    return CompiledTransform(field=transform.field, template=template)
+
+
+def apply_transforms(transforms: tuple[CompiledTransform, ...], row: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a transformed copy of the row. Each transform sees the results of the earlier ones.
+
+    Raises:
+        InvalidRowError: An expression failed for this row.
+    """
+    changed = dict(row)
+    for transform in transforms:
+        try:
+            result = _join_output(transform.template.generate(changed))
+            _require_defined(result)
+        except Exception as exc:  # A user's expression can raise anything.
+            raise InvalidRowError(
+                f"The transform of {transform.field!r} failed: {exc}.",
+                next_action="correct the expression, or filter out the rows that it cannot handle",
+            ) from exc
+        changed[transform.field] = result
+    return changed
+
+
+# What an expression reads, as far as its text shows
 
 
 def is_deterministic(transforms: Iterable[TransformTable]) -> bool:
@@ -124,15 +132,18 @@ def is_deterministic(transforms: Iterable[TransformTable]) -> bool:
     return not any(name in text for name in ("random", "lipsum", *from_plugins))
 
 
-def find_transform_paths(transform: TransformTable) -> set[tuple[str, ...]] | None:
-    """Return the paths that a valid expression may read, or None if it passes the whole row to a plug-in's filter."""
-    environment = _load_environment()
-    for name, function in environment.filters.items():
-        is_from_plugin = name not in FILTERS
-        can_see_row = hasattr(function, "jinja_pass_arg")  # Set by decorators such as ``pass_context``.
-        if is_from_plugin and can_see_row and name in transform.expression:
-            return None
-    tree = environment.parse(transform.expression)
+def can_see_whole_row(transform: TransformTable) -> bool:
+    """Return whether an expression passes its row to a plug-in's filter, which may then read any path."""
+    for name, function in _load_environment().filters.items():
+        takes_context = hasattr(function, "jinja_pass_arg")  # Set by decorators such as ``pass_context``.
+        if name not in FILTERS and takes_context and name in transform.expression:
+            return True
+    return False
+
+
+def find_transform_paths(transform: TransformTable) -> set[tuple[str, ...]]:
+    """Return the paths that a valid expression names, such as ``site.name``."""
+    tree = _load_environment().parse(transform.expression)
     methods = [call.node for call in tree.find_all(nodes.Call)]  # In ``name.lower()``, only ``name`` is a path.
     lookups = tree.find_all((nodes.Name, nodes.Getattr, nodes.Getitem, nodes.Filter))
     paths = {_get_path(node) for node in lookups if node not in methods}
@@ -163,8 +174,8 @@ def _find_attribute_argument(call: nodes.Filter) -> str | None:
     return None
 
 
-def list_indirect_keys(entry: EntryTable) -> list[str]:
-    """Return the keys that an entry may look up in a value whose path in the row is unknown, once for each lookup.
+def count_indirect_keys(entry: EntryTable) -> Counter[str]:
+    """Return how often an entry may look up each key in a value whose path in the row is unknown.
 
     ``name`` is one in ``{% for tag in tags %}{{ tag.name }}``, in ``tags | selectattr('name')``, in
     ``(rack or site).name``, and in the mapping ``place.name`` if ``place`` is the result of a transform.
@@ -182,7 +193,7 @@ def list_indirect_keys(entry: EntryTable) -> list[str]:
             path = _get_path(node)
             if not path or path[0] in variables:
                 keys += _list_keys(node)
-    return keys
+    return Counter(keys)
 
 
 def _list_keys(node: nodes.Node) -> list[str]:
@@ -195,11 +206,3 @@ def _list_keys(node: nodes.Node) -> list[str]:
             case nodes.Const(value=str(text)) | nodes.Keyword(value=nodes.Const(value=str(text))):
                 keys += text.split(".")
     return keys
-
-
-def apply_transforms(transforms: tuple[CompiledTransform, ...], row: Mapping[str, Any]) -> dict[str, Any]:
-    """Return a transformed copy of the row. Each transform sees the results of the earlier ones."""
-    changed = dict(row)
-    for transform in transforms:
-        transform.apply(changed)
-    return changed

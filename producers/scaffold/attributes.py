@@ -8,7 +8,6 @@ stand-in such as "unknown", or else the rows without a value are left out.
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Any
 
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.schema import Attribute
@@ -62,10 +61,11 @@ class AttributeMapper:
             if names.isdisjoint(column.list_names()):
                 continue
             # Without any peer, nothing shows whether the names of a link's peers would fit.
-            is_unknown = column.peers and not column.custom_type and not find_sample_peer(self.inventory, entry, column)
+            is_own_link = bool(column.peers) and not column.custom_type
+            has_no_peer = is_own_link and not find_sample_peer(self.inventory, entry, column)
             # A rack can be the peer of a relationship "location", but it is not what a text of that name means.
             is_other_place = attribute.name in ("location", "parent") and column.name != attribute.name
-            if not is_unknown and not is_other_place:
+            if not has_no_peer and not is_other_place:
                 columns.append(column)
         return sorted(columns, key=lambda column: (bool(column.custom_type), stem(column.name) != stem(attribute.name)))
 
@@ -75,52 +75,46 @@ class AttributeMapper:
         Raises:
             UnmappableError: No row can get a value for such an attribute.
         """
-        key_fields = entry.key_fields
         for attribute in entry.kind.attributes.values():
             if attribute.read_only or attribute.default is not None:
                 continue
             # To Infrahub, two nulls are equal, so even an optional attribute must be mapped if it is unique.
             would_collide = attribute.unique and attribute.name not in entry.fields
-            if attribute.optional and attribute.name not in key_fields and not would_collide:
-                continue
-            if attribute.unique or attribute.name in key_fields:
-                _fill_key(entry, attribute)
-            else:
-                self._fill_other(entry, attribute)
+            if not attribute.optional or attribute.name in entry.key_fields or would_collide:
+                self._fill(entry, attribute)
 
-    def _fill_other(self, entry: Entry, attribute: Attribute) -> None:
-        if stem(attribute.name) in find_synonyms("slug"):
+    def _fill(self, entry: Entry, attribute: Attribute) -> None:
+        if attribute.is_secret:
+            raise UnmappableError(f"{entry.kind.kind} needs a password for {attribute.name}, which a plan cannot hold")
+        is_key = attribute.unique or attribute.name in entry.key_fields
+        if is_key or stem(attribute.name) in find_synonyms("slug"):
             _copy_name(entry, attribute)
-        if _has_name_fallback(entry, attribute):
-            _name_unnamed_rows(entry, attribute)
-        elif not entry.is_filled(attribute.name):
-            stand_ins = self._list_stand_ins(entry, attribute)
-            if stand_ins:
-                _add_stand_in(entry, attribute, stand_ins[0])
-            else:
-                _leave_out_empty_rows(entry, attribute)
 
-    def _list_stand_ins(self, entry: Entry, attribute: Attribute) -> list[Any]:
-        """Return the values that can stand in for one that the source lacks, best first."""
-        if self._can_add_choices(entry, attribute):
-            return list(_STAND_INS)
-        stand_ins: list[Any] = []
+        field = entry.fields.get(attribute.name)
+        if field and field.column and field.column.is_name and entry.table.unnamed:
+            field.value = Expression(f"{field.value} or {entry.table.unnamed}")
+            return
+        if entry.is_filled(attribute.name):
+            return
+
+        # A key never gets a stand-in, because the rows that share it would be taken for one object.
+        stand_in = None if is_key else self._find_stand_in(entry, attribute)
+        if stand_in is not None:
+            _add_stand_in(entry, attribute, stand_in)
+        elif field and field.column:
+            entry.require(Expression.from_column(field.column))
+        else:
+            raise UnmappableError(f"{entry.kind.kind} needs a value for {attribute.name}, and no column fits")
+
+    def _find_stand_in(self, entry: Entry, attribute: Attribute) -> Constant | None:
         for value in _STAND_INS:
             violations = check_value(attribute, value)
-            if not violations:
-                stand_ins.append(value)
-        if not self._find_columns(entry, attribute):  # An arbitrary choice must not contradict the source.
-            stand_ins += attribute.choices or attribute.enum or ()
-        return stand_ins
-
-
-def _fill_key(entry: Entry, attribute: Attribute) -> None:
-    """Fill a key. It never gets a stand-in, because the rows that share it would be taken for one object."""
-    _copy_name(entry, attribute)
-    if _has_name_fallback(entry, attribute):
-        _name_unnamed_rows(entry, attribute)
-    elif not entry.is_filled(attribute.name):
-        _leave_out_empty_rows(entry, attribute)
+            if not violations or self._can_add_choices(entry, attribute):
+                return Constant(value)
+        choices = attribute.choices or attribute.enum
+        if choices and not self._find_columns(entry, attribute):  # An arbitrary choice must not contradict the source.
+            return Constant(next(iter(choices)))
+        return None
 
 
 def _copy_name(entry: Entry, attribute: Attribute) -> None:
@@ -133,31 +127,12 @@ def _copy_name(entry: Entry, attribute: Attribute) -> None:
     entry.fields[attribute.name] = Field(attribute.name, Expression.from_column(column), column, comments=[comment])
 
 
-def _has_name_fallback(entry: Entry, attribute: Attribute) -> bool:
-    """Return whether an attribute holds the name, and the catalog says what to call a row without one."""
-    field = entry.fields.get(attribute.name)
-    holds_name = field is not None and field.column is not None and field.column.is_name
-    return holds_name and bool(entry.table.unnamed)
-
-
-def _name_unnamed_rows(entry: Entry, attribute: Attribute) -> None:
-    field = entry.fields[attribute.name]
-    field.value = Expression(f"{field.value} or {entry.table.unnamed}")
-
-
-def _add_stand_in(entry: Entry, attribute: Attribute, value: Any) -> None:
+def _add_stand_in(entry: Entry, attribute: Attribute, stand_in: Constant) -> None:
     if attribute.name in entry.fields:
-        entry.fields[attribute.name].add_fallback(Constant(value))
+        entry.fields[attribute.name].add_fallback(stand_in)
     else:
-        entry.fields[attribute.name] = Field(attribute.name, Constant(value))
+        entry.fields[attribute.name] = Field(attribute.name, stand_in)
     field = entry.fields[attribute.name]
-    if attribute.choices is not None and value not in attribute.choices:
-        field.new_choices = [*field.new_choices, value]
-    field.comments.append(f"Guess: {value!r}, because the schema needs a value that the source does not have.")
-
-
-def _leave_out_empty_rows(entry: Entry, attribute: Attribute) -> None:
-    field = entry.fields.get(attribute.name)
-    if field is None or field.column is None:
-        raise UnmappableError(f"{entry.kind.kind} needs a value for {attribute.name}, and no column fits")
-    entry.require(Expression.from_column(field.column))
+    if attribute.choices is not None and stand_in.value not in attribute.choices:
+        field.new_choices = [*field.new_choices, stand_in.value]
+    field.comments.append(f"Guess: {stand_in.value!r}, because the schema needs a value that the source does not have.")

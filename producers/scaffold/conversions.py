@@ -123,7 +123,7 @@ def _translate_choices(candidate: Candidate, value: Expression) -> _Conversion:
     is_related = candidate.column.choices is not None or bool(exact)
     if is_related and candidate.can_add_choices:
         added = {item: re.sub(r"\s+", "_", str(item).strip().lower()) for item in unmatched}
-        return _Conversion(_build_lookup(value, exact | added, keeps_others=True), new_choices=list(added.values()))
+        return _Conversion(_build_lookup(value, exact | added), new_choices=list(added.values()))
 
     near = _match_choices(unmatched, choices, load_vocabulary().near_choices)
     missing = [item for item in unmatched if item not in near]
@@ -137,7 +137,7 @@ def _translate_choices(candidate: Candidate, value: Expression) -> _Conversion:
         comments.append(f"{outcome} for {', '.join(map(str, missing))}, which the schema lacks.")
     # A value that is kept makes its row invalid, and so is at least reported.
     drops_missing = bool(missing) and candidate.can_stay_empty
-    return _Conversion(_build_lookup(value, exact | near, keeps_others=not drops_missing), comments)
+    return _Conversion(_build_lookup(value, exact | near, drops_others=drops_missing), comments)
 
 
 def _list_source_values(candidate: Candidate, value: Expression) -> list[Any]:
@@ -178,14 +178,14 @@ def _match_choices(
     return translation
 
 
-def _build_lookup(value: Expression, translation: Mapping[Any, Any], *, keeps_others: bool) -> Expression:
-    """Return the translated value. One that is not listed is kept, or else becomes null."""
+def _build_lookup(value: Expression, translation: Mapping[Any, Any], *, drops_others: bool = False) -> Expression:
+    """Return the translated value. One that is not listed is kept or, with ``drops_others``, becomes null."""
     translation = {source: translation[source] for source in sorted(translation, key=str)}
     changed = {source: choice for source, choice in translation.items() if source != choice}
-    if keeps_others and not changed:
+    if not changed and not drops_others:
         return value
-    guard, operand = value.split_guard()
-    if not keeps_others:
+    guard, operand = value.split_guard()  # Such as "role and " and "role.slug".
+    if drops_others:
         return Expression(f"{guard}{translation!r}.get({operand})")
     if all(str(source).lower() == choice for source, choice in translation.items()):
         return Expression(f"({guard}{operand} or '') | lower")
@@ -212,7 +212,8 @@ def _convert_quantity(candidate: Candidate, value: Expression) -> _Conversion:
         conversion = _convert_type(candidate, value, is_fractional=column.fractional)
         return _Conversion(conversion.value, [guess, *conversion.comments])
     source_unit = f"{candidate.inventory.catalog.title} uses {column.unit or 'several units'}"
-    raise UnmappableError(f"{source_unit}, and the schema does not state its own")
+    schema_unit = f"mentions {' and '.join(sorted(mentioned))}" if mentioned else "does not state its own"
+    raise UnmappableError(f"{source_unit}, and the schema {schema_unit}")
 
 
 def _convert_unit(candidate: Candidate, value: Expression, unit: str) -> _Conversion:

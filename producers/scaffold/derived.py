@@ -7,7 +7,7 @@ two has an entry that reads the rows of the sites.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence, Set
+from collections.abc import Collection, Mapping, Set
 from dataclasses import dataclass
 
 from ledger.core.schema import Kind, Relationship
@@ -23,15 +23,11 @@ _SITE_COLUMNS = ("site", "location")  # In NetBox, and in Nautobot.
 
 @dataclass(frozen=True, slots=True)
 class Derived:
-    """The entry of some derived objects, their name, and the entries of the placeholders that they need in turn."""
+    """The entry of some derived objects, and their name. ``all_entries`` has the placeholders that they need too."""
 
     entry: Entry
     name: Expression | Constant
-    prerequisites: Sequence[Entry]
-
-    def list_entries(self) -> list[Entry]:
-        """Return all entries, each after those that it refers to."""
-        return [*self.prerequisites, self.entry]
+    all_entries: list[Entry]
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,11 +81,11 @@ class Deriver:
             if placeholder is None:
                 return None
             link_to_placeholder(entry, relationship, placeholder)
-            prerequisites += placeholder.list_entries()
-        return Derived(entry, name, prerequisites)
+            prerequisites += placeholder.all_entries
+        return Derived(entry, name, [*prerequisites, entry])
 
     def _name_placeholder(self, origin: Entry, kind: Kind) -> Expression | Constant:
-        """Return a name such as "unassigned-floor". Below sites, each has its own, or a rack would lose its site."""
+        """Return a name such as "unassigned-floor". Each site gets its own floor, so that racks keep their site."""
         noun = kind.kind.removeprefix(self.schema.get_namespace(kind)).lower()
         for ancestor in self._list_mandatory_ancestors(kind):
             if site := self._find_site_column(origin, ancestor):

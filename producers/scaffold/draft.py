@@ -11,7 +11,7 @@ from ledger.core.schema import Kind
 from ledger.plan.keys import get_candidate_keys
 from producers.config.filters import compile_filter
 from producers.config.model import FilterTable, TransformTable
-from producers.config.transforms import compile_transform
+from producers.config.transforms import apply_transforms, compile_transform
 from producers.planner.extract.source import ABSENT, get_path_value
 from producers.scaffold.catalog import Column, Table
 
@@ -75,12 +75,7 @@ class Expression:
             values = (get_path_value(row, path) for row in rows)
             return [None if value is ABSENT else value for value in values]
         transform = compile_transform(TransformTable(field="result", expression=f"{{{{ {self.text} }}}}"))
-        results = []
-        for row in rows:
-            changed = dict(row)
-            transform.apply(changed)
-            results.append(changed["result"])
-        return results
+        return [apply_transforms((transform,), row)["result"] for row in rows]
 
 
 @dataclass(frozen=True, slots=True)

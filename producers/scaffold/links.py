@@ -100,8 +100,9 @@ class LinkMapper:
         if not column.peer_type:
             return []
         peer_type = Expression(column.peer_type, is_path=True)
-        values = Expression.from_column(column).evaluate(entry.rows)
-        peers = [peer for value in values for peer in value or ()] if column.many else values
+        peers = Expression.from_column(column).evaluate(entry.rows)
+        if column.many:  # Each peer in a list has its own type. That of a single peer is beside it in the row.
+            peers = [peer for items in peers for peer in items or ()]
         types = peer_type.evaluate(peers if column.many else entry.rows)
         fits: dict[str, bool] = defaultdict(bool)
         for peer, name in zip(peers, types, strict=True):
@@ -119,12 +120,10 @@ class LinkMapper:
 
     def _map_by_name(self, entry: Entry, relationship: Relationship) -> list[Entry]:
         """Map a column that has a relationship's name. If no table has its peers, return the entries that make them."""
-        columns = [
-            item for item in entry.table.columns if self._schema.is_named_after(item, entry.kind, relationship.name)
-        ]
-        if not columns:
+        kind, columns = entry.kind, entry.table.columns
+        column = next((item for item in columns if self._schema.is_named_after(item, kind, relationship.name)), None)
+        if column is None:
             return []
-        column = columns[0]
         value = Expression.from_column(column)
         sample = next(filter(has_data, value.evaluate(entry.rows)), "")
         holds_names = isinstance(sample[0] if isinstance(sample, list) else sample, str)  # As opposed to ids.
@@ -145,7 +144,7 @@ class LinkMapper:
         if derived is None:  # Then the names must exist in Infrahub.
             return []
         derived.entry.add_filter(FilterTable(field=column.name, operation="is_not_empty"))
-        return derived.list_entries()
+        return derived.all_entries
 
     # Mandatory peers
 
@@ -162,7 +161,7 @@ class LinkMapper:
             placeholder = self._deriver.derive_placeholder(entry, relationship, kinds)
             if placeholder is not None:
                 link_to_placeholder(entry, relationship, placeholder)
-                return placeholder.list_entries()
+                return placeholder.all_entries
 
         if relationship.name not in entry.fields:
             reason = "no column fits" if self._has_mapped_peers(relationship) else f"no {relationship.peer} arrives"
@@ -175,7 +174,7 @@ class LinkMapper:
     ) -> list[Entry]:
         """Add the placeholders that the catalog names for the first link, such as a VLAN group for each site."""
         name = Expression(links[0].column.placeholder)
-        peer = self._schema.parsed.kinds[min(links[0].kinds)]
+        peer = self._schema.parsed.kinds[min(links[0].kinds)]  # Any will do, if it is the same each time.
         comment = f"Guess: placeholders, because each {entry.kind.kind} needs a {relationship.name}."
         placeholders = self._deriver.derive(entry, peer, name, comment)
         if placeholders is None:  # The report shows the rows without a peer.
@@ -183,7 +182,7 @@ class LinkMapper:
         for link in links:
             placeholders.entry.add_filter(FilterTable(field=link.column.name, operation="is_empty"))
         entry.fields[relationship.name].add_fallback(name)
-        return placeholders.list_entries()
+        return placeholders.all_entries
 
 
 def _map_links(entry: Entry, relationship: Relationship, links: Sequence[_Link]) -> None:
@@ -226,20 +225,21 @@ def _select_peers(relationship: Relationship, link: _Link) -> tuple[Expression, 
     return value, comments
 
 
-def _complete_identity(entry: Entry, peer: Kind, name: Column) -> Expression:
+def _complete_identity(entry: Entry, peer: Kind, name_column: Column) -> Expression:
     """Return the identity of a peer that a column names, as far as the row has it.
 
     If racks are identified by site and name, for example, that is ``site ~ '__' ~ rack``.
     """
-    value = Expression.from_column(name)
+    value = Expression.from_column(name_column)
     key = next(iter(get_candidate_keys(peer)), ())
     parts = []
     for field in dict.fromkeys(path.field for path in key):
-        column = _find_column(entry, field) if field in peer.relationships else name
+        column = _find_column(entry, field) if field in peer.relationships else name_column
         if column is None or not column.name.isidentifier():
             return value
         parts.append(column)
-    if len(parts) == 1 or parts.count(name) != 1:
+    is_name_and_peers = len(parts) > 1 and parts.count(name_column) == 1
+    if not is_name_and_peers:
         return value
     identity = " ~ '__' ~ ".join(str(Expression.from_column(part)) for part in parts)
     return Expression(f"{identity} if {value} else none")

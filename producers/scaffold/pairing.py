@@ -54,7 +54,7 @@ def pair_tables(tables: Sequence[Table], schema: Schema) -> list[Pair]:
     while pending:
         for pair in _follow_links(pending.pop(0), tables, schema):
             # The kind need not be free: one Organization may be both a manufacturer and a provider.
-            if all(other.endpoint != pair.table.endpoint for other in pairs):
+            if all(table.endpoint != pair.table.endpoint for table in pairs):
                 pairs[pair.table] = pair
                 pending.append(pair)
     return [pairs[table] for table in tables if table in pairs]
@@ -101,7 +101,7 @@ def _find_isolated(names: set[str], schema: Schema) -> set[str]:
             peers = own.intersection(schema.parsed.concrete_kinds(relationship.peer)) - {name}
             if peers and relationship.kind not in SYSTEM_RELATIONSHIPS:
                 connected.update(peers, [name])
-    return own - connected if connected else set()
+    return (own - connected) if connected else set()  # In a schema without relationships, none stands out.
 
 
 def _count_shared_columns(table: Table, kind: Kind) -> int:

@@ -6,7 +6,7 @@ It comes from a trial of the real planner, which saves nothing and knows nothing
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -33,6 +33,9 @@ from producers.planner.request import PlanOptions
 from producers.scaffold.draft import Row, has_data
 from producers.scaffold.inventory import Inventory
 from producers.sources.context import SourceContext
+
+_RowKey = tuple[str, Hashable]
+"""The listed name of a row's endpoint, and the row's id. A row that two queries or entries select has one key."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,7 +96,7 @@ class _InventorySource:
 
 
 @contextmanager
-def _discard_snapshots(mapping: CompiledMapping) -> Iterator[SnapshotSet]:
+def _open_temporary_snapshots(mapping: CompiledMapping) -> Iterator[SnapshotSet]:
     with (
         TemporaryDirectory() as folder,
         SnapshotSet(Path(folder), mapping, extracted_at=datetime.now(UTC)) as snapshots,
@@ -108,7 +111,7 @@ def _ignore_progress(*_: object) -> None:
 
 async def read_objects(reader: InfrahubReader, mapping: CompiledMapping) -> DestinationSide:
     """Read the objects that a plan of this mapping would compare."""
-    with _discard_snapshots(mapping) as snapshots:
+    with _open_temporary_snapshots(mapping) as snapshots:
         return await load_destination(CachingReader(reader), mapping, snapshots, _ignore_progress)
 
 
@@ -120,15 +123,17 @@ def build_report(
     reasons: Mapping[str, str],
 ) -> Report:
     """Plan a sync, and return its report. This blocks. ``reasons`` says why endpoints have no entry, where known."""
-    with _discard_snapshots(mapping) as snapshots:
+    with _open_temporary_snapshots(mapping) as snapshots:
         records = load_source(_InventorySource(inventory), mapping, snapshots, _ignore_progress).records
     computed = compute_plan(_build_context(config, mapping, destination), records)
 
-    # Several endpoints of a mapping, such as dcim.devices?site=ams and dcim.devices?site=fra, can have one name.
+    # Several endpoints of a mapping, such as dcim.devices?site=ams and dcim.devices?site=fra, can have one listed name.
     names = {entry.endpoint: inventory.find_name(entry.endpoint) for entry in mapping.entries}
-    offered = inventory.counts | _count_read_rows(inventory, names)
-    selected = _count_records(records, names)
-    skipped = _count_records(filter(computed.problems.is_skipped, records), names)
+    row_keys = {endpoint: _list_row_keys(inventory, endpoint) for endpoint in names}
+    read = Counter(name for name, _ in {key for keys in row_keys.values() for key in keys})
+    selected = _count_rows(records, row_keys)
+    skipped = _count_rows(filter(computed.problems.is_skipped, records), row_keys)
+    offered = inventory.counts | {name: read[name] for name in names.values()}
     read_in_full = {name for endpoint, name in names.items() if "?" not in endpoint}
 
     total = 0
@@ -144,21 +149,23 @@ def build_report(
         if skipped[name]:
             left_out["of the problems below"][name] = skipped[name]
 
-    unmapped = {name: _list_unmapped(config, inventory, endpoint) for endpoint, name in sorted(names.items())}
+    unmapped: dict[str, set[str]] = defaultdict(set)
+    for endpoint, name in sorted(names.items()):
+        unmapped[name] |= _find_unmapped_columns(config, inventory, endpoint)
     return Report(
         total=total,
         arriving=selected.total() - skipped.total(),
         left_out=left_out,
         problems=list_problems(config.name, computed),
         has_invalid_rows=bool(computed.findings),
-        unmapped={endpoint: columns for endpoint, columns in unmapped.items() if columns},
+        unmapped={name: sorted(columns) for name, columns in unmapped.items() if columns},
         unreadable=inventory.unreadable,
         unmatched=_count_unmatched(computed),
     )
 
 
-def _explain_unselected(config: SyncConfiguration, inventory: Inventory, endpoint: str) -> str:
-    entries = [entry for entry in config.schema_mapping if inventory.find_name(entry.mapping or "") == endpoint]
+def _explain_unselected(config: SyncConfiguration, inventory: Inventory, listed_name: str) -> str:
+    entries = [entry for entry in config.schema_mapping if inventory.find_name(entry.mapping or "") == listed_name]
     columns = sorted({condition.field for entry in entries for condition in entry.filters})
     return f"a filter on {' or '.join(columns)} excludes them" if columns else "the mapping has no entry for them"
 
@@ -177,18 +184,15 @@ def _build_context(config: SyncConfiguration, mapping: CompiledMapping, destinat
     )
 
 
-def _count_read_rows(inventory: Inventory, names: Mapping[str, str]) -> dict[str, int]:
-    """Return the number of rows that the mapping reads, by listed name. A row that two queries return counts once."""
-    rows: dict[str, set[str | int]] = {name: set() for name in names.values()}
-    for endpoint, name in names.items():
-        for number, row in enumerate(inventory.read(endpoint), start=1):
-            rows[name].add(format_row_id(row.get("id")) or number)
-    return {name: len(ids) for name, ids in rows.items()}
+def _list_row_keys(inventory: Inventory, endpoint: str) -> list[_RowKey]:
+    name = inventory.find_name(endpoint)
+    rows = inventory.read(endpoint)
+    return [(name, format_row_id(row.get("id")) or (endpoint, index)) for index, row in enumerate(rows)]
 
 
-def _count_records(records: Iterable[SourceRecord], names: Mapping[str, str]) -> Counter[str]:
-    """Return the number of rows behind some records, by listed name. A row that two entries select counts once."""
-    rows = {(names[record.entry.endpoint], record.row_id or record.row_number) for record in records}
+def _count_rows(records: Iterable[SourceRecord], row_keys: Mapping[str, Sequence[_RowKey]]) -> Counter[str]:
+    """Return the number of rows behind some records, by listed name. Planning may have cleared a record's own id."""
+    rows = {row_keys[record.entry.endpoint][record.row_number - 1] for record in records}
     return Counter(name for name, _ in rows)
 
 
@@ -200,17 +204,16 @@ def _count_unmatched(computed: ComputedPlan) -> dict[str, int]:
     return Counter(sorted(node.kind for node in nodes if node.kind in growing))
 
 
-def _list_unmapped(config: SyncConfiguration, inventory: Inventory, endpoint: str) -> list[str]:
-    """Return the columns of an endpoint that hold data, and that no field or transform reads."""
+def _find_unmapped_columns(config: SyncConfiguration, inventory: Inventory, endpoint: str) -> set[str]:
+    """Return the columns of an endpoint that hold data, and that no field or transform reads. Filters do not count."""
     entries = [entry.model_copy(update={"filters": []}) for entry in config.schema_mapping]
     paths = SourceContext(entries=entries).find_paths(endpoint)
     if paths is None:
-        return []
+        return set()
     read = {".".join(path[:2]) if path[0] == "custom_fields" else path[0] for path in paths}
     filled = {name for row in inventory.read(endpoint) for name in _list_filled_columns(row)}
-    return sorted(
-        name for name in filled - read if name.startswith("custom_fields.") or not inventory.catalog.is_ignored(name)
-    )
+    unread = filled - read
+    return {name for name in unread if name.startswith("custom_fields.") or not inventory.catalog.is_ignored(name)}
 
 
 def _list_filled_columns(row: Row) -> Iterator[str]:

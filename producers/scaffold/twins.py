@@ -20,53 +20,35 @@ from producers.planner.extract.destination import DestinationSide
 from producers.planner.extract.records import Node
 from producers.scaffold.draft import Entry, Expression, Row
 
-_LAST_RESORT = "$name ~ ' #' ~ id"
+_LAST_RESORT = "$name ~ ' #' ~ id"  # As in the catalog, $name stands for the name column.
 _EVIDENCE_DEPTH = 2
 """A device's site can be two links away, by way of its rack."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Key:
-    """A name that is unique among the objects of ``owner``, a kind or generic, that agree in the ``scope`` fields."""
+    """A ``name_field`` that is unique among the objects of a kind or generic that agree in the ``scope_fields``."""
 
     owner: str
-    name: str
-    scope: tuple[str, ...]
+    name_field: str
+    scope_fields: tuple[str, ...]
 
 
-class _NamedRow(NamedTuple):
-    row: Row
-    plain_name: Any
-    qualified_name: Any
+class _KeyValue(NamedTuple):
+    """What a row has for a key, such as the name "R1" in the scope of the site "ams"."""
 
-
-@dataclass(frozen=True, slots=True)
-class _Qualification:
-    """Which rows of an entry get a qualified name.
-
-    Attributes:
-        qualifier: The qualified name of a row.
-        applies_to_all: Whether every row gets one. The other two attributes then do not matter.
-        names: The plain names of the rows that get one.
-        exempt_ids: The rows among those that keep their plain name nevertheless.
-    """
-
-    qualifier: Expression
-    applies_to_all: bool
-    names: Set[Any]
-    exempt_ids: Sequence[Any]
+    name: Any
+    scope: tuple[Hashable, ...] = ()
 
 
 def qualify_twins(entries: Sequence[Entry], schema: DestinationSchema, destination: DestinationSide) -> None:
     """Change the entries so that no two rows have the same key. Where kinds share a key, the earlier entry keeps it."""
-    taken: dict[_Key, set[Hashable]] = defaultdict(set)
+    taken: dict[_Key, set[_KeyValue]] = defaultdict(set)
     for entry in entries:
         keys = _list_keys(entry, schema)
         for key in keys:
-            reserved = taken[key] | _list_foreign_names(entry, key, schema, destination)
-            qualification = _plan_qualification(entry, key, reserved, destination)
-            if qualification is not None:
-                _apply_qualification(entry, key, qualification)
+            reserved = taken[key] | _list_values_of_other_kinds(entry, key, schema, destination)
+            _qualify(entry, key, reserved, destination)
         for key in keys:
             taken[key].update(_evaluate_key(entry, key))
 
@@ -74,28 +56,27 @@ def qualify_twins(entries: Sequence[Entry], schema: DestinationSchema, destinati
 def _list_keys(entry: Entry, schema: DestinationSchema) -> list[_Key]:
     """Return the keys of a kind and its generics that the entry fills, and that include a name. The widest is first."""
     keys = set()
-    owners = [schema.kinds[name] for name in (entry.kind.kind, *entry.kind.inherit_from) if name in schema.kinds]
+    owners = [schema.kinds[kind] for kind in (entry.kind.kind, *entry.kind.inherit_from) if kind in schema.kinds]
     for owner in owners:
         for paths in (owner.human_friendly_id, *owner.uniqueness_constraints):
             fields = sorted({path.field for path in paths})
-            name = next((name for name in fields if _find_name_column(entry, name)), None)
-            if name is not None and entry.fields.keys() >= set(fields):
-                keys.add(_Key(owner.kind, name, tuple(other for other in fields if other != name)))
-    return sorted(keys, key=lambda key: (len(key.scope), key.owner == entry.kind.kind, key.owner, key.name))
+            name_field = next((field for field in fields if _find_name_column(entry, field)), None)
+            if name_field is not None and entry.fields.keys() >= set(fields):
+                keys.add(_Key(owner.kind, name_field, tuple(field for field in fields if field != name_field)))
+    return sorted(keys, key=lambda k: (len(k.scope_fields), k.owner == entry.kind.kind, k.owner, k.name_field))
 
 
-def _find_name_column(entry: Entry, name: str) -> Expression | None:
+def _find_name_column(entry: Entry, field_name: str) -> Expression | None:
     """Return the column that fills a field, if the field is free text and the column is a name."""
-    field, attribute = entry.fields.get(name), entry.kind.attributes.get(name)
+    field, attribute = entry.fields.get(field_name), entry.kind.attributes.get(field_name)
     if field is None or attribute is None or attribute.kind != "Text" or attribute.enum:
         return None
     return Expression.from_column(field.column) if field.column and field.column.is_name else None
 
 
-def _evaluate_key(entry: Entry, key: _Key) -> list[tuple[Any, ...]]:
-    """Return the name and the scope of each row."""
-    columns = [map(_identify, entry.evaluate(name)) for name in (key.name, *key.scope)]
-    return list(zip(*columns, strict=True))
+def _evaluate_key(entry: Entry, key: _Key) -> list[_KeyValue]:
+    columns = [map(_identify, entry.evaluate(field)) for field in (key.name_field, *key.scope_fields)]
+    return [_KeyValue(name, tuple(scope)) for name, *scope in zip(*columns, strict=True)]
 
 
 def _identify(value: Any) -> Hashable:
@@ -105,85 +86,92 @@ def _identify(value: Any) -> Hashable:
     return identity
 
 
-def _list_foreign_names(entry: Entry, key: _Key, schema: DestinationSchema, side: DestinationSide) -> set[Hashable]:
-    """Return the names that objects of other kinds already have in Infrahub."""
-    names: set[Hashable] = set()
+def _list_values_of_other_kinds(
+    entry: Entry, key: _Key, schema: DestinationSchema, destination: DestinationSide
+) -> set[_KeyValue]:
+    """Return the names that Infrahub's objects of other kinds have. Their scopes cannot be compared with a row's."""
+    values: set[_KeyValue] = set()
     for kind in schema.concrete_kinds(key.owner):
-        if kind != entry.kind.kind and not key.scope:
-            names.update((node.values.get(key.name),) for node in side.get_nodes(kind))
-    return names
+        if kind != entry.kind.kind and not key.scope_fields:
+            values.update(_KeyValue(node.values.get(key.name_field)) for node in destination.get_nodes(kind))
+    return values
 
 
-def _plan_qualification(
-    entry: Entry, key: _Key, reserved: Set[Hashable], destination: DestinationSide
-) -> _Qualification | None:
-    """Return how to make a key unique, or None if that is unnecessary or impossible.
-
-    ``reserved`` has the values of the key that belong to objects outside the entry.
-    """
+def _qualify(entry: Entry, key: _Key, reserved: Set[_KeyValue], destination: DestinationSide) -> None:
+    """Make a key unique, if that is necessary and possible. Objects outside the entry have the ``reserved`` values."""
     values = _evaluate_key(entry, key)
-    names = [name for name, *_ in values]
-    uses = Counter(values)
-    twins = {value[0] for value in values if uses[value] > 1 or value in reserved}
-    existing = {node.values.get(key.name): node for node in destination.get_nodes(entry.kind.kind)}
-    if not twins and not existing:
-        return None
+    names = {value.name for value in values}
+    twin_names = {value.name for value, uses in Counter(values).items() if uses > 1 or value in reserved}
+    existing: dict[Any, list[Node]] = {}  # The objects that Infrahub has, by name.
+    for node in destination.get_nodes(entry.kind.kind):
+        existing.setdefault(node.values.get(key.name_field), []).append(node)
+    if not twin_names and not existing:
+        return
 
     # If Infrahub has some of the plain names, qualifying all rows would create those objects again.
-    applies_to_all = entry.table.qualifies_all and existing.keys().isdisjoint(names)
-    qualifier = _choose_qualifier(entry, key, set(names) if applies_to_all else twins)
+    qualifies_all = entry.table.qualifies_all and existing.keys().isdisjoint(names)
+    qualifier = _choose_qualifier(entry, key, names if qualifies_all else twin_names, reserved)
     if qualifier is None:
-        return None
+        return
 
-    rows = list(map(_NamedRow, entry.rows, names, qualifier.evaluate(entry.rows)))
-    names_to_qualify = twins | _find_former_twins(rows, existing)
-    if not names_to_qualify:
-        return None
-    affected = [item for item in rows if item.plain_name in names_to_qualify]
-    exempt_ids = _find_holders_of_plain_names(affected, existing, destination)
-    return _Qualification(qualifier, applies_to_all, names_to_qualify, exempt_ids)
+    not_yet_qualified: dict[_KeyValue, list[Row]] = defaultdict(list)
+    for row, value, qualified_name in zip(entry.rows, values, qualifier.evaluate(entry.rows), strict=True):
+        if qualified_name not in existing:
+            not_yet_qualified[value].append(row)
+        elif qualified_name != value.name:
+            twin_names.add(value.name)  # Infrahub has the qualified name, so it stays even if its twin is gone.
+    if not twin_names:
+        return
+
+    field = entry.fields[key.name_field]
+    field.comments.append(f"Qualified, because {key.owner} needs a unique {key.name_field}.")
+    if qualifies_all:
+        field.value = qualifier
+        return
+    field.comments.append("Add a name to the list when it gets a twin.")
+    condition = f"{_find_name_column(entry, key.name_field)} in {sorted(twin_names, key=str)!r}"
+    existing_twins = {name: existing[name] for name in twin_names & existing.keys()}
+    if ids := _find_holders_of_plain_names(not_yet_qualified, existing_twins, destination):
+        field.comments.append("Guess: the rows with the listed ids are the objects that Infrahub already has.")
+        condition += f" and id not in {ids!r}"
+    field.value = Expression(f"{qualifier.text} if {condition} else {field.value}")
 
 
-def _choose_qualifier(entry: Entry, key: _Key, names: Set[Any]) -> Expression | None:
+def _choose_qualifier(entry: Entry, key: _Key, names: Set[Any], reserved: Set[_KeyValue]) -> Expression | None:
     """Return the first expression that makes the key unique when it is applied to some names, if there is one."""
     values = _evaluate_key(entry, key)
-    for template in (*entry.table.qualified, f"$name ~ {f' ({entry.table.name})'!r}", _LAST_RESORT):
-        qualifier = Expression(Template(template).safe_substitute(name=_find_name_column(entry, key.name)))
+    suffix = f" ({entry.table.name})"
+    for template in (*entry.table.qualified, f"$name ~ {suffix!r}", _LAST_RESORT):
+        qualifier = Expression(Template(template).safe_substitute(name=_find_name_column(entry, key.name_field)))
         try:
-            qualified = qualifier.evaluate(entry.rows)
+            qualified_names = qualifier.evaluate(entry.rows)
         except ApplyLedgerError:  # The rows lack a column that it reads.
             continue
         results = set()
-        for (name, *scope), new_name in zip(values, qualified, strict=True):
-            results.add((new_name if name in names else name, *scope))
-        if len(results) == len(values):
+        for value, qualified_name in zip(values, qualified_names, strict=True):
+            results.add(_KeyValue(qualified_name, value.scope) if value.name in names else value)
+        if len(results) == len(values) and results.isdisjoint(reserved):
             return qualifier
     return None
 
 
-def _find_former_twins(rows: Sequence[_NamedRow], existing: Mapping[Any, Node]) -> set[Any]:
-    """Return the plain names of the rows that Infrahub has under a qualified one, even if their twins are gone."""
-    return {
-        item.plain_name for item in rows if item.qualified_name in existing and item.qualified_name != item.plain_name
-    }
-
-
 def _find_holders_of_plain_names(
-    rows: Sequence[_NamedRow], existing: Mapping[Any, Node], destination: DestinationSide
+    rows: Mapping[_KeyValue, Sequence[Row]], nodes: Mapping[Any, Sequence[Node]], destination: DestinationSide
 ) -> list[Any]:
-    """Return, for each plain name that Infrahub has, the id of the row that most likely is that object."""
-    candidates: dict[Any, list[Row]] = defaultdict(list)
-    for item in rows:
-        if item.plain_name in existing and item.qualified_name not in existing:
-            candidates[item.plain_name].append(item.row)
-    names = sorted(candidates, key=str)
-    return [_find_most_similar(candidates[name], existing[name], destination)["id"] for name in names]
+    """Return the ids of the rows that most likely are some nodes, which are given by name: one row in each scope.
 
-
-def _find_most_similar(rows: Sequence[Row], node: Node, destination: DestinationSide) -> Row:
-    """Return the row that shares the most texts with a node and its peers, such as a serial number or a site's name."""
-    evidence = set(_list_node_texts(node, destination, _EVIDENCE_DEPTH))
-    return max(rows, key=lambda row: len(evidence.intersection(_list_row_texts(row))))
+    That is the row which shares the most texts with the nodes and their peers, such as a serial number or a site.
+    """
+    evidence: dict[Any, set[str]] = defaultdict(set)
+    for name, namesakes in nodes.items():
+        for node in namesakes:
+            evidence[name].update(_list_node_texts(node, destination, _EVIDENCE_DEPTH))
+    ids = []
+    for value in sorted(rows, key=lambda value: str(value.name)):
+        if value.name in nodes:
+            scores = [len(evidence[value.name].intersection(_list_row_texts(row))) for row in rows[value]]
+            ids.append(rows[value][scores.index(max(scores))]["id"])
+    return ids
 
 
 def _list_node_texts(node: Node, destination: DestinationSide, depth: int) -> Iterator[str]:
@@ -199,17 +187,3 @@ def _list_row_texts(row: Row) -> Iterator[str]:
             yield from _list_row_texts(value)
         elif isinstance(value, str) and value:
             yield value
-
-
-def _apply_qualification(entry: Entry, key: _Key, qualification: _Qualification) -> None:
-    field = entry.fields[key.name]
-    field.comments.append(f"Qualified, because {key.owner} needs a unique {key.name}.")
-    if qualification.applies_to_all:
-        field.value = qualification.qualifier
-        return
-    field.comments.append("Add a name to the list when it gets a twin.")
-    condition = f"{_find_name_column(entry, key.name)} in {sorted(qualification.names, key=str)!r}"
-    if qualification.exempt_ids:
-        field.comments.append("Guess: the rows with the listed ids are the objects that Infrahub already has.")
-        condition += f" and id not in {qualification.exempt_ids!r}"
-    field.value = Expression(f"{qualification.qualifier.text} if {condition} else {field.value}")

@@ -14,7 +14,7 @@ from pydantic import BaseModel, ConfigDict, Field, SecretStr, ValidationError, f
 from ledger.core.errors import ConfigurationError
 from ledger.infrahub.reader import InfrahubReader
 from producers.config.model import EntryTable
-from producers.config.transforms import find_transform_paths
+from producers.config.transforms import can_see_whole_row, find_transform_paths
 
 _FIELD_NAME = re.compile(r"(?<!custom_fields\.)\b\w+")
 
@@ -102,13 +102,9 @@ class SourceContext:
         for entry in self.entries:
             if entry.mapping != endpoint:
                 continue
-            paths.update(tuple(mapped.mapping.split(".")) for mapped in entry.fields if mapped.mapping)
-            paths.update(tuple(condition.field.split(".")) for condition in entry.filters)
-            for transform in entry.transforms:
-                inputs = find_transform_paths(transform)
-                if inputs is None:
-                    return None
-                paths |= inputs
+            if any(map(can_see_whole_row, entry.transforms)):
+                return None
+            paths |= find_entry_paths(entry)
         return paths or None
 
     def find_names(self, endpoint: str) -> set[str]:
@@ -123,6 +119,13 @@ class SourceContext:
                 texts += [condition.field for condition in entry.filters]
                 texts += [f"{transform.field} {transform.expression}" for transform in entry.transforms]
         return set(_FIELD_NAME.findall(" ".join(texts)))
+
+
+def find_entry_paths(entry: EntryTable) -> set[tuple[str, ...]]:
+    """Return the paths that the fields, filters and transforms of an entry name."""
+    paths = {tuple(mapped.mapping.split(".")) for mapped in entry.fields if mapped.mapping}
+    paths.update(tuple(condition.field.split(".")) for condition in entry.filters)
+    return paths.union(*map(find_transform_paths, entry.transforms))
 
 
 def build_setting_error(

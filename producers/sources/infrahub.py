@@ -15,9 +15,9 @@ from ledger.core.text import with_close_match
 from ledger.infrahub.nodes import FieldSelection, PeerPointer
 from ledger.infrahub.reader import InfrahubReader
 from producers.config.model import EntryTable
-from producers.config.transforms import find_transform_paths, list_indirect_keys
+from producers.config.transforms import count_indirect_keys, find_transform_paths
 from producers.errors import SourceUnreadableError
-from producers.sources.context import InfrahubSourceSettings, SourceContext
+from producers.sources.context import InfrahubSourceSettings, SourceContext, find_entry_paths
 
 _Result = TypeVar("_Result")
 _Paths = frozenset[tuple[str, ...]]
@@ -52,25 +52,25 @@ class InfrahubSource:
     def rows(self, endpoint: str) -> Iterator[Mapping[str, Any]]:
         """Yield all objects of a kind, with the fields that the mapping reads."""
         kind = self._get_kind(endpoint)
-        return self._read(kind, self._find_paths(kind))
+        return self._read(kind, self._choose_paths(kind))
 
     def read_revision(self, endpoints: Sequence[str]) -> str | None:
         """Return the revision of the endpoints' kinds, and of all kinds that the mapping can reach from them."""
         watch = self._wait(self._reader.start_watch())
         kinds: set[str] = set()
         for kind in map(self._get_kind, endpoints):
-            kinds |= _find_reachable_kinds(watch.schema, kind, self._find_paths(kind))
+            kinds |= _find_reachable_kinds(watch.schema, kind, self._choose_paths(kind))
         self._wait(self._reader.watch_kinds(kinds))
         return None if watch.revision is None else watch.revision.model_dump_json()
 
-    def _find_paths(self, kind: Kind) -> _Paths:
-        paths = self._context.find_paths(kind.kind)
-        if paths is None:
-            return frozenset((name,) for name in (*kind.attributes, *kind.relationships))
+    def _choose_paths(self, kind: Kind) -> _Paths:
+        """Return the paths that the mapping may read. If a plug-in's filter sees the row, that includes every field."""
+        every_field: set[tuple[str, ...]] = {(name,) for name in (*kind.attributes, *kind.relationships)}
+        paths = self._context.find_paths(kind.kind) or every_field
         schema = self._wait(self._reader.schema())
         for entry in self._context.entries:
             if entry.mapping == kind.kind:
-                paths |= _find_indirect_paths(schema, kind, entry)
+                paths |= find_entry_paths(entry) | _find_indirect_paths(schema, kind, entry)
         return frozenset(paths)
 
     @cached_property
@@ -138,10 +138,10 @@ def _find_indirect_paths(schema: DestinationSchema, kind: Kind, entry: EntryTabl
 
     Any peer that a transform mentions may be the one in which a key is looked up. A needless path only costs time.
     """
-    keys = Counter(list_indirect_keys(entry))
+    keys = count_indirect_keys(entry)
     paths: set[tuple[str, ...]] = set()
     for transform in entry.transforms:
-        for path in find_transform_paths(transform) or ():
+        for path in find_transform_paths(transform):
             peers = [kind]
             for name in path:
                 peers = _list_peer_kinds(schema, peers, name)

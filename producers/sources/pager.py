@@ -22,11 +22,8 @@ from itertools import pairwise
 
 from producers.sources.pages import FIRST_PAGE, PagedEndpoint, PageRequest, Row, SourcePage
 
-_MAX_REREADS = 3
+_MAX_ATTEMPTS = 3  # For one page, and for one scan of all pages.
 _MAX_STEPS_BACK = 20
-
-
-# Reading by id
 
 
 def read_by_id(endpoint: PagedEndpoint) -> Iterator[Row]:
@@ -49,7 +46,7 @@ def read_by_id(endpoint: PagedEndpoint) -> Iterator[Row]:
 
 def _fetch_consistent(endpoint: PagedEndpoint, request: PageRequest) -> SourcePage:
     """Return a page that agrees with its own total. A write between the server's two queries can break that."""
-    for _ in range(_MAX_REREADS):
+    for _ in range(_MAX_ATTEMPTS):
         page = endpoint.fetch(request)
         if not page.has_ids:
             raise endpoint.client.build_error(endpoint.path, "its rows have no id", "check the endpoint in the mapping")
@@ -61,13 +58,10 @@ def _fetch_consistent(endpoint: PagedEndpoint, request: PageRequest) -> SourcePa
     raise endpoint.build_incomplete_error(f"only {len(page.rows)} of the remaining {remaining} rows arrived")
 
 
-# Reading by offset
-
-
 def read_by_offset(endpoint: PagedEndpoint, already_read: Collection[int] = ()) -> Iterator[Row]:
     """Yield each row once, except those whose ids are ``already_read``. Scan again if the server counts more."""
     seen = set(already_read)
-    for _ in range(_MAX_REREADS):
+    for _ in range(_MAX_ATTEMPTS):
         totals = []
         for rows, total in _scan_offsets(endpoint):
             totals.append(total)
@@ -111,9 +105,6 @@ def _scan_offsets(endpoint: PagedEndpoint) -> Iterator[tuple[list[Row], int]]:
             # rows remain. Otherwise the server probably ignores the offset.
             break
     raise endpoint.build_incomplete_error("its pages do not continue each other")
-
-
-# Reading in sequence
 
 
 @dataclass(frozen=True, slots=True)
@@ -189,8 +180,8 @@ def _follow_pages(endpoint: PagedEndpoint, first: SourcePage) -> Iterator[Source
         is_copy = bool(page.rows) and page.rows == previous.rows
         # If an API numbers its pages from 1, page 1 is a copy of the first page, whose request had no number.
         is_page_one = request.query == {endpoint.settings.page_param: 1}
+        if is_copy and not is_page_one:
+            return
         if not is_copy:
             yield page
-        elif not is_page_one:
-            return
         previous = page

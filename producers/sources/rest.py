@@ -74,7 +74,7 @@ class RestSource:
         paged = self._open_endpoint(endpoint, {})
         first = self._single_pages.pop(endpoint, None) or paged.fetch(FIRST_PAGE)
         on_doubt = partial(self._note_doubtful_read, endpoint)
-        if not first.has_ids:
+        if not first.has_ids:  # So it has rows.
             yield from _add_ids(list(read_in_sequence(paged, first, on_doubt)))
         elif first.next_request is not None and _can_overlap_pages(first, first.next_request, paged.offset_param):
             # This starts again from the first row. The query may have more than the offset, such as a page size.
@@ -285,4 +285,4 @@ def _add_ids(rows: list[Row]) -> Iterator[Row]:
     column = next((name for name in rows[0] if name.endswith("_id")), None)
     if column is None or len({str(row.get(column)) for row in rows}) < len(rows):
         return iter(rows)
-    return ({"id": row.get(column), **row} for row in rows)
+    return (row | {"id": row.get(column)} if row.get("id") is None else row for row in rows)

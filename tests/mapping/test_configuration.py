@@ -303,3 +303,11 @@ def test_invalid_scalar_is_reported_with_its_line(tmp_path: Path, text: str) -> 
 def test_value_without_json_form_is_rejected(tmp_path: Path, text: str) -> None:
     with pytest.raises(ApplyLedgerError):
         load_configuration(_write_static(tmp_path, text))
+
+
+def test_invalid_transform_is_reported_with_its_entry(tmp_path: Path) -> None:
+    document = _make_document()
+    document["schema_mapping"][0]["transforms"] = [{"field": "name", "expression": "{{ name"}]
+    with pytest.raises(PlanRefusedError) as caught:
+        load_configuration(_write(tmp_path, document))
+    assert caught.value.findings[0].message.startswith("schema_mapping.0 (BuiltinTag): The transform of 'name'")

@@ -102,14 +102,15 @@ def install_filter(monkeypatch: pytest.MonkeyPatch, name: str, target: str) -> N
 def test_transform_can_use_a_plugin_filter(monkeypatch: pytest.MonkeyPatch) -> None:
     install_filter(monkeypatch, "custom", "netutils.interface:canonical_interface_name")
     row = {"name": "Gi0/1"}
-    transforms.compile_transform(CUSTOM_FILTER).apply(row)
+    row = apply_transforms((compile_transform(CUSTOM_FILTER),), row)
     assert row == {"name": "GigabitEthernet0/1"}
     assert transforms.find_transform_paths(CUSTOM_FILTER) == {("name",)}
+    assert not transforms.can_see_whole_row(CUSTOM_FILTER)
 
 
 def test_filter_that_takes_the_context_disables_field_selection(monkeypatch: pytest.MonkeyPatch) -> None:
     install_filter(monkeypatch, "custom", "jinja2.filters:do_random")
-    assert transforms.find_transform_paths(CUSTOM_FILTER) is None
+    assert transforms.can_see_whole_row(CUSTOM_FILTER)
 
 
 @pytest.mark.parametrize(("name", "target"), [("custom", "missing_module:f"), ("upper", "string:capwords")])

@@ -130,7 +130,7 @@ def test_doctor_notices_a_new_custom_field_and_a_new_endpoint(trial: Trial) -> N
 
 
 def test_doctor_counts_each_row_once_if_entries_query_one_endpoint(trial: Trial) -> None:
-    trial.serve_source({"dcim.sites": [AMS, row("dcim.sites", 2, "FRA"), row("dcim.sites", 3, "LON")]})
+    trial.serve_source({"dcim.sites": [AMS, row("dcim.sites", 2, "FRA", asn=1), row("dcim.sites", 3, "LON")]})
     trial.serve_kinds(kind("Site"), kind("Office"))
     trial.run("init")
     config = yaml.safe_load(trial.read())
@@ -144,6 +144,7 @@ def test_doctor_counts_each_row_once_if_entries_query_one_endpoint(trial: Trial)
 
     assert "2 of 3 objects will arrive" in output
     assert "query excludes them: dcim.sites (1)" in output
+    assert "dcim.sites: asn" in output
 
 
 def test_csv_is_matched_by_name_and_type(trial: Trial) -> None:

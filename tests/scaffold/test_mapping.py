@@ -272,6 +272,20 @@ def test_kind_that_cannot_be_filled_is_reported_and_not_referred_to(trial: Trial
     assert trial.list_creates("AcmeDevice") == {"sw1": {}}
 
 
+def test_kind_that_needs_a_password_is_left_out(trial: Trial) -> None:
+    trial.serve_source(SITES | {"dcim.devices": [device(1, "sw1")]})
+    trial.serve_kinds(kind("Site"), kind("Device", attribute("secret", "Password")))
+
+    assert "because AcmeDevice needs a password for secret" in trial.run("init")
+
+
+def test_row_that_also_gives_a_placeholder_is_counted_once(trial: Trial) -> None:
+    trial.serve_source(SITES)
+    trial.serve_kinds(kind("Metro"), kind("Site", relationship("parent", "AcmeMetro", optional=False)))
+
+    assert "2 of 2 objects will arrive" in trial.run("init")
+
+
 def test_peer_of_another_type_is_not_linked(trial: Trial) -> None:
     region = row("dcim.regions", 1, "Europe")
     groups = [
@@ -415,3 +429,24 @@ def test_key_of_a_generic_is_tested_across_its_kinds(trial: Trial, existing: boo
     trial.run("init")
 
     assert {operation.identity["name"] for operation in trial.plan()} == created
+
+
+def test_twins_in_one_site_do_not_rename_their_namesakes_in_another(trial: Trial) -> None:
+    racks = [row("dcim.racks", number, "R1", site=site) for number, site in enumerate([AMS, AMS, FRA], start=1)]
+    trial.serve_source(SITES | {"dcim.racks": racks})
+    store = trial.serve_kinds(kind("Site"), kind("Rack", SITE, key=("site__name__value", "name__value"))).store
+    for name in ("AMS", "FRA"):
+        store.create("AcmeRack", {"name": "R1", "site": store.create("AcmeSite", {"name": name})})
+    trial.run("init")
+
+    assert [operation.identity["name"] for operation in trial.plan()] == ["R1 #2"]
+
+
+def test_qualified_name_is_not_one_that_another_kind_has(trial: Trial) -> None:
+    platform = row("dcim.platforms", 1, "Cisco", manufacturer=None)
+    trial.serve_source({"dcim.platforms": [platform]})
+    kinds = [kind(name, inherit_from=["AcmeThing"]) for name in ("Platform", "Brand")]
+    trial.serve_kinds(*kinds, generics=(kind("Thing"),)).store.create("AcmeBrand", {"name": "Cisco"})
+    trial.run("init")
+
+    assert trial.list_creates("AcmePlatform").keys() == {"Cisco (platform)"}

@@ -7,9 +7,11 @@ from pathlib import Path
 from unittest.mock import AsyncMock
 
 import pytest
+from jinja2 import pass_context
 
 from ledger.app import Application
 from ledger.app.doctor import check_installation
+from producers.config.transforms import _load_environment
 from producers.errors import SourceUnreadableError
 from scripts.paths import ROOT
 from tests.support.plans.planning import entry, mapped, operations, write_config
@@ -102,11 +104,13 @@ async def test_infrahub_source_copies_a_branch(app: Application, sandbox: Runnin
     [
         "{% for tag in tags %}{{ tag.name }}{% endfor %}",
         "{{ tags | selectattr('name', 'eq', 'core') | map(attribute='name') | first }}",
+        "{{ tags | map(attribute='name') | first | with_row }}",
     ],
 )
 async def test_infrahub_source_reads_peers_in_loops_and_filters(
-    app: Application, sandbox: RunningSandbox, tmp_path: Path, expression: str
+    app: Application, sandbox: RunningSandbox, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, expression: str
 ) -> None:
+    monkeypatch.setitem(_load_environment().filters, "with_row", pass_context(lambda _row, value: value))
     sandbox.store.create_branch("staging")
     tag = sandbox.store.create("BuiltinTag", {"name": "core"}, branch="staging")
     sandbox.store.create("LocationSite", {"name": "ams", "tags": [tag]}, branch="staging")
