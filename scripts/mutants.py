@@ -43,7 +43,7 @@ MUTANTS = (
     Mutant(
         "a committer releases ordinary writes along with branch-agnostic ones",
         "consumers/writer/approval.py",
-        "reasons += _list_bypass_reasons(admission, artifact)",
+        "approver_reasons += _list_bypass_reasons(artifact, plan_holds, agnostic_targets)",
         "pass",
         "tests/schedules/test_proposals.py::test_plan_that_mixes_in_agnostic_writes_needs_an_approver",
     ),
@@ -190,8 +190,8 @@ MUTANTS = (
     Mutant(
         "a withdrawal does not drop the hold of a dependant",
         "producers/planner/triage/decisions.py",
-        "fragile_runs = _find_runs_with_held_dependants(replaced)",
-        "fragile_runs = set()",
+        "if _is_waiting_dependant_with_hold(change)}",
+        "if False}",
         "tests/schedules/test_held_changes.py::test_hold_survives_a_failed_run_that_withdraws_what_it_needed",
     ),
     Mutant(
@@ -694,8 +694,8 @@ MUTANTS = (
     Mutant(
         "a release does not count against a newer rule",
         "consumers/writer/approval.py",
-        "if decision is not None and decision.needs_approver:",
-        "if decision is not None:",
+        "if decision is _Decision.APPROVED:",
+        "if decision is not _Decision.NONE:",
         "tests/writer/test_holds.py::test_release_does_not_count_against_a_newer_rule",
     ),
     Mutant(

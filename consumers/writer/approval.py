@@ -6,13 +6,17 @@ itself, because a plan is not trusted to list them.
 
 After either decision, the run comes back with its request as ``Admission.approved``. It passes the gate again, because
 the destination's policy may have changed while it waited.
+
+A branch-agnostic write, such as that of a number pool, cannot go through a Proposed Change. If one is asked for, the
+plan gets ``AGNOSTIC_HOLD``. A decision on that hold sends the whole plan directly to the default branch.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Sequence, Set
+from enum import Enum, auto
 
 from consumers.freshness.names import find_misnamed
 from consumers.freshness.observations import lacks_observed_values
@@ -20,13 +24,19 @@ from consumers.writer.admission import Admission
 from ledger.approval_rules import AGNOSTIC_HOLD, find_agnostic_targets, match_approval_rules
 from ledger.core.text import format_count, shorten_text
 from ledger.events.catalog import ApprovalRequested, PlanSuperseded
-from ledger.held_changes import HeldChange, fingerprint_plan, iter_changes
+from ledger.held_changes import Change, HeldChange, fingerprint_plan, iter_changes
 from ledger.plan.manifest import Hold
 from ledger.plan.read import PlanArtifact
 from ledger.plan.split import PlanContent
 
 _MAX_HOLDS_PER_CAUSE = 5
 _MAX_REASON_LENGTH = 500
+
+
+class _Decision(Enum):
+    NONE = auto()
+    RELEASED = auto()  # By any committer. This settles the plan's holds, but no rule.
+    APPROVED = auto()  # By an approver. This settles everything.
 
 
 async def check_approval(admission: Admission, artifact: PlanArtifact) -> ApprovalRequested | PlanSuperseded | None:
@@ -49,55 +59,53 @@ def _is_new(admission: Admission) -> bool:
 
 async def _list_open_holds(admission: Admission, artifact: PlanArtifact) -> list[Hold]:
     """Return why the run must wait, or nothing if it has no holds or a decision has settled them."""
-    # A branch-agnostic write, such as that of a number pool, reaches the default branch without a merge.
-    bypasses_proposal = admission.asks_for_proposal and bool(_find_agnostic_targets(admission, artifact))
-    decision = _get_valid_decision(admission, bypasses_proposal=bypasses_proposal)
-    if decision is not None and decision.needs_approver:
-        return []  # An approver has agreed, which satisfies every rule.
+    agnostic_targets = set()  # They matter only if a proposal is asked for.
+    if admission.asks_for_proposal:
+        schema = admission.destination.schema
+        agnostic_targets = find_agnostic_targets(artifact.operations, artifact.coverage or (), schema)
+
+    decision = _get_decision(admission.approved, needs_agnostic_hold=bool(agnostic_targets))
+    if decision is _Decision.APPROVED:
+        return []
 
     plan_holds = list(artifact.manifest.holds or ())
-    if bypasses_proposal and AGNOSTIC_HOLD not in plan_holds:
+    if agnostic_targets and AGNOSTIC_HOLD not in plan_holds:
         plan_holds.append(AGNOSTIC_HOLD)
-    approver_reasons = await _list_approver_reasons(admission, artifact, plan_holds)
-    if decision is not None and not approver_reasons:
-        return []  # A committer has released it, and no rule applies.
+
+    approver_reasons = await _list_rule_reasons(admission, artifact)
+    if admission.destination_policy.deliver == "proposed_change":  # Otherwise any committer may write directly anyway.
+        approver_reasons += _list_bypass_reasons(artifact, plan_holds, agnostic_targets)
+    if _is_new(admission) and not approver_reasons:  # Any other run was asked this when it was new.
+        waiting = await admission.ledger.list_waiting_changes(admission.binding_id, admission.commit.source)
+        approver_reasons = await asyncio.to_thread(_list_inherited_reasons, artifact, waiting)
+
+    if decision is _Decision.RELEASED and not approver_reasons:
+        return []
     return _combine_holds(plan_holds, approver_reasons)
 
 
-def _find_agnostic_targets(admission: Admission, artifact: PlanArtifact) -> set[str]:
-    return find_agnostic_targets(artifact.operations, artifact.coverage or (), admission.destination.schema)
+def _get_decision(approved: ApprovalRequested | None, *, needs_agnostic_hold: bool) -> _Decision:
+    if approved is None:
+        return _Decision.NONE
+    if needs_agnostic_hold and AGNOSTIC_HOLD not in approved.holds:
+        return _Decision.NONE  # That person expected a proposal, and has not agreed to a direct write.
+    return _Decision.APPROVED if approved.needs_approver else _Decision.RELEASED
 
 
-def _get_valid_decision(admission: Admission, *, bypasses_proposal: bool) -> ApprovalRequested | None:
-    """Return the run's approved request, unless the person who approved it expected a proposal and would get none."""
-    request = admission.approved
-    if request is not None and bypasses_proposal and AGNOSTIC_HOLD not in request.holds:
-        return None
-    return request
+# Why a plan needs an approver. Each reason is a clause, such as "it deletes 9 objects".
 
 
-# Why a plan needs an approver
+async def _list_rule_reasons(admission: Admission, artifact: PlanArtifact) -> list[str]:
+    rules = admission.destination_policy.get_approval_policy(admission.commit.source)
+    return list(await asyncio.to_thread(match_approval_rules, artifact, admission.destination.schema, rules))
 
 
-async def _list_approver_reasons(admission: Admission, artifact: PlanArtifact, plan_holds: Sequence[Hold]) -> list[str]:
-    """Return why a release is not enough, as clauses such as "it deletes 9 objects"."""
-    source, policy = admission.commit.source, admission.destination_policy
-    rules = policy.get_approval_policy(source)
-    reasons = list(await asyncio.to_thread(match_approval_rules, artifact, admission.destination.schema, rules))
-
-    is_held_as_agnostic = any(hold.cause == "branch_agnostic" for hold in plan_holds)
-    if policy.deliver == "proposed_change" and is_held_as_agnostic:
-        reasons += _list_bypass_reasons(admission, artifact)
-
-    if reasons or not _is_new(admission):
-        return reasons
-    waiting = await admission.ledger.list_waiting_changes(admission.binding_id, source)
-    return await asyncio.to_thread(_list_inherited_reasons, artifact, waiting)
-
-
-def _list_bypass_reasons(admission: Admission, artifact: PlanArtifact) -> list[str]:
-    """Return a reason if a plan has ordinary writes. Held as branch-agnostic, it takes them past the proposal too."""
-    ordinary = PlanContent(artifact.operations).written_targets - _find_agnostic_targets(admission, artifact)
+def _list_bypass_reasons(artifact: PlanArtifact, plan_holds: Sequence[Hold], agnostic_targets: Set[str]) -> list[str]:
+    """Return a reason if a release would take ordinary writes past the proposal."""
+    # Delivery goes by the cause alone, which a forged plan can claim without having any branch-agnostic write.
+    if not any(hold.cause == "branch_agnostic" for hold in plan_holds):
+        return []
+    ordinary = PlanContent(artifact.operations).written_targets - agnostic_targets
     if not ordinary:
         return []
     return [f"it changes {format_count(len(ordinary), 'ordinary object')} without a Proposed Change"]
@@ -113,21 +121,25 @@ def _list_inherited_reasons(artifact: PlanArtifact, waiting: Sequence[HeldChange
         return []
     for change in iter_changes(artifact.operations, artifact.raw.coverage_lines):
         earlier = needing_approver.get(change.target)
-        if earlier is None or earlier.operation.action != change.operation.action:
-            continue
-        # A held plan takes over any change with the same action. Any other plan only one that it repeats exactly.
-        was_held_by_rule = earlier.hold is not None and earlier.hold.cause == "approval_rule"
-        is_repeated = was_held_by_rule and earlier.fingerprint == change.fingerprint
-        if artifact.manifest.holds or is_repeated:
+        if earlier is not None and _takes_over(change, earlier, is_held=bool(artifact.manifest.holds)):
             return [f"it has changes that were waiting for an approver in run {earlier.approval.run_id}"]
     return []
+
+
+def _takes_over(change: Change, earlier: HeldChange, *, is_held: bool) -> bool:
+    """Return whether a change stands in for an earlier one to its object. ``is_held`` is about the change's plan."""
+    if is_held:  # A held plan replaces the earlier change, even with other values.
+        return change.operation.action == earlier.operation.action
+    # The earlier request can also have changes that only a guard has held. Those may have become safe.
+    was_held_by_rule = earlier.hold is not None and earlier.hold.cause == "approval_rule"
+    return was_held_by_rule and change.fingerprint == earlier.fingerprint
 
 
 # The request
 
 
 def _combine_holds(plan_holds: Sequence[Hold], approver_reasons: Sequence[str]) -> list[Hold]:
-    """Return the holds of a request, shortened so that they fit into an event."""
+    """Return the holds of a request, shortened to fit into an event. Every cause keeps at least one."""
     holds = list(plan_holds)
     if approver_reasons:  # They replace the planner's prediction of the rules.
         rule_holds = [Hold(cause="approval_rule", reason=reason) for reason in approver_reasons]

@@ -15,6 +15,7 @@ from typing import TypeVar
 
 from ledger.plan.claims import ClaimChange
 from ledger.plan.coverage import CoverageLine
+from ledger.plan.describe import format_object
 from ledger.plan.model import PlannedOperation, RemovedObject, collect_removed
 
 _Item = TypeVar("_Item")
@@ -97,6 +98,19 @@ def split_plan(content: PlanContent, targets: Set[str]) -> tuple[PlanContent, Pl
     moved = PlanContent(moved_operations, moved_lines, moved_claims)
     created = {operation.operation_id for operation in kept_operations if operation.action == "create"}
     return kept, _drop_links(moved, created)
+
+
+def leave_out(content: PlanContent, reasons: Mapping[str, str]) -> PlanContent:
+    """Return a plan that skips some changes, each for its reason by target, and the changes that need them."""
+    if not reasons:
+        return content
+    names = {
+        line.target: format_object(line.kind, line.identity) for line in content.coverage if line.target in reasons
+    }
+    all_reasons = dict(reasons)
+    for dependant, needed in find_dependants(content, reasons).items():
+        all_reasons[dependant] = f"it needs the change to {names.get(needed, needed)}: {reasons[needed]}"
+    return skip_changes(content, all_reasons)
 
 
 def skip_changes(content: PlanContent, reasons: Mapping[str, str]) -> PlanContent:

@@ -3,19 +3,15 @@
 Suppose that the delete of device sw1 was held in an earlier pass. For as long as the source asks for it, it stays held
 (:func:`find_lasting_holds`) or, if a person has rejected it, is left out (:func:`find_rejected`). Once the row of sw1
 is back, the next plan *withdraws* the change, which ends the request or the rejection (:func:`find_withdrawals`).
-
-A rejection normally forbids its change. That of a rename with a reassigned row id only makes the matcher go by key
-(see ``row_ids``), and is called a *rebinding*.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
+from collections.abc import Iterable, Sequence, Set
 from typing import NamedTuple
 
 from ledger.held_changes import HeldChange, HeldClaim, list_standalone_claims, split_rejections
-from ledger.plan.claims import ClaimChange
 from ledger.plan.manifest import Hold
 from ledger.plan.split import PlanContent
 from producers.planner.match.row_ids import find_nodes_with_distrusted_ids
@@ -33,7 +29,7 @@ class EarlierChanges(NamedTuple):
         waiting: The writes that wait for a decision.
         waiting_claims: The claims that wait for one, although nothing is written to their objects.
         forbidden: The rejected changes that a plan must not repeat.
-        rebindings: The other rejected changes.
+        rebindings: The rejected changes that only make a row match by key, because its id was reassigned.
     """
 
     waiting: Sequence[HeldChange] = ()
@@ -46,8 +42,8 @@ class Withdrawals(NamedTuple):
     """The earlier changes that a pass withdraws.
 
     Attributes:
-        by_first_plan: Those that the source has abandoned, or that are now safe.
-        by_held_plan: Those that the new held plan asks for again, and those that must stay on record until then.
+        by_first_plan: Those that have *ended*: the source has abandoned them, or they are now safe.
+        by_held_plan: Those that the held plan *replaces* by asking again, and ended ones that these may need.
         duplicate_of: A waiting run, if the held plan only repeats changes that wait. It then withdraws nothing.
     """
 
@@ -100,38 +96,43 @@ def find_lasting_holds(
 
 def find_withdrawals(wanted: WantedPlan, earlier: EarlierChanges, safe: PlanContent, held: PlanContent) -> Withdrawals:
     """Return what a pass with these two plans withdraws. A wanted change that is in neither stays as it is."""
-    if not (earlier.waiting or earlier.waiting_claims or earlier.forbidden or earlier.rebindings):
-        return Withdrawals()
     safe_targets = safe.targets
     ended, replaced = _find_ended_and_replaced(wanted, earlier, safe_targets, held.targets)
     ended += _list_ended_rebindings(wanted, earlier.rebindings, safe_targets)
 
-    if duplicate_of := _find_duplicate(wanted, earlier, held, ended):
+    if duplicate_of := _find_duplicate(wanted, earlier, held, ended):  # The runs that it repeats keep its holds.
         return Withdrawals(by_first_plan=ended, duplicate_of=duplicate_of)
-    fragile_runs = _find_runs_with_held_dependants(replaced)
+
+    # Suppose that a run waits with changes a and b, and b needs a. Now a has become safe, but b is still held. If the
+    # safe plan withdrew a, that would withdraw b too. If the pass then failed before it commits the held plan, the hold
+    # on b would be forgotten. Only the held plan therefore withdraws from such a run.
+    fragile_runs = {change.approval.run_id for change in replaced if _is_waiting_dependant_with_hold(change)}
     return Withdrawals(
         by_first_plan=[change for change in ended if change.approval.run_id not in fragile_runs],
         by_held_plan=replaced + [change for change in ended if change.approval.run_id in fragile_runs],
     )
 
 
+def _is_waiting_dependant_with_hold(change: Earlier) -> bool:
+    return isinstance(change, HeldChange) and not change.is_rejected and change.is_dependant and change.hold is not None
+
+
 def _find_ended_and_replaced(
     wanted: WantedPlan, earlier: EarlierChanges, safe_targets: Set[str], held_targets: Set[str]
 ) -> tuple[list[Earlier], list[Earlier]]:
-    """Return the earlier changes that are abandoned or now safe, and those that the held plan asks for again."""
     ended: list[Earlier] = []
     replaced: list[Earlier] = []
     for change in [*earlier.waiting, *earlier.forbidden]:
         repeat = wanted.find_repeat(change)
         if repeat is None:
-            if wanted.is_conclusive(change):
+            if wanted.is_abandoned_if_absent(change):
                 ended.append(change)
         elif repeat.target in safe_targets:
             ended.append(change)
         elif repeat.target in held_targets:
             replaced.append(change)
     for claim in earlier.waiting_claims:
-        if not wanted.is_conclusive(claim):
+        if not wanted.could_plan_claim(claim):  # Then no change to its object stands in for it.
             continue
         if claim.target in held_targets:
             replaced.append(claim)
@@ -143,23 +144,20 @@ def _find_ended_and_replaced(
 def _list_ended_rebindings(
     wanted: WantedPlan, rebindings: Sequence[HeldChange], safe_targets: Set[str]
 ) -> list[HeldChange]:
-    """Return the rebindings that are no longer needed to keep a wrong row id from leading to their nodes."""
+    """Return the rebindings that are no longer needed to keep a wrong row id from leading to their nodes.
+
+    Suppose that node sw1 is on record with the id 17, and a person has rejected its rename to sw9. That must last while
+    another row has the id 17. It must also last while sw1 is about to change, even to get its new id, because that run
+    may fail. If neither is the case, the id misleads no row.
+    """
     if not rebindings:
         return []
-    wanted_targets = wanted.content.targets
-    with_wrong_id = find_nodes_with_distrusted_ids(wanted.context)
-    reached_by_other_rows = _find_nodes_reached_by_other_rows(wanted)
-    ended = []
-    for change in rebindings:
-        is_changing = change.target in wanted_targets
-        if is_changing and change.target not in safe_targets:  # The change to the node is held or left out.
-            continue
-        # A plan to replace the wrong id is not enough, because its run may fail.
-        if change.target in with_wrong_id and (is_changing or change.target in reached_by_other_rows):
-            continue
-        if wanted.is_conclusive(change):
-            ended.append(change)
-    return ended
+    changing = wanted.content.targets
+    held_or_left_out = changing - safe_targets
+    at_risk = find_nodes_with_distrusted_ids(wanted.context) & (changing | _find_nodes_reached_by_other_rows(wanted))
+    still_needed = at_risk | held_or_left_out
+    unneeded = [change for change in rebindings if change.target not in still_needed]
+    return [change for change in unneeded if wanted.is_abandoned_if_absent(change)]
 
 
 def _find_nodes_reached_by_other_rows(wanted: WantedPlan) -> set[str]:
@@ -177,47 +175,22 @@ def _find_duplicate(
 ) -> str | None:
     """Return the newest run with changes of the held plan, if all of them already wait exactly as they are."""
     claims = {claim.node: claim for claim in list_standalone_claims(held)}
-    targets = {operation.target for operation in held.operations} | claims.keys()
-    # Two sorts of request do not count: one that this pass closes by ending a change of it, and one that the writer
-    # has already looked at after an approval, which ``admission`` records.
-    closed = {change.approval.run_id for change in ended}
-    requests = {}  # By target.
-    for change in _iter_unchanged(wanted, earlier, claims):
-        is_open = change.approval.run_id not in closed and change.approval.is_untried
-        if is_open and change.target in targets:
-            requests[change.target] = change.approval
-    if not targets or targets != requests.keys():
-        return None
-    return max(requests.values(), key=lambda approval: approval.requested_position).run_id
-
-
-def _iter_unchanged(
-    wanted: WantedPlan, earlier: EarlierChanges, claims: Mapping[str, ClaimChange]
-) -> Iterator[Earlier]:
-    """Yield the waiting changes that the source wants exactly as they are. ``claims`` are the new ones, by target."""
+    unchanged: list[Earlier] = []
     for change in earlier.waiting:
         repeat = wanted.find_repeat(change)
-        if repeat is not None and change.fingerprint == repeat.fingerprint:
-            yield change
-    for claim in earlier.waiting_claims:
-        if claim.claim == claims.get(claim.target):
-            yield claim
+        if repeat is not None and repeat.fingerprint == change.fingerprint:
+            unchanged.append(change)
+    unchanged += [waiting for waiting in earlier.waiting_claims if waiting.claim == claims.get(waiting.target)]
 
-
-def _find_runs_with_held_dependants(replaced: Iterable[Earlier]) -> set[str]:
-    """Return the waiting runs of which only the held plan may withdraw anything.
-
-    Suppose that a run waits with changes a and b, and b needs a. Now a has become safe, but b is still held. If the
-    safe plan withdrew a, that would withdraw b too. If the pass then failed before it commits the held plan, the hold
-    on b would be forgotten, and the next plan could apply it.
-    """
-    runs = set()
-    for change in replaced:
-        if isinstance(change, HeldClaim) or change.is_rejected:
-            continue
-        if change.hold is not None and change.is_dependant:
-            runs.add(change.approval.run_id)
-    return runs
+    targets = {operation.target for operation in held.operations} | claims.keys()
+    closed_runs = {change.approval.run_id for change in ended}  # To withdraw one change closes its whole request.
+    requests_by_target = {}
+    for item in unchanged:
+        if item.target in targets and item.approval.is_untried and item.approval.run_id not in closed_runs:
+            requests_by_target[item.target] = item.approval
+    if not targets or targets != requests_by_target.keys():
+        return None
+    return max(requests_by_target.values(), key=lambda approval: approval.requested_position).run_id
 
 
 def group_by_run(changes: Iterable[Earlier]) -> dict[str, list[str]]:

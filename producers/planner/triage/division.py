@@ -13,13 +13,13 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import NamedTuple
 
-from ledger.approval_rules import AGNOSTIC_HOLD, match_approval_rules
+from ledger.approval_rules import AGNOSTIC_HOLD, find_agnostic_targets, match_approval_rules
 from ledger.core.errors import Finding
 from ledger.plan.describe import format_object
 from ledger.plan.manifest import Hold
 from ledger.plan.model import collect_removed, list_deletes
 from ledger.plan.report import Problem
-from ledger.plan.split import PlanContent, find_dependants, skip_changes
+from ledger.plan.split import PlanContent, find_dependants, leave_out
 from producers.errors import PlanningError
 from producers.planner.model import ComputedPlan, Context
 from producers.planner.problem_report import Occurrence, group_occurrences
@@ -31,8 +31,8 @@ from producers.planner.triage.decisions import (
     find_rejected,
 )
 from producers.planner.triage.guards import find_guard_holds
-from producers.planner.triage.parts import Holds, PlanPart, divide_changes, split_at_holds
-from producers.planner.triage.proposals import ProposalQueue, find_agnostic_changes
+from producers.planner.triage.parts import PlanPart, TargetHolds, divide_changes, split_at_holds
+from producers.planner.triage.proposals import ProposalQueue
 from producers.planner.triage.retries import find_retries, keep_new_row_ids, postpone_retries
 from producers.planner.triage.selection import Selection
 from producers.planner.triage.wanted import WantedPlan
@@ -55,13 +55,8 @@ class _JudgedPlan(NamedTuple):
     """The changes that remain of a plan, why some of them must wait, and why others were left out."""
 
     content: PlanContent
-    holds: Holds
+    holds: TargetHolds
     problems: list[Problem]
-
-    @property
-    def targets_with_holds(self) -> set[str]:
-        """The changes that have a hold of their own, without those that only need one."""
-        return {target for target, _ in self.holds}
 
 
 def triage_changes(
@@ -69,41 +64,37 @@ def triage_changes(
 ) -> Triage:
     """Divide ``content``, which has all changes of the ``computed`` plan with their needs."""
     wanted = WantedPlan(context, computed, content)
+    earlier = collect_earlier_changes(context.ledger)
     queue = ProposalQueue(wanted, selection)
 
     # Guards and rules judge the full plan first, so that --only and max_deletes get nothing past them. For example, the
     # creates of a wrong export stay held although its deletes are left out.
-    plan = _judge_full_plan(wanted, queue, request, selection)
-    if selection is None:
-        withdrawable = collect_earlier_changes(context.ledger)
-    else:
+    plan = _judge_full_plan(wanted, earlier, queue, request, selection)
+    if selection is not None:
         plan = plan._replace(content=selection.narrow_changes(plan.content))
-        withdrawable = selection.select_earlier_changes(plan.content)
+        earlier = selection.select_earlier_changes(plan.content)  # It may withdraw only these.
     plan = _limit_deletes(context, plan)
 
-    ready = _leave_out(plan.content, queue.find_postponed(plan.content, plan.targets_with_holds))
-    report = queue.report(ready, before_postponing=plan.content)
-    parts = divide_changes(wanted, ready, plan.holds, withdrawable, report)
-    return Triage(parts, plan.problems, report.warnings)
+    report = queue.postpone(plan.content, {target for target, _ in plan.holds})
+    return Triage(divide_changes(wanted, report, plan.holds, earlier), plan.problems, report.warnings)
 
 
 def _judge_full_plan(
-    wanted: WantedPlan, queue: ProposalQueue, request: PlanRequest, selection: Selection | None
+    wanted: WantedPlan, earlier: EarlierChanges, queue: ProposalQueue, request: PlanRequest, selection: Selection | None
 ) -> _JudgedPlan:
     """Leave out what was rejected, is on its way or keeps failing, and find the holds of the rest."""
-    earlier = collect_earlier_changes(wanted.context.ledger)
-    content = _leave_out(wanted.content, find_rejected(wanted, earlier))
-    content = _leave_out(content, queue.find_queued())
+    content = leave_out(wanted.content, find_rejected(wanted, earlier))
+    content = leave_out(content, queue.find_queued())
 
     # A pass reports only the failures of the changes that it was asked to make.
     attempted = content if selection is None else selection.narrow_changes(content)
     retries = find_retries(attempted, request)
-    problems = _group_problems(attempted, retries.problems, retries.left_out)
-    content = _leave_out_problems(content, retries.left_out)
+    problems = _group_problems(attempted, retries.reported, retries.left_out)
+    content = _leave_out_as_problems(content, retries.left_out)
     content = postpone_retries(content, retries.due)
 
     holds = _find_holds(wanted, earlier, content)
-    if retries.left_out:
+    if retries.left_out:  # Their writes are left out, but their nodes still get the new ids of their rows.
         content = keep_new_row_ids(wanted.context, content, attempted, {target for target, _ in holds})
     return _JudgedPlan(content, holds, problems)
 
@@ -111,19 +102,21 @@ def _judge_full_plan(
 # What is held
 
 
-def _find_holds(wanted: WantedPlan, earlier: EarlierChanges, content: PlanContent) -> Holds:
+def _find_holds(wanted: WantedPlan, earlier: EarlierChanges, content: PlanContent) -> TargetHolds:
     context = wanted.context
     holds = [
         *find_guard_holds(context, content),
         *_collect_stage_holds(wanted.computed),
         *_find_rule_holds(context, content),
     ]
-    holds += [(target, AGNOSTIC_HOLD) for target in find_agnostic_changes(context, content)]
+    if context.ledger.deliver == "proposed_change":
+        agnostic = find_agnostic_targets(content.operations, content.coverage, context.schema)
+        holds += [(target, AGNOSTIC_HOLD) for target in agnostic]
     holds += find_lasting_holds(wanted, earlier, new_holds=holds)
     return holds
 
 
-def _collect_stage_holds(computed: ComputedPlan) -> Holds:
+def _collect_stage_holds(computed: ComputedPlan) -> TargetHolds:
     """Return the holds that the stages of the pipeline have recorded for rows and nodes."""
     by_record, by_node = computed.problems.holds, computed.problems.delete_holds
     holds = {draft.operation.target: by_record[draft.record] for draft in computed.drafts if draft.record in by_record}
@@ -134,7 +127,7 @@ def _collect_stage_holds(computed: ComputedPlan) -> Holds:
     return list(holds.items())
 
 
-def _find_rule_holds(context: Context, content: PlanContent) -> Holds:
+def _find_rule_holds(context: Context, content: PlanContent) -> TargetHolds:
     holds = []
     for reason, targets in match_approval_rules(content, context.schema, context.ledger.approval).items():
         hold = Hold(cause="approval_rule", reason=reason)
@@ -165,37 +158,24 @@ def _limit_deletes(context: Context, plan: _JudgedPlan) -> _JudgedPlan:
         for delete in list_deletes(part.operations):
             excess[delete.target] = Occurrence("max_deletes", format_object(delete.kind, delete.identity), finding)
     problems = _group_problems(plan.content, excess.values(), excess)
-    return _JudgedPlan(_leave_out_problems(plan.content, excess), plan.holds, [*plan.problems, *problems])
+    return _JudgedPlan(_leave_out_as_problems(plan.content, excess), plan.holds, [*plan.problems, *problems])
 
 
 def _group_problems(
-    content: PlanContent, occurrences: Iterable[Occurrence], left_out: Mapping[str, Occurrence]
+    content: PlanContent, reported: Iterable[Occurrence], left_out: Mapping[str, Occurrence]
 ) -> list[Problem]:
-    """Return one problem per root cause, with the number of changes that need those which are ``left_out`` for it."""
+    """Return one problem per root cause. It counts the dependants of the reported changes that are ``left_out``."""
     dependants = Counter(left_out[needed].key for needed in find_dependants(content, left_out).values())
-    return group_occurrences(occurrences, held_back=dependants)
+    return group_occurrences(reported, held_back=dependants)
 
 
-def _leave_out_problems(content: PlanContent, problems: Mapping[str, Occurrence]) -> PlanContent:
-    """Leave out some changes, and name the problem of each on its line. ``problems`` are by target."""
-    if not problems:
+def _leave_out_as_problems(content: PlanContent, occurrences: Mapping[str, Occurrence]) -> PlanContent:
+    """Leave out some changes, given by target, and name the problem of each on its line."""
+    if not occurrences:
         return content
     coverage = []
     for line in content.coverage:
-        problem = problems.get(line.target or "")
-        coverage.append(line if problem is None else line.model_copy(update={"problem": problem.key}))
-    reasons = {target: problem.finding.message for target, problem in problems.items()}
-    return _leave_out(replace(content, coverage=coverage), reasons)
-
-
-def _leave_out(content: PlanContent, reasons: Mapping[str, str]) -> PlanContent:
-    """Return a plan that skips some changes, each for its reason by target, and the changes that need them."""
-    if not reasons:
-        return content
-    names = {
-        line.target: format_object(line.kind, line.identity) for line in content.coverage if line.target in reasons
-    }
-    all_reasons = dict(reasons)
-    for dependant, needed in find_dependants(content, reasons).items():
-        all_reasons[dependant] = f"it needs the change to {names.get(needed, needed)}: {reasons[needed]}"
-    return skip_changes(content, all_reasons)
+        occurrence = occurrences.get(line.target or "")
+        coverage.append(line if occurrence is None else line.model_copy(update={"problem": occurrence.key}))
+    reasons = {target: occurrence.finding.message for target, occurrence in occurrences.items()}
+    return leave_out(replace(content, coverage=coverage), reasons)

@@ -49,10 +49,11 @@ def select_fingerprints(context: Context, matches: Matches, holds: Iterable[Hold
     current, confirmed = context.sync.fingerprints, context.ledger.fingerprints
     if not context.claims.is_known:  # Without the ledger, there is no telling which rows are missing.
         return None
-    if context.options.only:
+    if context.options.only:  # A partial pass confirms nothing. Its manifest omits an empty record.
         return confirmed or None
     is_confirmed_by_approval = any(hold.cause == "source_changed" for hold in holds)
-    if is_confirmed_by_approval or describe_changed_settings(context) is None:
+    are_unchanged = describe_changed_settings(context) is None
+    if is_confirmed_by_approval or are_unchanged:
         return current
     may_hide_rows = any(context.claims.get_last_claimant(node.id) == context.source for node in matches.unmatched)
     return confirmed if may_hide_rows else current

@@ -56,9 +56,9 @@ def _find_mass_deletes(
     is_prune = context.is_sync and context.options.prune_mode  # A document spells out what it deletes.
     if not is_prune or context.options.allow_rowcount_drop:
         return []
-    lost, known = _count_lost_objects(context, content, deletes)
+    lost, total = _count_lost_objects(context, content, deletes)
     holds_by_kind = {}
-    for kind, count in known.items():
+    for kind, count in total.items():
         if 2 * lost[kind] > count:
             reason = f"the source has lost more than half of its {kind} objects ({lost[kind]:,} of {count:,})"
             holds_by_kind[kind] = Hold(cause="mass_delete", reason=reason)
@@ -84,16 +84,16 @@ def _count_lost_objects(
     released = {change.node for change in content.claims or () if context.claims.is_release(change)}
     rejected = {item.id for change in context.ledger.rejected for item in change.operation.cascade or ()}
     lost: Counter[str] = Counter()
-    known: Counter[str] = Counter()
+    total: Counter[str] = Counter()
     for node in context.destination.nodes.values():
         if node.kind not in kinds:
             continue
         if node.id in removed or node.id in released:
             lost[node.kind] += 1
-            known[node.kind] += 1
+            total[node.kind] += 1
         elif context.claims.is_mapped(node.id) and node.id not in rejected:
-            known[node.kind] += 1
-    return lost, known
+            total[node.kind] += 1
+    return lost, total
 
 
 # Keys that look alike

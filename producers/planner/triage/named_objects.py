@@ -59,7 +59,7 @@ class NamedObject:
         return keys
 
     @property
-    def id(self) -> str | None:
+    def primary_line_key(self) -> str | None:
         """What tells the object from others of the same name. An excluded row has nothing of the sort."""
         return next(iter(self.line_keys), None)
 
@@ -90,7 +90,7 @@ def find_named_objects(context: Context, matches: Matches, terms: Sequence[str])
     by_spelling: dict[str, list[NamedObject]] = defaultdict(list)  # By full name, with or without the kind, and by id.
     by_last_part: dict[str, list[NamedObject]] = defaultdict(list)
     for item in iter_objects(context, matches):
-        for spelling in {*list_spellings(item.kind, item.name), item.id}:
+        for spelling in {*list_spellings(item.kind, item.name), item.primary_line_key}:
             if spelling is not None:
                 by_spelling[spelling].append(item)
         by_last_part[_get_last_part(item.name)].append(item)
@@ -156,6 +156,7 @@ def _match_in_part(name: str, objects: Sequence[NamedObject]) -> list[NamedObjec
     if certain:
         return certain
     incomplete = [item for item in objects if item.name.startswith(UNKNOWN_PART + _SEPARATOR)]
+    # The known part of such a name, " / eth0", is shorter than the term, so the test is the other way round.
     return [item for item in incomplete if ending.endswith(item.name.removeprefix(UNKNOWN_PART))]
 
 
@@ -164,14 +165,14 @@ def _choose_objects(term: str, objects: Sequence[NamedObject]) -> list[NamedObje
 
     Rows that a filter has excluded are returned only if no other row fits, because they then explain the term.
     """
-    mapped = {item.id: item for item in objects if item.excluded is None}
-    choices = sorted({f"{item.kind} {item.name}" for item in mapped.values()})
+    not_excluded = {item.primary_line_key: item for item in objects if item.excluded is None}
+    choices = sorted({f"{item.kind} {item.name}" for item in not_excluded.values()})
     if len(choices) > 1:
         raise UsageError(
             f"--only '{escape_text(term)}' fits {len(choices):,} objects.",
             next_action=f"use one of these instead: {shorten_text(', '.join(map(repr, choices)), 500)}",
         )
-    if any(item.record for item in mapped.values()):
-        return list(mapped.values())
+    if any(item.record for item in not_excluded.values()):
+        return list(not_excluded.values())
     excluded = {(item.kind, item.name, item.excluded.filter): item for item in objects if item.excluded}
-    return [*excluded.values(), *mapped.values()]
+    return [*excluded.values(), *not_excluded.values()]

@@ -19,7 +19,7 @@ from producers.planner.triage.fingerprints import select_fingerprints
 from producers.planner.triage.proposals import QueueReport
 from producers.planner.triage.wanted import WantedPlan
 
-Holds = Sequence[tuple[str, Hold]]
+TargetHolds = Sequence[tuple[str, Hold]]
 """Targets, each with a reason for which it waits. A target can have several."""
 
 _PRECEDENCE: Mapping[HoldCause, int] = {
@@ -56,23 +56,18 @@ class PlanPart:
 
 
 def divide_changes(
-    wanted: WantedPlan, ready: PlanContent, all_holds: Holds, earlier: EarlierChanges, queue: QueueReport
+    wanted: WantedPlan, queue: QueueReport, all_holds: TargetHolds, withdrawable: EarlierChanges
 ) -> list[PlanPart]:
-    """Return the safe plan, the held plan, or both in that order. The first also lists what does not change.
+    """Divide ``queue.ready`` into the safe plan, the held plan, or both in that order.
 
-    Args:
-        wanted: All that the source asks for.
-        ready: Those of its changes that this pass commits.
-        all_holds: The holds. Those of other changes than ``ready`` are ignored.
-        earlier: The waiting and rejected changes that this pass may withdraw.
-        queue: What the pass means for the source's proposals.
+    The first also lists what does not change. The holds of changes that are not ready are ignored.
     """
     context, matches = wanted.context, wanted.computed.matches
-    targets = ready.targets
+    targets = queue.ready.targets
     holds = [(target, hold) for target, hold in all_holds if target in targets]
-    content = _record_causes(ready, holds)
+    content = _record_causes(queue.ready, holds)
     safe_content, held_content = split_at_holds(content, holds)
-    withdrawals = find_withdrawals(wanted, earlier, safe_content, held_content)
+    withdrawals = find_withdrawals(wanted, withdrawable, safe_content, held_content)
 
     safe = PlanPart(
         safe_content,
@@ -97,7 +92,7 @@ def divide_changes(
     return [replace(held, content=content, withdraws=[*safe.withdraws, *held.withdraws], backlog=safe.backlog)]
 
 
-def split_at_holds(content: PlanContent, holds: Holds) -> tuple[PlanContent, PlanContent]:
+def split_at_holds(content: PlanContent, holds: TargetHolds) -> tuple[PlanContent, PlanContent]:
     """Return the safe changes, and the held ones with those that need them."""
     if not holds:
         return content, PlanContent()
@@ -105,8 +100,10 @@ def split_at_holds(content: PlanContent, holds: Holds) -> tuple[PlanContent, Pla
     return split_plan(content, targets.union(find_dependants(content, targets)))
 
 
-def _record_causes(content: PlanContent, holds: Holds) -> PlanContent:
+def _record_causes(content: PlanContent, holds: TargetHolds) -> PlanContent:
     """Return a plan in which the line of each change that has holds names the cause of one."""
+    if not holds:
+        return content
     by_precedence = sorted(holds, key=lambda item: _PRECEDENCE.get(item[1].cause, 0))
     causes = {target: hold.cause for target, hold in by_precedence}  # The last hold of a target counts.
     coverage = []
@@ -120,9 +117,10 @@ def _needs_safe_plan(ledger: LedgerState, safe: PlanPart, held: PlanPart, *, clo
     """Return whether the safe plan has changes, or must record something that cannot wait for the held plan."""
     if safe.content.targets:
         return True
-    if ledger.lost_run:  # A guard then holds every change, and applying even an empty plan would end that guard.
+    # A guard then holds every change. Applying even an empty plan would end it, which outweighs the reasons below.
+    if ledger.lost_run:
         return False
-    if closes_proposal:  # A deferred run takes the proposal's place before the held plan is committed.
+    if closes_proposal:  # An approved run may be next, and is proposed before the held plan is committed.
         return True
     if safe.withdraws and held.duplicate_of:  # A duplicate is not committed, so it would withdraw nothing.
         return True

@@ -9,7 +9,10 @@ the delete of sw2, and the source now adds sw3:
 3. New changes, such as sw3, are *postponed* to a pass that has nothing ahead of it.
 
 A delete also waits while another source claims its object in an open proposal. A deferred run with such a delete gives
-up its place in the queue until then.
+up its place in the queue until then. A pass that writes directly postpones only such deletes.
+
+Branch-agnostic writes cannot be proposed. They are held, and applied directly after the decision. A pass has only one
+held plan, so its other held changes are postponed meanwhile.
 """
 
 from __future__ import annotations
@@ -22,7 +25,7 @@ from ledger.approval_rules import find_agnostic_targets
 from ledger.core.text import format_count
 from ledger.held_changes import HeldChange
 from ledger.plan.model import PlannedOperation, collect_removed, list_deletes
-from ledger.plan.split import PlanContent, find_dependants
+from ledger.plan.split import PlanContent, find_dependants, leave_out
 from ledger.proposals import Backlog, Proposal
 from producers.planner.model import Context
 from producers.planner.triage.selection import Selection
@@ -33,10 +36,12 @@ class QueueReport(NamedTuple):
     """What a pass means for the queue.
 
     Attributes:
+        ready: Its changes, without the postponed ones.
         withdrawn: The proposed changes because of which it closes the open proposal.
         backlog: What is ahead of its changes.
     """
 
+    ready: PlanContent
     withdrawn: Sequence[HeldChange]
     backlog: Backlog
     warnings: list[str]
@@ -58,12 +63,13 @@ class ProposalQueue:
         ledger = wanted.context.ledger
         self._is_proposing = ledger.deliver == "proposed_change"
         # A pass with --only closes no proposal over a change that it was not asked about.
-        selected = [change for change in ledger.proposed if selection is None or selection.has_change(change)]
+        selected = [change for change in ledger.proposed if selection is None or selection.selects_change(change)]
         self._outdated = [change for change in selected if wanted.is_outdated(change)]
-        self._proposal_ahead = None if self._outdated else ledger.proposal  # An outdated one is about to be closed.
+        # An outdated proposal is about to be closed, and a pass that writes directly does not wait for one.
+        self._blocking_proposal = ledger.proposal if self._is_proposing and not self._outdated else None
         self._deferred = _list_deferred_runs(wanted)
         # The writer would refuse a run that has a rival, so no pass tries to propose it.
-        self._run_ahead = next((run.run_id for run in self._deferred if run.rival is None), None)
+        self._next_run_id = next((run.run_id for run in self._deferred if run.rival is None), None)
 
     def find_queued(self) -> dict[str, str]:
         """Return why each change that is already on its way is left out, by target."""
@@ -71,46 +77,48 @@ class ProposalQueue:
         for run in self._deferred:
             for change in run.changes:
                 reasons[change.target] = f"it is approved in run {run.run_id}"
-        if self._is_proposing and self._proposal_ahead is not None:  # A direct pass writes these changes itself.
+        if proposal := self._blocking_proposal:
             for change in self._context.ledger.proposed:
-                reasons[change.target] = f"it has a change in the open proposal of run {self._proposal_ahead.run_id}"
+                reasons[change.target] = f"it has a change in the open proposal of run {proposal.run_id}"
         return reasons
 
-    def find_postponed(self, content: PlanContent, with_holds: Set[str]) -> dict[str, str]:
-        """Return why some changes must wait for a later pass, by target. Of several reasons, the last one is given."""
+    def postpone(self, content: PlanContent, targets_with_holds: Set[str]) -> QueueReport:
+        """Leave out the changes that must wait for a later pass, and return the effect of the others."""
         reasons = _postpone_contested_deletes(self._context, content)
-        if not self._is_proposing:
-            return reasons
-        held = {*with_holds, *find_dependants(content, with_holds)}
-        reasons |= _postpone_mixed_writes(content, find_agnostic_changes(self._context, content), held)
-        is_anything_ahead = self._proposal_ahead is not None or self._run_ahead is not None
-        if is_anything_ahead:
-            reasons |= _postpone_safe_writes(content, held)
-        else:
-            reasons |= _postpone_until_merged(content, held)
-        return reasons
+        if self._is_proposing:  # Of several reasons for a change, the last one is given.
+            in_held_plan = {*targets_with_holds, *find_dependants(content, targets_with_holds)}
+            reasons |= _postpone_mixed_writes(self._context, content, in_held_plan)
+            to_propose = content.written_targets - in_held_plan  # Claims need no proposal, so they do not wait.
+            if self._blocking_proposal or self._next_run_id:
+                reasons |= dict.fromkeys(to_propose, "it waits for the next proposal")
+            elif to_propose:
+                reasons |= _postpone_until_merged(content, in_held_plan)
+        ready = leave_out(content, reasons)
 
-    def report(self, ready: PlanContent, *, before_postponing: PlanContent) -> QueueReport:
-        """Return the effect of a pass whose plans have the changes ``ready``."""
         ledger, written = self._context.ledger, ready.written_targets
+        # Only a pass that writes directly can still have a change to an object of a proposal that is not outdated.
         withdrawn = self._outdated or [change for change in ledger.proposed if change.target in written]
         backlog = Backlog(
             proposal=None if withdrawn else ledger.proposal,
-            approved_run=self._run_ahead,
-            postponed=len(before_postponing.written_targets - written) if self._is_proposing else 0,
+            approved_run=self._next_run_id,
+            postponed=len(content.written_targets - written) if self._is_proposing else 0,
         )
+        return QueueReport(ready, withdrawn, backlog, self._list_warnings(withdrawn))
+
+    def _list_warnings(self, withdrawn: Sequence[HeldChange]) -> list[str]:
+        proposal = self._context.ledger.proposal
         warnings = []
-        if withdrawn and ledger.proposal is not None:
+        if withdrawn and proposal is not None:
             cause = "the source no longer asks for" if self._outdated else "it replaces"
             changes = format_count(len(withdrawn), "proposed change")
-            warnings.append(f"This plan closes {ledger.proposal.url}, because {cause} {changes}.")
+            warnings.append(f"This plan closes {proposal.url}, because {cause} {changes}.")
         for run in self._deferred:
             if run.rival is not None:
                 warnings.append(
                     f"Run {run.run_id} is approved, but deletes an object that source '{run.rival.source}' claims in "
                     f"{run.rival.url}. It waits until that proposal is merged or closed."
                 )
-        return QueueReport(withdrawn, backlog, warnings)
+        return warnings
 
 
 def _list_deferred_runs(wanted: WantedPlan) -> list[_DeferredRun]:
@@ -135,7 +143,7 @@ def _find_rival(context: Context, operations: Sequence[PlannedOperation]) -> Pro
     return None
 
 
-# The rules for postponing. Each returns its reasons by target, and ``held`` are the targets of the held plan.
+# The rules for postponing. Each returns its reasons by target.
 
 
 def _postpone_contested_deletes(context: Context, content: PlanContent) -> dict[str, str]:
@@ -147,43 +155,25 @@ def _postpone_contested_deletes(context: Context, content: PlanContent) -> dict[
     return reasons
 
 
-def _postpone_safe_writes(content: PlanContent, held: Set[str]) -> dict[str, str]:
-    """Postpone all that would be proposed now. Claims need no proposal, so they do not wait."""
-    return dict.fromkeys(content.written_targets - held, "it waits for the next proposal")
-
-
-def _postpone_until_merged(content: PlanContent, held: Set[str]) -> dict[str, str]:
+def _postpone_until_merged(content: PlanContent, in_held_plan: Set[str]) -> dict[str, str]:
     """Postpone the held changes that need the safe plan, because the default branch lacks that until it is merged."""
-    is_safe_plan_proposed = bool(content.written_targets - held)
-    if not is_safe_plan_proposed:
-        return {}
-    safe = content.targets - held
-    held_dependants = find_dependants(content, safe)  # The result has no change of ``safe`` itself.
+    held_dependants = find_dependants(content, content.targets - in_held_plan)
     return dict.fromkeys(held_dependants, "it is held, and needs a change that must be merged first")
 
 
-def _postpone_mixed_writes(content: PlanContent, agnostic: Set[str], held: Set[str]) -> dict[str, str]:
-    """Postpone held changes, so that the held plan has either only branch-agnostic writes or none.
-
-    The first sort is applied directly and the second is proposed, but a pass has only one held plan. The
-    branch-agnostic changes get it, unless all of them need an ordinary write.
-    """
+def _postpone_mixed_writes(context: Context, content: PlanContent, in_held_plan: Set[str]) -> dict[str, str]:
+    """Give the held plan to the branch-agnostic writes alone, unless all of them need an ordinary write first."""
+    agnostic = find_agnostic_targets(content.operations, content.coverage, context.schema)
     if not agnostic:
         return {}
-    direct = _add_inseparable(content, agnostic)
-    ordinary = content.written_targets - direct
-    blocked = direct.intersection(find_dependants(content, ordinary))
+    unproposable = _add_inseparable(content, agnostic)
+    ordinary = content.written_targets - unproposable
+    blocked = unproposable.intersection(find_dependants(content, ordinary))
     reasons = dict.fromkeys(blocked, "it is branch-agnostic, and needs a change that must be merged first")
-    if direct != blocked:
-        reasons |= dict.fromkeys(ordinary & held, "it waits until the branch-agnostic changes are decided")
+    can_any_go_now = bool(unproposable - blocked)
+    if can_any_go_now:
+        reasons |= dict.fromkeys(ordinary & in_held_plan, "it waits until the branch-agnostic changes are decided")
     return reasons
-
-
-def find_agnostic_changes(context: Context, content: PlanContent) -> set[str]:
-    """Return the targets of the writes that should be proposed, but would take effect on all branches at once."""
-    if context.ledger.deliver != "proposed_change":
-        return set()
-    return find_agnostic_targets(content.operations, content.coverage, context.schema)
 
 
 def _add_inseparable(content: PlanContent, agnostic: Set[str]) -> set[str]:

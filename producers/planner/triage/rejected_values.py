@@ -32,13 +32,14 @@ def drop_rejected_values(context: Context, resolution: Resolution) -> Resolution
     if not rejections:
         return resolution
 
+    # ``objects`` has what the plan writes, and ``claimed`` what the source claims afterwards.
     objects, claimed = dict(resolution.objects), dict(resolution.claimed)
     for node_id, changes in rejections.items():
-        notes = _find_droppable_values(context, resolution.matches, objects[node_id], changes)
-        for name in notes:
+        droppable = _find_droppable_values(context, resolution.matches, objects[node_id], changes)
+        for name in droppable:
             objects[node_id] = objects[node_id].without(name)
             claimed[node_id] = _keep_claim(context, resolution.matches, claimed[node_id], name)
-        objects[node_id] = replace(objects[node_id], rejected=notes)
+        objects[node_id] = replace(objects[node_id], rejected=droppable)
     return replace(resolution, objects=objects, claimed=claimed)
 
 
@@ -48,29 +49,31 @@ def _find_droppable_values(
     """Return who rejected each value of an object, by field, if its other changes can be written without them."""
     changed = list_changed_fields(item, matches)
     update = build_operation(item, changed, context.schema)
-    notes = {}
+    droppable = {}
     for rejection in rejections:
         for name in rejection.find_repeated_fields(update, changed):
-            notes[name] = rejection.approval.describe_rejection()
-    has_other_changes = len(notes) < len(changed)
-    return notes if has_other_changes and all(_is_independent(context, item, name) for name in notes) else {}
+            droppable[name] = rejection.approval.describe_rejection()
+    has_other_changes = len(droppable) < len(changed)
+    if not has_other_changes or any(_may_be_needed(context, item, name) for name in droppable):
+        return {}
+    return droppable
 
 
-def _is_independent(context: Context, item: DesiredObject, name: str) -> bool:
-    """Return whether a field can keep its value without making another change of the plan invalid."""
+def _may_be_needed(context: Context, item: DesiredObject, name: str) -> bool:
+    """Return whether another change of the plan could become invalid if a field kept its old value."""
     kind = item.row.kind
     is_unique = any(name in constraint.fields for constraint in list_constraints(context.schema, kind))
     has_conflict = any(conflict.field == name for conflict in item.conflicts)
     if name in item.row.ref.identity or is_unique or has_conflict:
-        return False
-    if name not in item.peers:
         return True
-    if not context.is_sync:  # The old link could block a delete. A sync skips that delete, but a document is refused.
+    if name not in item.peers:
         return False
+    if not context.is_sync:  # The old link could block a delete. A sync skips that delete, but a document is refused.
+        return True
     peer_kinds = context.schema.concrete_kinds(item.kind.relationships[name].peer)
     reverse_ends = [context.mapping.get_reverse(kind, name, peer_kind) for peer_kind in peer_kinds]
-    has_single_reverse = any(end is not None and end.cardinality == "one" for end in reverse_ends)
-    return not has_single_reverse  # Another object may be waiting for the old peer's only place.
+    # Another object may be waiting for the old peer's only place.
+    return any(end is not None and end.cardinality == "one" for end in reverse_ends)
 
 
 def _keep_claim(context: Context, matches: Matches, item: DesiredObject, name: str) -> DesiredObject:

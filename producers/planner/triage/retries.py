@@ -1,6 +1,7 @@
 """Writes that have failed or did not stay. A plan leaves them out as problems, or else tries them last.
 
-A run stops at its first failure, so this is what keeps one bad write from blocking all later ones.
+A run stops at its first failure, so this is what keeps one bad write from blocking all later ones. A write that is
+left out still records the new id of its row, so that the next pass matches the row correctly.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ from producers.planner.request import PlanRequest
 _Item = TypeVar("_Item", PlannedOperation, CoverageLine)
 
 _MAX_ORDERED = 10
-"""The number of earlier failures whose retries get tiers of their own. The retries of the others come last together."""
+"""The number of failures whose retries get tiers of their own, at the cost of a copy of the plan for each."""
 
 _RETRY_ADVICE = (
     "Later passes try again with a growing delay, or at once if you trigger the sync or run it without --yes"
@@ -45,37 +46,37 @@ class Retry:
 
 
 @dataclass(frozen=True, slots=True)
-class Retries:
+class RetryVerdicts:
     """What becomes of the changes that were tried before.
 
     Attributes:
-        problems: What to report: the failed writes that are left out, and every value that does not stay.
+        reported: The problems to report: the failed writes that are left out, and every value that does not stay.
         left_out: The problem of each change that is not tried now, by target.
         due: The failed writes that are tried again. Pass them to :func:`postpone_retries`.
     """
 
-    problems: Sequence[Occurrence]
+    reported: Sequence[Occurrence]
     left_out: Mapping[str, Occurrence]
     due: Sequence[Retry]
 
 
-def find_retries(content: PlanContent, request: PlanRequest) -> Retries:
+def find_retries(content: PlanContent, request: PlanRequest) -> RetryVerdicts:
     """Find the changes of a plan that have failed or did not stay, and apply the request's retry policy to them."""
     now, policy = request.clock(), request.retry_policy
-    due, problems = [], []
+    due, reported = [], []
     left_out: dict[str, Occurrence] = {}
     for retry in _match_failed_writes(content, request.ledger.failed_writes):
         if policy.leaves_out(retry.attempts, now):
-            problems.append(retry.problem)
+            reported.append(retry.problem)
             left_out[retry.target] = retry.problem
         else:
             due.append(retry)
     for retry in _match_unstable_writes(content, request.ledger.unstable_writes):
-        problems.append(retry.problem)
+        reported.append(retry.problem)
         # A value that does not stay must not keep the object's other values out.
         if retry.is_whole_change and policy.leaves_out(retry.attempts, now):
             left_out.setdefault(retry.target, retry.problem)
-    return Retries(problems, left_out, due)
+    return RetryVerdicts(reported, left_out, due)
 
 
 def _match_failed_writes(content: PlanContent, writes: Sequence[FailedWrite]) -> list[Retry]:

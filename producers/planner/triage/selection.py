@@ -9,10 +9,9 @@ change needs it, and it leaves the earlier requests for other objects as they ar
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Set
+from collections.abc import Set
 from dataclasses import replace
 from itertools import chain
-from typing import NamedTuple
 
 from ledger.held_changes import HeldChange
 from ledger.plan.coverage import CoverageLine
@@ -22,13 +21,6 @@ from ledger.plan.split import PlanContent, find_dependants, find_needed, skip_ch
 from producers.planner.model import ComputedPlan, Context, Matches
 from producers.planner.triage.decisions import Earlier, EarlierChanges
 from producers.planner.triage.named_objects import find_named_objects, get_line_key
-
-
-class _Obstacle(NamedTuple):
-    """A change that a partial pass cannot make: why it is skipped, and how the changes that need it refer to it."""
-
-    reason: str
-    label: str
 
 
 class Selection:
@@ -54,9 +46,18 @@ class Selection:
         self.named = find_named_objects(context, matches, names)
         self._objects = list(chain.from_iterable(self.named.values()))
         self._line_keys = {key for item in self._objects for key in item.line_keys}
-        self.left_waiting = self._find_left_waiting()
 
-    def has_change(self, change: HeldChange) -> bool:
+        # Withdrawing a change also withdraws those that need it. If one of those is not selected, this pass would not
+        # ask for it again, so it leaves that whole run alone.
+        ledger = context.ledger
+        unselected = [change for change in ledger.waiting if not self.selects_change(change)]
+        self._runs_to_keep = {change.approval.run_id for change in unselected if change.is_dependant}
+        waiting: list[Earlier] = [*ledger.waiting, *ledger.waiting_claims]
+        self.left_waiting = {
+            change.target: change.approval.run_id for change in waiting if change.approval.run_id in self._runs_to_keep
+        }
+
+    def selects_change(self, change: HeldChange) -> bool:
         """Return whether the object of an earlier change is selected."""
         return self._selects(change.operation.kind, change.target)
 
@@ -89,32 +90,30 @@ class Selection:
 
         skipped = self._find_skipped(full, selected)
         content = skip_changes(full, skipped)
-        targets = find_needed(content, selected - skipped.keys())
-        targets |= self._find_following_claims(content, targets)
+        included = find_needed(content, selected - skipped.keys())
+        included |= self._find_following_claims(content, included)
 
-        coverage = [line for line in content.coverage if line.target in targets or self._selects_line(line)]
-        # A recorded delete is not a change, so it is never among the targets. It stays if its line does.
+        coverage = [line for line in content.coverage if line.target in included or self._selects_line(line)]
+        # A recorded delete is not a change, so it is never included. It stays if its line does.
         kept_ids = {line.operation_id for line in coverage}
-        operations = [item for item in content.operations if item.target in targets or item.operation_id in kept_ids]
-        claims = None if content.claims is None else [claim for claim in content.claims if claim.node in targets]
+        operations = [item for item in content.operations if item.target in included or item.operation_id in kept_ids]
+        claims = None if content.claims is None else [claim for claim in content.claims if claim.node in included]
         return PlanContent(operations, coverage, claims)
 
     def _find_skipped(self, content: PlanContent, selected: Set[str]) -> dict[str, str]:
         """Return why some changes cannot be part of this pass, even if a selected change needs them, by target."""
-        obstacles = self._find_unselected_removals(content, selected)
+        reasons = self._find_unselected_removals(content, selected)
+        labels = dict(reasons)  # How the changes that need a skipped one refer to it.
         for target in content.targets.intersection(self.left_waiting):
             run_id = self.left_waiting[target]
-            obstacles[target] = _Obstacle(
-                reason=f"it waits in run {run_id}, along with changes that are not selected",
-                label=f"a change that waits in run {run_id}",
-            )
-        reasons = {target: obstacle.reason for target, obstacle in obstacles.items()}
-        for dependant, needed in find_dependants(content, obstacles).items():
-            reasons[dependant] = f"it needs {obstacles[needed].label}"
+            reasons[target] = f"it waits in run {run_id}, along with changes that are not selected"
+            labels[target] = f"a change that waits in run {run_id}"
+        for dependant, needed in find_dependants(content, labels).items():
+            reasons[dependant] = f"it needs {labels[needed]}"
         return reasons
 
-    def _find_unselected_removals(self, content: PlanContent, selected: Set[str]) -> dict[str, _Obstacle]:
-        """Return each release and each delete that is not selected, by target. A selected delete has its cascade."""
+    def _find_unselected_removals(self, content: PlanContent, selected: Set[str]) -> dict[str, str]:
+        """Describe each release and each delete that is not selected, by target. A selected delete has its cascade."""
         deletes = list_deletes(content.operations)
         cascaded = collect_removed([delete for delete in deletes if delete.target in selected])
         labels = {}
@@ -126,7 +125,7 @@ class Selection:
             if delete.target not in selected:
                 name = format_object(delete.kind, delete.identity)
                 labels[delete.target] = f"the delete of {name}, which is not selected"
-        return {target: _Obstacle(reason=label, label=label) for target, label in labels.items()}
+        return labels
 
     def _find_following_claims(self, content: PlanContent, targets: Set[str]) -> set[str]:
         """Return the claims on other objects that merely record what the changes ``targets`` do to those objects.
@@ -148,27 +147,14 @@ class Selection:
 
         These are the waiting changes that are selected, or that the plan has. Only a full pass ends a rejection.
         """
-        ledger, targets, runs_to_keep = self._context.ledger, narrowed.targets, self._find_runs_to_keep()
+        ledger, targets = self._context.ledger, narrowed.targets
         waiting = []
         for change in ledger.waiting:
-            is_selected = change.target in targets or self.has_change(change)
-            if is_selected and change.approval.run_id not in runs_to_keep:
+            is_selected = change.target in targets or self.selects_change(change)
+            if is_selected and change.approval.run_id not in self._runs_to_keep:
                 waiting.append(change)
         waiting_claims = []
         for held in ledger.waiting_claims:
-            if self._selects(held.claim.kind, held.target) and held.approval.run_id not in runs_to_keep:
+            if self._selects(held.claim.kind, held.target) and held.approval.run_id not in self._runs_to_keep:
                 waiting_claims.append(held)
         return EarlierChanges(waiting, waiting_claims)
-
-    def _find_left_waiting(self) -> Mapping[str, str]:
-        ledger, runs_to_keep = self._context.ledger, self._find_runs_to_keep()
-        waiting: list[Earlier] = [*ledger.waiting, *ledger.waiting_claims]
-        return {change.target: change.approval.run_id for change in waiting if change.approval.run_id in runs_to_keep}
-
-    def _find_runs_to_keep(self) -> set[str]:
-        """Return the waiting runs in which a change that is not selected needs another one.
-
-        Withdrawing a change also withdraws those that need it, and this pass would not ask for that one again.
-        """
-        waiting = self._context.ledger.waiting
-        return {change.approval.run_id for change in waiting if change.is_dependant and not self.has_change(change)}

@@ -26,7 +26,7 @@ def explain_selection(
     context: Context, computed: ComputedPlan, selection: Selection, parts: Sequence[PlanPart]
 ) -> list[SelectedObject]:
     """Return the result for each named object, given the full plan and the ``parts`` that are saved."""
-    verdicts = _judge_cascades(computed, parts)  # By line key.
+    verdicts = _judge_cascades(computed, parts)  # By line key, which for an existing object is its node id.
     for part in parts:
         for line in part.content.coverage:
             key = get_line_key(line)
@@ -58,7 +58,7 @@ def _explain_object(term: str, item: NamedObject, verdicts: Mapping[str, _Verdic
     if item.excluded is not None:
         verdict = "filtered", f"its row is excluded by {item.excluded.describe_filter()}"
     elif planned:
-        verdict = planned[0]
+        verdict = planned[0]  # For a new object, the line of its create comes before that of a skipped row.
     elif item.record is not None:
         verdict = "unchanged", "its row asks for no change"
     else:

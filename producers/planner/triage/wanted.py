@@ -4,7 +4,7 @@ Suppose that an update of the serial of device sw1 is waiting, was rejected or i
 
 1. The row still has that serial, so the new plan *repeats* the change.
 2. The row has its old serial again. The plan lacks the change, so the source has *abandoned* it.
-3. The row is invalid. The plan lacks the change too, but that is not *conclusive*: the source may still want it.
+3. The row is invalid. The plan lacks the change too, but that proves nothing: the source may still want it.
 
 :class:`WantedPlan` only tells these cases apart. ``decisions`` and ``proposals`` act on them.
 """
@@ -16,7 +16,6 @@ from functools import cached_property
 
 from ledger.held_changes import Change, HeldChange, HeldClaim
 from ledger.plan.canonical import canonical_operation_id
-from ledger.plan.coverage import CoverageLine, FieldConflict
 from ledger.plan.model import group_steps, merge_steps
 from ledger.plan.split import PlanContent
 from producers.planner.extract.records import ObjectRef
@@ -48,49 +47,51 @@ class WantedPlan:
         """Return whether the source has abandoned a change or a part of it. Asking for further fields does neither."""
         repeat = self.find_repeat(earlier)
         if repeat is None:
-            return self.is_conclusive(earlier)
+            return self.is_abandoned_if_absent(earlier)
         return not earlier.is_contained_in(repeat)
 
-    def is_conclusive(self, earlier: HeldChange | HeldClaim) -> bool:
-        """Return whether the source has abandoned a change if this plan lacks it."""
-        if isinstance(earlier, HeldClaim):
-            forced = {(earlier.target, name) for name in earlier.claim.forced}
-            return earlier.target not in self._skipped_nodes and forced.isdisjoint(self._conflicting_fields)
+    def is_abandoned_if_absent(self, earlier: HeldChange) -> bool:
+        """Return True if lacking a change would be case 2, and False if it would be case 3."""
         operation = earlier.operation
         if operation.action == "create":
-            return operation.target not in self._skipped_creates and operation.kind not in self._unidentified_kinds
+            return earlier.target not in self._skipped_creates and operation.kind not in self._unidentified_kinds
         if operation.action == "update":
             return self._could_plan_update(earlier)
         # A plan also lacks a delete without --prune, or if it is blocked. It therefore takes more than its absence.
         return self._is_delete_obsolete(earlier)
 
-    def _could_plan_update(self, earlier: HeldChange) -> bool:
-        if earlier.target in self._skipped_nodes:
-            return False
-        if earlier.forced & self._conflicting_fields:  # Only a pass with --force-conflicts would ask for it.
-            return False
-        fields = {(earlier.target, name) for name in earlier.observed}
-        # A rejection outlasts a conflict. An ordinary request ends: it cannot write a field that another source owns.
-        if earlier.is_rejected and fields & self._conflicting_fields:
-            return False
-        return fields.isdisjoint(self._unwritten_fields)
+    def could_plan_claim(self, earlier: HeldClaim) -> bool:
+        """Return whether nothing keeps this plan from having an earlier claim, if the source still asks for it."""
+        forced = {(earlier.target, name) for name in earlier.claim.forced}
+        return earlier.target not in self._skipped_nodes and forced.isdisjoint(self._conflicting_fields)
 
-    def _is_delete_obsolete(self, earlier: HeldChange) -> bool:
-        """Return whether the object of a delete is gone, or in use again."""
-        if not self._may_lack_a_row(earlier.target):
+    def _could_plan_update(self, update: HeldChange) -> bool:
+        node_id = update.target
+        fields = {(node_id, name) for name in update.observed}
+        if node_id in self._skipped_nodes or fields & self._unusable_fields:
+            return False
+        if update.forced & self._conflicting_fields:  # Only a pass with --force-conflicts would plan it.
+            return False
+        # Another source may have come to own a field. A waiting update then ends, because it can no longer be applied.
+        # A rejection stays, because the source still has the value and will write it when the conflict ends.
+        return not update.is_rejected or fields.isdisjoint(self._conflicting_fields)
+
+    def _is_delete_obsolete(self, delete: HeldChange) -> bool:
+        node_id = delete.target
+        if self._is_gone_or_has_row(node_id):
             return True
-        if earlier.is_rejected:
-            return self._is_in_use(earlier.target)
-        # A waiting delete must not take along a component whose row is back.
-        return any(self._is_in_use(member.id) for member in earlier.operation.cascade or ())
+        if delete.is_rejected:
+            return self._is_in_use(node_id)
+        # A waiting delete also ends if a component is in use again, because it would take that along.
+        return any(self._is_in_use(member.id) for member in delete.operation.cascade or ())
 
-    def _may_lack_a_row(self, node_id: str) -> bool:
-        """Return whether a node still exists, and may have no row."""
+    def _is_gone_or_has_row(self, node_id: str) -> bool:
         if node_id in self._unmatched_nodes:
-            return True
-        # An invalid row with the node's name keeps it out of ``unmatched``, but may describe another object.
+            return False
+        # An invalid row with the node's name keeps it out of ``unmatched``, but may describe another object. A name
+        # that a row has therefore proves nothing here, and ``_is_in_use`` looks for a match.
         node = self.context.destination.nodes.get(node_id)
-        return node is not None and node.ref in self.computed.matches.refs
+        return node is None or node.ref not in self.computed.matches.refs
 
     def _is_in_use(self, node_id: str) -> bool:
         matches = self.computed.matches
@@ -126,6 +127,7 @@ class WantedPlan:
 
     @cached_property
     def _skipped_creates(self) -> Set[str]:
+        """The targets that the creates of the skipped rows would have."""
         skipped = [row for row in self.computed.matches.rows if self.computed.problems.is_skipped(row.record)]
         return {canonical_operation_id("create", row.kind, row.ref.identity) for row in skipped}
 
@@ -137,7 +139,7 @@ class WantedPlan:
         return kinds | {row.kind for row in matches.rows if not row.has_valid_identity}
 
     @cached_property
-    def _unwritten_fields(self) -> Set[End]:
+    def _unusable_fields(self) -> Set[End]:
         """The fields that the plan leaves alone, because the source's value is invalid or was rejected."""
         fields: set[End] = set()
         for node_id, row in self.computed.matches.rows_by_node.items():
@@ -153,12 +155,11 @@ class WantedPlan:
         fields: set[End] = set()
         for line in self.content.coverage:
             for conflict in line.conflicts:
-                if conflict.status == "open":
-                    fields.add((self._find_conflicting_node(line, conflict), conflict.field))
+                if conflict.status != "open":
+                    continue
+                if conflict.peer is not None:  # The link is owned at its far end.
+                    peer = ObjectRef.build(conflict.peer.peer_kind, conflict.peer.identity)
+                    fields.add((self.computed.matches.get_id(peer), conflict.field))
+                elif line.destination_id is not None:
+                    fields.add((line.destination_id, conflict.field))
         return fields
-
-    def _find_conflicting_node(self, line: CoverageLine, conflict: FieldConflict) -> str:
-        """Return the object that has the contested field. If a link is owned at its far end, that is the peer."""
-        if conflict.peer is None:
-            return line.destination_id or ""
-        return self.computed.matches.get_id(ObjectRef.build(conflict.peer.peer_kind, conflict.peer.identity))
