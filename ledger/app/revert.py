@@ -120,7 +120,8 @@ async def save_revert_plan(
         ledger,
         in_effect_on.id,
         parse_manifest(decode_manifest(artifact.manifest)),
-        outcomes={**dict.fromkeys(history.in_doubt), **history.node_ids},  # An operation in doubt has no node id.
+        applied=history.node_ids,
+        in_doubt=history.in_doubt,
         derive_id=lambda operation_id: derive_client_id(written_to.binding, run_id=run_id, operation_id=operation_id),
     )
     await ledger.wait_for_ownership(written_to.id)

@@ -8,9 +8,7 @@ both. Errors are collected instead of being raised, so that one attempt reports 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
-from dataclasses import dataclass
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from ledger.core.errors import Finding
@@ -42,28 +40,22 @@ def select_fields(operations: Sequence[Operation], schema: DestinationSchema) ->
 # Destroys
 
 
-class CompiledDestroys(NamedTuple):
-    """The nodes that a document's destroys select, and a warning for each destroy that selects none."""
-
-    deletes: ScopedDeletes
-    warnings: list[str]
-    findings: list[Finding]
-
-
-def compile_destroys(graph: Graph, operations: Sequence[Operation]) -> CompiledDestroys:
-    """Select the nodes that some destroys delete. The graph does not change."""
+def compile_destroys(graph: Graph, operations: Sequence[Operation]) -> tuple[ScopedDeletes, list[str], list[Finding]]:
+    """Return the nodes that some destroys select, their warnings and their errors. The graph does not change."""
     resolver = Resolver(graph, TemplateCopies(graph))
-    compiled = CompiledDestroys(ScopedDeletes(graph), warnings=[], findings=[])
+    deletes = ScopedDeletes(graph)
+    warnings = []
+    findings: list[Finding] = []
     for operation in operations:
         try:
             scope, selected = _select_destroyed(resolver, operation)
         except CompileError as exc:
-            compiled.findings.extend(exc.to_findings(operation))
+            findings += exc.to_findings(operation)
             continue
-        compiled.deletes.add(operation, scope, selected)
+        deletes.add_candidates(operation, scope, selected)
         if not selected:
-            compiled.warnings.append(f"{operation.locate()}: the destroy matches no {operation.kind}.")
-    return compiled
+            warnings.append(f"{operation.locate()}: the destroy matches no {operation.kind}.")
+    return deletes, warnings, findings
 
 
 def _select_destroyed(resolver: Resolver, operation: Operation) -> tuple[Fields, list[str]]:
@@ -82,31 +74,6 @@ def _select_destroyed(resolver: Resolver, operation: Operation) -> tuple[Fields,
 # All other operations
 
 
-@dataclass(frozen=True, slots=True)
-class CompiledWrites:
-    """What a document's creates, updates, upserts and reconciles ask for.
-
-    Attributes:
-        graph: The destination after them.
-        objects: The objects to plan.
-        unmatched: The entry of each new object, by that object's id.
-        implicit_copies: The components that Infrahub will copy from a template and no entry describes, by id.
-        deletes: The nodes that reconciles delete.
-    """
-
-    graph: Graph
-    objects: Sequence[DeclaredObject]
-    unmatched: Mapping[str, UnmatchedEntry]
-    implicit_copies: Mapping[str, DeclaredObject]
-    deletes: ScopedDeletes
-    findings: Sequence[Finding]
-
-
-def compile_writes(graph: Graph, operations: Sequence[Operation]) -> CompiledWrites:
-    """Apply operations other than destroys to a graph."""
-    return _Compiler(graph).compile(operations)
-
-
 class _DeferredLink(NamedTuple):
     """A relationship whose references did not resolve when its entry was applied, and may mean a later entry.
 
@@ -118,68 +85,74 @@ class _DeferredLink(NamedTuple):
     must_be_unchanged: bool
 
 
-class _Compiler:
-    """Applies the operations in a first pass, and the relationships that had to be deferred in a second."""
+class WriteCompiler:
+    """Applies a document's creates, updates, upserts and reconciles. Its attributes have the result.
+
+    Attributes:
+        graph: The destination after the operations.
+        copies: The components that Infrahub will copy from templates.
+        unmatched: The entry of each new object, by that object's id.
+        deletes: The nodes that reconciles delete.
+        findings: The errors.
+    """
 
     def __init__(self, graph: Graph) -> None:
-        self._graph = graph
-        self._copies = TemplateCopies(graph)
-        self._resolver = Resolver(graph, self._copies)
+        self.graph = graph
+        self.copies = TemplateCopies(graph)
+        self.unmatched: dict[str, UnmatchedEntry] = {}
+        self.deletes = ScopedDeletes(graph)
+        self.findings: list[Finding] = []
+        self._resolver = Resolver(graph, self.copies)
         self._deferred: dict[tuple[str, str], _DeferredLink] = {}  # By object id and relationship.
-        # The parts of the result, which ``CompiledWrites`` describes.
-        self._unmatched: dict[str, UnmatchedEntry] = {}
-        self._deletes = ScopedDeletes(graph)
-        self._findings: list[Finding] = []
 
-    def compile(self, operations: Sequence[Operation]) -> CompiledWrites:
+    def compile(self, operations: Sequence[Operation]) -> list[DeclaredObject]:
+        """Return the objects to plan. A first pass applies the operations, and a second the deferred relationships."""
         for operation in operations:
-            with self._reporting(operation):
+            try:
                 self._apply_operation(operation)
+            except CompileError as exc:
+                self._report(exc, operation)
         for (object_id, name), link in self._deferred.items():
-            self._apply_deferred_link(object_id, name, link)
-        return CompiledWrites(
-            graph=self._graph,
-            objects=self._copies.list_needed(),
-            unmatched=self._unmatched,
-            implicit_copies=self._copies.implicit,
-            deletes=self._deletes,
-            findings=self._findings,
-        )
+            try:
+                self._apply_deferred_link(object_id, name, link)
+            except CompileError as exc:
+                self._report(exc, link.operation, link.entry)
+                self.graph.declared[object_id].invalid_fields |= {name}  # Do not report it as missing too.
+        return self.copies.list_needed()
 
-    @contextmanager
-    def _reporting(self, operation: Operation, entry: Entry | None = None) -> Iterator[None]:
-        """Record a ``CompileError`` of the block as a finding, and continue after the block."""
-        try:
-            yield
-        except CompileError as exc:
-            # A reference to an entry that has failed would only repeat that error.
-            may_be_consequence = isinstance(exc, UndeclaredEntryError) and bool(self._findings)
-            if not may_be_consequence:
-                self._findings += exc.to_findings(operation, entry)
+    def _report(self, error: CompileError, operation: Operation, entry: Entry | None = None) -> None:
+        # A reference to an entry that has failed would only repeat that error.
+        may_be_consequence = isinstance(error, UndeclaredEntryError) and bool(self.findings)
+        if not may_be_consequence:
+            self.findings += error.to_findings(operation, entry)
 
     # The first pass
 
     def _apply_operation(self, operation: Operation) -> None:
         scope = resolve_scope(self._resolver, operation)
         applied: dict[str, Entry] = {}  # By the id of their object.
-        for entry in _order_entries(operation, self._graph.schema):
-            with self._reporting(operation, entry):
+        for entry in _order_entries(operation, self.graph.schema):
+            try:
                 match = find_match(self._resolver, operation, entry, scope, siblings=applied)
+                is_new = match is None
                 object_id = match or f"#{entry.client_id}"  # A new object has no node id yet.
-                if match is None:
-                    self._unmatched[object_id] = UnmatchedEntry(operation, entry, scope)
-                values = self._declare(operation, entry, object_id, is_new=match is None)
-                peers = self._resolve_or_defer_links(operation, entry, object_id, is_new=match is None)
-                self._set_fields(object_id, {**values, **peers})
-                applied[object_id] = entry
+                values = self._declare(operation, entry, object_id, is_new=is_new)
+            except CompileError as exc:
+                self._report(exc, operation, entry)
+                continue
+            if is_new:
+                self.unmatched[object_id] = UnmatchedEntry(operation, entry, scope)
+            peers = self._resolve_or_defer_links(operation, entry, object_id, is_new=is_new)
+            self._set_fields(object_id, {**values, **peers})
+            applied[object_id] = entry
 
         # After an error, the object of the failed entry would look unwanted.
         if operation.action == "reconcile" and len(applied) == len(operation.entries):
-            self._deletes.add(operation, scope, self._graph.find(operation.selector.kinds, scope))
+            self.deletes.add_candidates(operation, scope, self.graph.find(operation.selector.kinds, scope))
 
     def _declare(self, operation: Operation, entry: Entry, object_id: str, *, is_new: bool) -> Fields:
         """Record that an entry describes an object, and return the entry's writable attributes."""
-        kind = self._graph.schema.kinds[entry.kind] if is_new else self._graph.get_kind(object_id)
+        kind = self.graph.schema.kinds[entry.kind] if is_new else self.graph.get_kind(object_id)
         # The parser has checked the fields, but an update may name a generic instead of its object's kind.
         unknown = (entry.values.keys() - kind.attributes.keys()) | (entry.peers.keys() - kind.relationships.keys())
         if unknown:
@@ -187,21 +160,21 @@ class _Compiler:
         writable = {name: value for name, value in entry.values.items() if not kind.attributes[name].read_only}
 
         origin = operation.locate(entry)
-        declared = self._graph.declared.get(object_id)
+        declared = self.graph.declared.get(object_id)
         if declared is None:
             read_only = {name: value for name, value in entry.values.items() if name not in writable}
-            self._graph.add(DeclaredObject(kind.kind, object_id, origin, client_id=entry.client_id), implied=read_only)
+            self.graph.add(DeclaredObject(kind.kind, object_id, origin, client_id=entry.client_id), read_only)
         else:
             declared.origin += f"; {origin}"
             declared.client_id = declared.client_id or entry.client_id
         if entry.client_id is not None:
             self._resolver.define(entry.client_id, object_id)
-        self._copies.mark_declared(object_id)
+        self.copies.implicit.pop(object_id, None)  # A copy with an entry is planned and claimed like any other object.
         return writable
 
     def _resolve_or_defer_links(self, operation: Operation, entry: Entry, object_id: str, *, is_new: bool) -> Fields:
         """Return the peer ids of the entry's relationships that resolve now, and leave the rest to the second pass."""
-        kind = self._graph.get_kind(object_id)
+        kind = self.graph.get_kind(object_id)
         resolved = {}
         for name, references in self._list_writable_links(entry, object_id).items():
             self._deferred.pop((object_id, name), None)  # The later entry wins.
@@ -213,10 +186,11 @@ class _Compiler:
         return resolved
 
     def _list_writable_links(self, entry: Entry, object_id: str) -> dict[str, tuple[Reference, ...]]:
-        kind = self._graph.get_kind(object_id)
+        kind = self.graph.get_kind(object_id)
         links: dict[str, tuple[Reference, ...]] = {}
         if self._is_in_default_namespace(object_id):
-            links[NAMESPACE_FIELD] = ()  # Declare it even for an existing object, so that every run claims the same.
+            # No reference means the default. Declare it even for an existing object, so that every run claims the same.
+            links[NAMESPACE_FIELD] = ()
         links.update(entry.peers)
 
         writable = {}
@@ -227,29 +201,24 @@ class _Compiler:
         return writable
 
     def _is_in_default_namespace(self, object_id: str) -> bool:
-        if not has_namespace(self._graph.get_kind(object_id)) or (object_id, NAMESPACE_FIELD) in self._deferred:
+        if not has_namespace(self.graph.get_kind(object_id)) or (object_id, NAMESPACE_FIELD) in self._deferred:
             return False
-        return self._graph.get(object_id, NAMESPACE_FIELD) in ((), self._graph.default_namespace)
+        return self.graph.get(object_id, NAMESPACE_FIELD) in ((), self.graph.default_namespace)
 
     def _set_fields(self, object_id: str, fields: Fields, *, override: bool = True) -> None:
-        self._graph.update(object_id, fields, override=override)
+        self.graph.update(object_id, fields, override=override)
         if TEMPLATE_FIELD in fields:
-            self._copies.watch(object_id)
+            self.copies.watch(object_id)
 
     # The second pass
 
     def _apply_deferred_link(self, object_id: str, name: str, link: _DeferredLink) -> None:
-        item = self._graph.declared[object_id]
-        with self._reporting(link.operation, link.entry):
-            peers = self._resolver.resolve_peers(item.kind, name, link.entry.peers[name])
-            if link.must_be_unchanged and set(peers) != set(self._graph.get(object_id, name)):
-                label = self._graph.describe(object_id)
-                problem = f"it has the values of {label}, and its {name} is needed for matching"
-                raise CompileError(problem, "move the peer to an earlier operation")
-            # What a later entry has declared at the other end of the link wins.
-            self._set_fields(object_id, {name: peers}, override=False)
-        if name not in item.peers:  # The block above reported an error. Do not report the field as missing too.
-            item.invalid_fields |= {name}
+        peers = self._resolver.resolve_peers(self.graph.declared[object_id].kind, name, link.entry.peers[name])
+        if link.must_be_unchanged and set(peers) != set(self.graph.get(object_id, name)):
+            problem = f"it has the values of {self.graph.describe(object_id)}, and its {name} is needed for matching"
+            raise CompileError(problem, "move the peer to an earlier operation")
+        # What a later entry has declared at the other end of the link wins.
+        self._set_fields(object_id, {name: peers}, override=False)
 
 
 def _order_entries(operation: Operation, schema: DestinationSchema) -> Sequence[Entry]:

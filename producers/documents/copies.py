@@ -41,11 +41,10 @@ class TemplateCopies:
     """Adds copies to a graph, once a reference needs them.
 
     Copying every template at once would be slow, and most documents refer to no copy. So call :meth:`watch` for each
-    object that gets a template, :meth:`mark_declared` for each entry, :meth:`add_copies` if a reference finds nothing,
-    and :meth:`list_needed` at the end.
+    object that gets a template, :meth:`add_copies` if a reference finds nothing, and :meth:`list_needed` at the end.
 
     Attributes:
-        implicit: The copies that no entry describes, by id.
+        implicit: The copies that no entry describes, by id. The compiler removes one when an entry matches it.
     """
 
     def __init__(self, graph: Graph) -> None:
@@ -57,10 +56,6 @@ class TemplateCopies:
         """Remember an object that has been given a template. Infrahub copies that only if the object is new."""
         if object_id not in self._graph.nodes:
             self._pending.setdefault(self._graph.get_kind(object_id).kind, set()).add(object_id)
-
-    def mark_declared(self, object_id: str) -> None:
-        """Note that an entry describes an object. If it is a copy, it is then planned and claimed like any other."""
-        self.implicit.pop(object_id, None)
 
     def add_copies(self, kinds: Collection[str]) -> None:
         """Add the copies of the watched objects that can have components of some kinds."""
@@ -75,13 +70,12 @@ class TemplateCopies:
         """Return the graph's declared objects, without the implicit copies that nothing refers to."""
         declared = self._graph.declared
         unused = set(self.implicit)  # A copy is used if an entry, or another used copy, has it as a peer.
-        pending = [item for item in declared.values() if item.id not in unused]
-        while pending and unused:
-            referrer = pending.pop()
-            for peer_ids in referrer.peers.values():
+        referrers = [item for item in declared.values() if item.id not in unused]
+        while referrers and unused:
+            for peer_ids in referrers.pop().peers.values():
                 used = unused.intersection(peer_ids)
                 unused -= used
-                pending += [declared[peer_id] for peer_id in used]
+                referrers += [declared[peer_id] for peer_id in used]
         return [item for item in declared.values() if item.id not in unused]
 
     def _copy_components(self, parent_id: str, template_id: str) -> None:
@@ -112,7 +106,7 @@ class TemplateCopies:
         if existing := graph.find([kind.kind], key):
             return [object_id for object_id in existing if object_id not in graph.nodes]
         copy = DeclaredObject(kind.kind, f"{parent_id}/{original}", f"template of {graph.declared[parent_id].origin}")
-        graph.add(copy, implied={})  # Its create writes all its fields, so they are declared.
+        graph.add(copy, read_only={})
         graph.update(copy.id, fields)
         self.implicit[copy.id] = copy
         return [copy.id]

@@ -8,16 +8,12 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from functools import cache
 from itertools import product
 from typing import Any
 
-from ledger.core.schema import (
-    BOOLEAN_KINDS,
-    KeyPath,
-    Kind,
-    Relationship,
-)
+from ledger.core.schema import BOOLEAN_KINDS, KeyPath, Kind, Relationship
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.values import normalise_text
 from producers.planner.declared import DeclaredObject, list_friendly_ids
@@ -48,10 +44,9 @@ class Graph:
         self.declared: dict[str, DeclaredObject] = {}
         self.default_namespace = () if namespace is None else (namespace.id,)  # As the value of a relationship.
         self._observed_fields = {name: set(mapped.fields) for name, mapped in mapping.kinds.items()}
-        self._implied: dict[tuple[str, str], Any] = {}  # By object id and field.
-        # The earlier peers of an implied end of cardinality one, oldest first. The end shows only its latest peer, but
-        # the plan keeps the other links until the document drops them.
-        self._displaced: dict[tuple[str, str], tuple[str, ...]] = {}
+        # By object id and field. An end of cardinality one can have several peers here, oldest first. It shows only
+        # the latest, but the plan keeps the other links until the document drops them.
+        self._implied: dict[tuple[str, str], Any] = {}
         # By kind and field names. An index is built by its first search, and kept up to date from then on.
         self._indexes: dict[str, dict[tuple[str, ...], _Index]] = defaultdict(dict)
         self._ids_by_kind: dict[str, list[str]] = defaultdict(list)
@@ -69,10 +64,13 @@ class Graph:
             return declared.peers[name]
         if declared and name in declared.values:
             return declared.values[name]
+        kind = self.get_kind(object_id)
         if (object_id, name) in self._implied:
-            return self._implied[object_id, name]
+            implied = self._implied[object_id, name]
+            is_single = name in kind.relationships and kind.relationships[name].cardinality == "one"
+            return implied[-1:] if is_single else implied
         node = self.nodes.get(object_id)
-        if name in self.get_kind(object_id).attributes:
+        if name in kind.attributes:
             return node.values.get(name) if node else None
         if node is None:
             return ()
@@ -125,11 +123,11 @@ class Graph:
                 if holder != object_id:
                     yield constraint.fields, holder
 
-    def add(self, item: DeclaredObject, implied: Fields) -> None:
-        """Add a declared object. A new one gets the ``implied`` values, which can be matched but are not written."""
+    def add(self, item: DeclaredObject, read_only: Fields) -> None:
+        """Add a declared object. A new one gets the ``read_only`` values, which are matched but not written."""
         self.declared[item.id] = item
         if item.id not in self.nodes:
-            self._implied |= {(item.id, name): value for name, value in implied.items()}
+            self._implied |= {(item.id, name): value for name, value in read_only.items()}
             self._ids_by_kind[item.kind].append(item.id)
             for names, index in self._indexes[item.kind].items():
                 index.setdefault(self._build_key(item.id, names), {})[item.id] = None
@@ -149,7 +147,8 @@ class Graph:
 
     def _list_linked(self, object_id: str, name: str) -> tuple[str, ...]:
         """Return the peers of a relationship, including those that a later link has displaced."""
-        return (*self._displaced.get((object_id, name), ()), *self.get(object_id, name))
+        peer_ids: tuple[str, ...] = self._implied.get((object_id, name)) or self.get(object_id, name)
+        return peer_ids
 
     def _update_reverse(
         self, object_id: str, link: Relationship, peer: str, *, is_linked: bool, override: bool
@@ -164,7 +163,8 @@ class Graph:
             ids.append(object_id)
 
         if peer not in self.declared or reverse.name not in self.declared[peer].peers:
-            self._imply(peer, reverse, tuple(ids))
+            with self._reindexing(peer):
+                self._implied[peer, reverse.name] = tuple(ids)
             return
         # Two declared peers at an end that takes one are a contradiction. Leave it for the planner to report.
         is_contradiction = len(ids) > 1 and reverse.cardinality == "one"
@@ -174,33 +174,20 @@ class Graph:
     def _declare(self, object_id: str, fields: Fields) -> None:
         item = self.declared[object_id]
         attributes = self.schema.kinds[item.kind].attributes
-        old_keys = self._list_index_keys(object_id)
-        for name, value in fields.items():
-            if name in attributes:
-                item.values[name] = value
-            else:
-                item.peers[name] = value
-                self._displaced.pop((object_id, name), None)
-        self._reindex(object_id, old_keys)
+        with self._reindexing(object_id):
+            for name, value in fields.items():
+                if name in attributes:
+                    item.values[name] = value
+                else:
+                    item.peers[name] = value
+                    self._implied.pop((object_id, name), None)
 
-    def _imply(self, object_id: str, end: Relationship, peer_ids: tuple[str, ...]) -> None:
-        """Set the peers that an undeclared end has through the other ends of its links, oldest first."""
-        old_keys = self._list_index_keys(object_id)
-        if end.cardinality == "one" and len(peer_ids) > 1:
-            self._displaced[object_id, end.name] = peer_ids[:-1]
-            self._implied[object_id, end.name] = peer_ids[-1:]
-        else:
-            self._displaced.pop((object_id, end.name), None)
-            self._implied[object_id, end.name] = peer_ids
-        self._reindex(object_id, old_keys)
-
-    def _list_index_keys(self, object_id: str) -> dict[tuple[str, ...], tuple[Hashable, ...]]:
-        """Return an object's key in each index of its kind, by the fields of that index."""
-        return {names: self._build_key(object_id, names) for names in self._indexes[self.get_kind(object_id).kind]}
-
-    def _reindex(self, object_id: str, old_keys: Mapping[tuple[str, ...], tuple[Hashable, ...]]) -> None:
-        """Move a changed object from its old place in each index to its new one."""
+    @contextmanager
+    def _reindexing(self, object_id: str) -> Iterator[None]:
+        """Move an object that the block changes from its old place in each index to its new one."""
         indexes = self._indexes[self.get_kind(object_id).kind]
+        old_keys = {names: self._build_key(object_id, names) for names in indexes}
+        yield
         for names, old_key in old_keys.items():
             new_key = self._build_key(object_id, names)
             if new_key != old_key:

@@ -13,7 +13,7 @@ from functools import partial
 from ledger.core.errors import Finding
 from ledger.plan.claims import Claim, ClaimChange
 from ledger.plan.errors import DestinationIdentityCollisionError
-from producers.documents.compiler import CompiledWrites, compile_destroys, compile_writes, select_fields
+from producers.documents.compiler import WriteCompiler, compile_destroys, select_fields
 from producers.documents.copies import add_template_fields
 from producers.documents.graph import Graph
 from producers.documents.matching import explain_taken_key
@@ -73,19 +73,20 @@ async def _plan(run: Run, document: Document, tenant_relationship: str | None) -
     observed = await observe_destination(run, fields, provider="document")
 
     destroys = [operation for operation in document.operations if operation.action == "destroy"]
-    first, destroy_findings = await _read_destroys(run, observed, destroys)
-    remaining = await assume_deleted(run, observed, first)
+    first_deletes, destroy_findings = await _read_destroys(run, observed, destroys)
+    remaining = await assume_deleted(run, observed, first_deletes)
 
     writes = [operation for operation in document.operations if operation.action != "destroy"]
     graph = await run.reporter.run_in_thread(Graph, remaining.mapping, remaining.destination)
-    compiled = await run.reporter.run_in_thread(compile_writes, graph, writes)
-    last = await read_deletes(run, remaining, compiled.deletes.list_origins(), compiled.deletes.explain_kept)
-    plan = await run.reporter.run_in_thread(compute_declared_plan, remaining, first, compiled.objects, last)
+    compiler = WriteCompiler(graph)
+    objects = await run.reporter.run_in_thread(compiler.compile, writes)
+    last_deletes = await read_deletes(run, remaining, compiler.deletes.list_origins(), compiler.deletes.explain_kept)
+    plan = await run.reporter.run_in_thread(compute_declared_plan, remaining, first_deletes, objects, last_deletes)
 
-    findings = [*destroy_findings, *compiled.findings]
+    findings = [*destroy_findings, *compiler.findings]
     if tenant_relationship:
-        findings += check_tenants(graph, tenant_relationship, tenant_links, last.origins)
-    findings += _locate_findings(plan, compiled)
+        findings += check_tenants(graph, tenant_relationship, tenant_links, last_deletes.origins)
+    findings += _locate_findings(plan, compiler)
     findings += _list_circular_creates(remaining, plan.computed)
     if findings:
         raise DocumentRefusedError(findings)
@@ -96,7 +97,7 @@ async def _plan(run: Run, document: Document, tenant_relationship: str | None) -
     check_unlisted_copies(remaining, computed.drafts, reconciled_kinds, computed.problems)
     if computed.claims is not None:
         # A document that only destroys says nothing about the source's other objects, so it must not release them.
-        claims = _drop_claims_on_copies(plan, compiled.implicit_copies) if writes else []
+        claims = _drop_claims_on_copies(plan, compiler.copies.implicit) if writes else []
         computed = replace(computed, claims=claims)
     return await run.save(remaining, computed, source_snapshot=[], config_version=document.digest)
 
@@ -111,14 +112,14 @@ async def _read_destroys(
     return await read_deletes(run, observed, deletes.list_origins(), deletes.explain_kept), findings
 
 
-def _locate_findings(plan: DeclaredPlan, compiled: CompiledWrites) -> list[Finding]:
+def _locate_findings(plan: DeclaredPlan, compiler: WriteCompiler) -> list[Finding]:
     """Return the findings of a plan as the author of a document needs them."""
     located = {}
     for object_id, row in plan.rows.items():
         for finding in plan.get_errors(object_id):
             explanation = None
-            if finding.code == DestinationIdentityCollisionError.code and object_id in compiled.unmatched:
-                explanation = explain_taken_key(compiled.graph, object_id, compiled.unmatched[object_id])
+            if finding.code == DestinationIdentityCollisionError.code and object_id in compiler.unmatched:
+                explanation = explain_taken_key(compiler.graph, object_id, compiler.unmatched[object_id])
             if explanation is not None:
                 problem, next_action = explanation
                 message = f"{row.record.label}: {problem}."
@@ -138,7 +139,7 @@ def _list_circular_creates(context: Context, computed: ComputedPlan) -> list[Fin
 def _add_label(finding: Finding, label: str) -> Finding:
     values = dict(finding)
     values.update(message=f"{label}: {finding.message}", next_action="correct the document and plan again")
-    return Finding(**values)
+    return Finding(**values)  # Unlike ``model_copy``, this makes the new text safe to display.
 
 
 def _drop_claims_on_copies(plan: DeclaredPlan, implicit_copies: Mapping[str, DeclaredObject]) -> list[ClaimChange]:

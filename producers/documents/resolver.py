@@ -82,7 +82,7 @@ class Resolver:
         return found[0]
 
     def find(self, kinds: Collection[str], reference: Reference) -> list[str]:
-        """Return the ids of all objects of some kinds that a reference could mean.
+        """Return the ids of all objects of some kinds that a reference could mean. This may add copies of templates.
 
         Raises:
             UndeclaredEntryError: The reference is a client id that has no object yet.

@@ -2,14 +2,15 @@
 
 A reconcile of devices with the scope ``{"tenant": "acme"}`` deletes those of acme's devices that no entry matches. Each
 is a *root*, and its interfaces, which Infrahub deletes along with it, are *members* of its cascade. If one of those
-interfaces belongs to another tenant, it is outside the scope and blocks the delete.
+interfaces belongs to another tenant, it is outside the scope and blocks the delete. One that has no tenant of its own
+belongs to its device, and goes with it.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any
 
+from ledger.core.schema import PROFILES_FIELD, Kind
 from ledger.plan.model import RemovedObject
 from producers.documents.graph import Fields, Graph, encode
 from producers.documents.model import Operation, find_default_key
@@ -45,8 +46,8 @@ class ScopedDeletes:
         self._graph = graph
         self._roots: dict[str, tuple[Operation, Fields]] = {}
 
-    def add(self, operation: Operation, scope: Fields, object_ids: Iterable[str]) -> None:
-        """Record the objects that an operation selects."""
+    def add_candidates(self, operation: Operation, scope: Fields, object_ids: Iterable[str]) -> None:
+        """Record the objects in the scope of an operation, including those that entries describe."""
         for object_id in object_ids:
             self._roots.setdefault(object_id, (operation, scope))
 
@@ -62,26 +63,30 @@ class ScopedDeletes:
         """Return a reason if the delete of ``root`` cascades to an object outside the scope of its operation."""
         operation, scope = self._roots[root]
         if operation.action == "reconcile" and member.kind in self._graph.list_kinds(operation.kind):
-            return "is outside the scope"  # Otherwise it would be a root itself.
-        kind = self._graph.schema.kinds[member.kind]
+            return "is outside the scope"  # A reconcile has made a root of each unmatched object in its scope.
+        kind, root_kind = self._graph.schema.kinds[member.kind], self._graph.get_kind(root)
         for name, wanted in scope.items():
-            value = self._find_comparable_value(operation, root, member, name)
-            if value is not None and encode(kind, name, value) != encode(kind, name, wanted):
+            if not _applies_to_members(operation, name, root_kind, kind):
+                continue
+            if name in kind.relationships:
+                peers = member.links.get(name, {})
+                # A link to the root, such as "parent", is what makes this object a member.
+                is_outside = bool(peers) and root not in peers and set(peers) != set(wanted)
+            elif name not in member.values and PROFILES_FIELD in member.links:  # A cascade has only own values.
+                return f"may be outside the scope, because a profile can give it another {name}"
+            else:
+                value = encode(kind, name, member.values.get(name))
+                is_outside = value is not None and value != encode(kind, name, wanted)
+            if is_outside:
                 return f"is outside the scope, because it has another {name}"
         return None
 
-    def _find_comparable_value(self, operation: Operation, root: str, member: RemovedObject, name: str) -> Any:
-        """Return a member's value for a field of the scope, or None if the field means something else there."""
-        kind = self._graph.schema.kinds[member.kind]
-        root_kind = self._graph.get_kind(root)
-        if name in root_kind.relationships and name in member.links:
-            has_same_peer_kind = kind.relationships[name].peer == root_kind.relationships[name].peer
-            # A link to the root, such as "parent", is what makes this object a member.
-            return member.links[name] if has_same_peer_kind and root not in member.links[name] else None
-        attribute = kind.attributes.get(name)
-        if attribute is None or attribute != root_kind.attributes.get(name):
-            return None
-        # The filter of a destroy describes only its roots, and a key such as "name" differs for every object.
-        if operation.action != "reconcile" or name in find_default_key(kind):
-            return None
-        return member.values.get(name, attribute.default)
+
+def _applies_to_members(operation: Operation, name: str, root_kind: Kind, kind: Kind) -> bool:
+    """Return whether a field of a scope means the same for the members of a kind as for their root."""
+    if name in root_kind.relationships:
+        return name in kind.relationships and kind.relationships[name].peer == root_kind.relationships[name].peer
+    # A destroy's attributes describe only its roots, and a key such as "name" differs for every object.
+    if operation.action == "destroy" or name in find_default_key(kind):
+        return False
+    return name in kind.attributes and kind.attributes[name] == root_kind.attributes.get(name)

@@ -88,7 +88,8 @@ async def _read_tables(reader: InfrahubReader, schema: DestinationSchema, chosen
         kind = schema.kinds[pending.pop()]
         is_chosen = kind.kind in chosen
         key = find_default_key(kind)
-        fields = key if key and not is_chosen else _list_fields(schema, kind)
+        needs_only_key = bool(key) and not is_chosen
+        fields = key if needs_only_key else _list_fields(schema, kind)
         needed = {*fields, *(path.field for path in kind.human_friendly_id)}
         selection = _select_fields(kind, needed, peer_attributes)
         nodes = {node.id: node async for node in reader.read(kind.kind, selection)}
@@ -123,7 +124,7 @@ def _rank(kind: Kind, end: Relationship) -> tuple[bool, ...]:
     key = find_default_key(kind)
     is_writable = not end.read_only and end.kind != "Group"
     is_required = end.name in key or not end.optional
-    is_recognised_by_peers = not key
+    is_recognised_by_peers = not key  # As a cable is by its ends.
     return is_writable, is_required, is_recognised_by_peers, end.cardinality == "one", end.kind == "Attribute"
 
 

@@ -12,7 +12,8 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple
+from itertools import chain
+from typing import Any
 
 from ledger.core.schema import DestinationSchema, Kind
 from ledger.plan.keys import Key, is_usable
@@ -121,7 +122,7 @@ def _map_kind(schema: DestinationSchema, index: int, name: str, names: set[str])
 def match_declared_objects(context: Context, declaration: Declaration) -> Matches:
     """Return one row for each declared object, in the same order, matched with the node that has its id."""
     nodes = context.destination.nodes
-    names = _Namer(context, declaration.objects).name_all()
+    names = _Names(context, declaration.objects)
     rows = {item.id: _build_row(context, item, number, names) for number, item in enumerate(declaration.objects, 1)}
     peer_rows = {node_id: _build_peer_row(context, names.refs[node_id]) for node_id in names.peers_named_by_id}
     rows_by_node = {object_id: row for object_id, row in (rows | peer_rows).items() if object_id in nodes}
@@ -132,20 +133,6 @@ def match_declared_objects(context: Context, declaration: Declaration) -> Matche
         nodes_by_ref={row.ref: nodes[node_id] for node_id, row in rows_by_node.items()},
         rows_by_node=rows_by_node,
     )
-
-
-class _Names(NamedTuple):
-    """The names that a plan uses.
-
-    Attributes:
-        refs: The name of each declared object and of each of its peers, by id.
-        taken: Those names, except the ones that undeclared peers already have at the destination.
-        peers_named_by_id: The nodes that are not declared, and cannot be named by their key.
-    """
-
-    refs: Mapping[str, ObjectRef]
-    taken: set[ObjectRef]
-    peers_named_by_id: Sequence[str]
 
 
 def _build_row(context: Context, item: DeclaredObject, number: int, names: _Names) -> Row:
@@ -166,43 +153,45 @@ def _build_peer_row(context: Context, ref: ObjectRef) -> Row:
     return Row(record, ref=ref, source_ref=ref, peers={}, invalid_fields=frozenset())
 
 
-class _Namer:
-    """Names declared objects and their peers: by their key after the plan if that is usable, and otherwise by id."""
+class _Names:
+    """The names of declared objects and their peers: their key after the plan if that is usable, or else their id.
+
+    If two objects have the same key, the one that is mentioned first gets it.
+
+    Attributes:
+        refs: The names by id.
+        taken: The names that the plan gives out. A peer that keeps the key which it has at the destination takes none.
+        peers_named_by_id: The nodes that are not declared, and cannot be named by their key.
+    """
 
     def __init__(self, context: Context, objects: Sequence[DeclaredObject]) -> None:
+        self.refs: dict[str, ObjectRef] = {}
+        self.taken: set[ObjectRef] = set()
+        self.peers_named_by_id: list[str] = []
         self._context = context
         self._nodes = context.destination.nodes
         self._objects = {item.id: item for item in objects}
-        # The parts of the result, which ``_Names`` describes.
-        self._refs: dict[str, ObjectRef] = {}
-        self._taken: set[ObjectRef] = set()
-        self._peers_named_by_id: list[str] = []
-
-    def name_all(self) -> _Names:
-        """Return the names. If two objects have the same key, the one that is mentioned first gets it."""
-        for item in self._objects.values():
+        for item in objects:
             self._assign_name(item.id)
-            for peer_ids in item.peers.values():
-                for peer_id in peer_ids:
-                    self._assign_name(peer_id)
-        return _Names(self._refs, self._taken, self._peers_named_by_id)
+            for peer_id in chain.from_iterable(item.peers.values()):
+                self._assign_name(peer_id)
 
     def _assign_name(self, object_id: str, path: tuple[str, ...] = ()) -> ObjectRef:
         """Give an object a name unless it has one, and return the name.
 
         A key can contain a parent's name, so this recurses. ``path`` has the objects that wait for this name.
         """
-        if object_id not in self._refs:
-            key = self._build_key(object_id, (*path, object_id))
+        if object_id not in self.refs:
+            key = self._build_free_key(object_id, (*path, object_id))
             item = self._objects.get(object_id)
-            self._refs[object_id] = self._name_peer(object_id, key) if item is None else self._name_declared(item, key)
-        return self._refs[object_id]
+            self.refs[object_id] = self._name_peer(object_id, key) if item is None else self._name_declared(item, key)
+        return self.refs[object_id]
 
     def _name_peer(self, node_id: str, key: ObjectRef | None) -> ObjectRef:
         node = self._nodes[node_id]
         if key is not None and self._context.destination.find(key) == [node]:
             return key
-        self._peers_named_by_id.append(node_id)
+        self.peers_named_by_id.append(node_id)
         return self._take(ObjectRef.build(node.kind, {NODE_ID: node_id}))
 
     def _name_declared(self, item: DeclaredObject, key: ObjectRef | None) -> ObjectRef:
@@ -215,10 +204,10 @@ class _Namer:
         return self._take(ObjectRef.build(item.kind, identity))
 
     def _take(self, ref: ObjectRef) -> ObjectRef:
-        self._taken.add(ref)
+        self.taken.add(ref)
         return ref
 
-    def _build_key(self, object_id: str, path: tuple[str, ...]) -> ObjectRef | None:
+    def _build_free_key(self, object_id: str, path: tuple[str, ...]) -> ObjectRef | None:
         """Return an object's key after the plan, or None if it is incomplete or another object has taken it."""
         kind_name = (self._objects.get(object_id) or self._nodes[object_id]).kind
         mapped = self._context.mapping.kinds[kind_name]
@@ -231,7 +220,7 @@ class _Namer:
         if not identity or None in identity.values():
             return None
         key = ObjectRef.build(kind_name, identity)
-        return None if key in self._taken else key
+        return None if key in self.taken else key
 
     def _get_key_value(self, kind: Kind, object_id: str, name: str) -> Any:
         """Return the value of an attribute after the plan, or None if it cannot be part of a key."""

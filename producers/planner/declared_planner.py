@@ -47,15 +47,15 @@ class WantedDeletes:
         origins: The roots, each with the place that asks for its delete, for messages.
         graph: The roots with their cascades and links, as they were read.
         kept_reasons: Why a member of a cascade must stay. It blocks the delete of its root.
-        node_ids: All that goes unless a delete is blocked.
-        nodes: Those of them that are in the observed destination, which has only some kinds.
+        removed_ids: The roots and all members of their cascades.
+        observed_nodes: Those of them that are in the observed destination, which has only some kinds.
     """
 
     origins: Mapping[str, str]
     graph: DeleteGraph
     kept_reasons: Mapping[str, str]
-    node_ids: Set[str]
-    nodes: Sequence[Node]
+    removed_ids: Set[str]
+    observed_nodes: Sequence[Node]
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,18 +113,18 @@ async def read_deletes(
             if reason := explain_kept(root, graph.objects[member]):
                 kept_reasons[member] = reason
 
-    node_ids = set(graph.objects)
+    removed_ids = set(graph.objects)
     if default_namespace := context.destination.default_namespace:
-        node_ids.discard(default_namespace.id)  # It never goes, and ``plan_deletes`` must find it to say so.
-    observed_nodes = [nodes[node_id] for node_id in node_ids if node_id in nodes]
-    return WantedDeletes(origins, graph, kept_reasons, node_ids, observed_nodes)
+        removed_ids.discard(default_namespace.id)  # It never goes, and ``plan_deletes`` must find it to say so.
+    observed_nodes = [nodes[node_id] for node_id in removed_ids if node_id in nodes]
+    return WantedDeletes(origins, graph, kept_reasons, removed_ids, observed_nodes)
 
 
 async def assume_deleted(run: Run, observed: Context, first: WantedDeletes) -> Context:
     """Return the context for the writes: its destination lacks all that the first deletes remove."""
-    if not first.node_ids:
+    if not first.removed_ids:
         return observed
-    destination = observed.destination.without(first.node_ids)
+    destination = observed.destination.without(first.removed_ids)
     return await run.reporter.run_in_thread(run.build_context, observed.mapping, destination, observed.providers)
 
 
@@ -136,7 +136,7 @@ def compute_declared_plan(
     Objects that cannot be written and deletes that are blocked are left out, and listed in the plan's ``findings``.
     Do not save a plan that lacks one of its first deletes, because its writes rely on them.
     """
-    writes = compute_plan(remaining, Declaration(objects, first.nodes))
+    writes = compute_plan(remaining, Declaration(objects, first.observed_nodes))
     rows = {item.id: row for item, row in zip(objects, writes.matches.rows, strict=True)}
     if not first.origins and not last.origins:
         return DeclaredPlan(writes, rows)
@@ -144,7 +144,7 @@ def compute_declared_plan(
     # If a declared object blocks a delete, the message names it with its place in the document.
     labels = {object_id: row.peer_label for object_id, row in rows.items()}
     # Whether a first delete is blocked depends on the references that the rest of the plan removes.
-    last_plan = _plan_last_deletes(remaining, last, labels, writes.drafts, deleted_first=first.node_ids)
+    last_plan = _plan_last_deletes(remaining, last, labels, writes.drafts, deleted_first=first.removed_ids)
     first_plan = _plan_first_deletes(remaining, first, labels, writes.drafts, deleted_last=last_plan.removed)
 
     # The three parts follow each other in separate tiers.
@@ -176,7 +176,7 @@ def _plan_first_deletes(
     """Plan the first deletes. An optional reference does not block them if the plan removes it later anyway."""
     written_fields = {(draft.desired.id, name) for draft in drafts for name in draft.changed}
     graph = _copy_with_labels(first.graph, labels)
-    for link in graph.find_references(first.node_ids):
+    for link in graph.find_references(first.removed_ids):
         is_removed_later = (link.holder.id, link.field) in written_fields or link.holder.id in deleted_last
         if is_removed_later and graph.get_relationship(link).optional:
             graph.remove_links([link])

@@ -7,12 +7,12 @@ that the revert cannot write.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence, Set
-from typing import Any, NamedTuple
+from collections.abc import Mapping, Sequence
+from typing import Any
 
 from ledger.infrahub.nodes import PeerPointer
 from ledger.ownership import ObjectOwnership
-from ledger.plan.canonical import Identity, same_bytes
+from ledger.plan.canonical import same_bytes
 from ledger.plan.claims import Claim, ClaimChange, Restoration, merge_claims
 from ledger.plan.coverage import FieldConflict
 from ledger.plan.describe import is_reference
@@ -22,63 +22,59 @@ from producers.planner.ownership.claim_index import ClaimIndex
 from producers.revert.model import Conflict, RevertContext
 from producers.revert.ownership import OwnershipHistory
 
+_CreateIds = Mapping[str, str | None]
+"""By the node id of each object that the run deleted: the operation that creates it again, or None if none does.
 
-class _Targets(NamedTuple):
-    """What becomes of the objects that the run deleted, by their old node id.
-
-    Attributes:
-        creates: The id of the operation that creates an object again. The plan's claims use it in place of a node id.
-        gone: The objects that do not come back.
-    """
-
-    creates: Mapping[str, str]
-    gone: Set[str]
+The plan's claims use the id of that operation in place of a node id.
+"""
 
 
 def restore_claims(context: RevertContext, plan: DeclaredPlan) -> list[ClaimChange]:
     """Return the changes of claims for a revert's plan."""
     history = context.history
     skipped = {node_id for node_id in plan.rows if plan.is_skipped(node_id)}
-    deleted = {node.id for node in context.changes.removed if node.id not in context.nodes}
-    recreated = deleted.intersection(plan.rows) - skipped
-    targets = _Targets({node_id: plan.build_create_id(node_id) for node_id in recreated}, gone=deleted - recreated)
+    create_ids: dict[str, str | None] = {}
+    for node in context.changes.removed:
+        if node.id not in context.nodes:
+            is_recreated = node.id in plan.rows and node.id not in skipped
+            create_ids[node.id] = plan.build_create_id(node.id) if is_recreated else None
 
     written = {PeerPointer(row.kind, node_id) for node_id, row in plan.rows.items()}
     changes = []
     for node in sorted((history.list_changed() | written) - context.changes.created):
-        if node.id in recreated:
-            changes.append(_claim_recreated(history, node, targets, plan.rows[node.id].ref.identity))
+        if create_ids.get(node.id):
+            changes.append(_claim_recreated(history, node, create_ids, plan))
         elif node.id in context.nodes and node.id not in skipped:
-            change = _claim_existing(history, node, targets)
+            change = _claim_existing(history, node, create_ids)
             if change is not None:
                 changes.append(change)
     return changes
 
 
 def _claim_recreated(
-    history: OwnershipHistory, node: PeerPointer, targets: _Targets, identity: Identity
+    history: OwnershipHistory, node: PeerPointer, create_ids: _CreateIds, plan: DeclaredPlan
 ) -> ClaimChange:
-    """Give an object that is created again its old claim and its origin. ``identity`` is its name in the plan."""
+    """Give an object that is created again its old claim and its origin."""
     before = history.get_versions(node).before
-    claim = _translate_claim(history, before, targets)
+    claim = _translate_claim(history, before, create_ids)
     if _has_node_id(claim.identity or {}):  # The old ids are gone.
-        claim = claim.model_copy(update={"identity": identity})
+        claim = claim.model_copy(update={"identity": plan.rows[node.id].ref.identity})
     restoration = Restoration(
         owners=history.find_owners_to_restore(node),
         orphan_of=before.orphan_of,
         created_by=before.created_by,
         former_ids=[*before.former_ids, node.id],
     )
-    return _build_change(history, node, targets.creates[node.id], claim, restoration)
+    return _build_change(history, node, plan.build_create_id(node.id), claim, restoration)
 
 
-def _claim_existing(history: OwnershipHistory, node: PeerPointer, targets: _Targets) -> ClaimChange | None:
+def _claim_existing(history: OwnershipHistory, node: PeerPointer, create_ids: _CreateIds) -> ClaimChange | None:
     """Undo the run's changes to a claim, but not later ones. Return None if nothing would differ."""
     before, after, now = history.get_versions(node)
     claim = merge_claims(
-        base=_translate_claim(history, after, targets),
-        preferred=_translate_claim(history, now, targets),
-        other=_translate_claim(history, before, targets),
+        base=_translate_claim(history, after, create_ids),
+        preferred=_translate_claim(history, now, create_ids),
+        other=_translate_claim(history, before, create_ids),
     )
     owners = history.find_owners_to_restore(node)
     if not owners and same_bytes(dict(claim), dict(now.claims.get(history.source, Claim()))):
@@ -86,12 +82,13 @@ def _claim_existing(history: OwnershipHistory, node: PeerPointer, targets: _Targ
     return _build_change(history, node, node.id, claim, Restoration(owners=owners, orphan_of=before.orphan_of))
 
 
-def _translate_claim(history: OwnershipHistory, owned: ObjectOwnership, targets: _Targets) -> Claim:
+def _translate_claim(history: OwnershipHistory, owned: ObjectOwnership, create_ids: _CreateIds) -> Claim:
     """Return the source's claim with its peers named as in the plan, without those that will not exist."""
 
     def translate(peer_ids: Sequence[str]) -> list[str]:
         current_ids = [history.get_current_id(peer_id) for peer_id in peer_ids]
-        return sorted(targets.creates.get(peer_id, peer_id) for peer_id in current_ids if peer_id not in targets.gone)
+        names = [create_ids.get(peer_id, peer_id) for peer_id in current_ids]
+        return sorted(name for name in names if name is not None)
 
     claim = owned.claims.get(history.source, Claim())
     links = {}

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence, Set
 from dataclasses import dataclass
-from typing import NamedTuple
 
 from ledger.core.schema import POOL_SUFFIX, PROFILES_FIELD, TEMPLATE_FIELD, TEMPLATE_PREFIX, DestinationSchema
 from ledger.infrahub.cascades import DeleteGraph, Link, iter_links
@@ -82,17 +81,10 @@ def find_blocked_deletes(context: RevertContext, created: CreatedObjects) -> dic
     return {created.nodes[node_id]: reason for node_id, reason in blocked.items()}
 
 
-class DeleteOrder(NamedTuple):
-    """The ids of the nodes to delete before the writes, and of those to delete after them."""
+def find_last_deletes(created: CreatedObjects, node_ids: Set[str], objects: Sequence[DeclaredObject]) -> set[str]:
+    """Return those of some deletes that must wait for the writes of ``objects``.
 
-    first: list[str]
-    last: list[str]
-
-
-def order_deletes(created: CreatedObjects, node_ids: Set[str], objects: Sequence[DeclaredObject]) -> DeleteOrder:
-    """Divide some deletes around the writes of ``objects``.
-
-    What can go first does, because a restored object may need its key or its place at a peer.
+    The others go first, because a restored object may need their key or their place at a peer.
     """
     graph = created.graph.copy()
     # A delete empties the references to its object. That is a visible intermediate state, even if a write then fills
@@ -100,7 +92,7 @@ def order_deletes(created: CreatedObjects, node_ids: Set[str], objects: Sequence
     if any(_sets_key(graph.schema, item) for item in objects):
         graph.remove_links(_list_rewritten_references(graph, node_ids, objects))
     _, still_needed = schedule_deletes(graph, node_ids, created.explain_kept)
-    return DeleteOrder(first=sorted(node_ids - still_needed.keys()), last=sorted(still_needed))
+    return set(still_needed)
 
 
 def _sets_key(schema: DestinationSchema, item: DeclaredObject) -> bool:
@@ -183,7 +175,8 @@ def _is_unchanged_copy(
     context: RevertContext, item: RemovedObject, templates: Sequence[RemovedObject], graph: DeleteGraph
 ) -> bool:
     """Return whether Infrahub made a member of the graph from a template, and nobody has claimed or edited it."""
-    if not templates or item.id in context.history.now.objects or _list_added_values(context, item, templates):
+    is_claimed = item.id in context.history.now.objects
+    if not templates or is_claimed or _list_added_values(context, item, templates):
         return False
     copied_ids: set[str] = set()
     for template in templates:

@@ -4,14 +4,14 @@ Suppose that a run changed the description of sw1 from "a" to "b", and moved it 
 has since set the description to "c", the revert moves sw1 back to lon, and reports the description as a conflict.
 
 A *claimant* is another source whose claim keeps the revert from changing a field. A link is *frozen* if the revert must
-leave it as it is now, at both of its ends. ``model`` defines the other terms for links.
+leave it as it is now, at both of its ends. It is *peerless* if its peer is gone, and is not created again. ``model``
+defines the other terms for links.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence, Set
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple
 
 from ledger.infrahub.cascades import Link
 from ledger.infrahub.nodes import PeerPointer, is_readable
@@ -19,62 +19,49 @@ from producers.planner.declared import DeclaredObject
 from producers.revert.model import ChangedRelationship, Conflict, Note, RevertContext, build_conflict, list_ends
 
 
-class Inverse(NamedTuple):
+@dataclass(slots=True)
+class Inverse:
     """The objects that a revert writes, and what it leaves out. An object that it creates again has its old id."""
 
-    objects: list[DeclaredObject]
-    conflicts: list[Conflict]
-    notes: list[Note]
-
-
-@dataclass(slots=True)
-class _Restored:
-    """The result of one step: the fields to write, by node and name, and what is left out."""
-
-    fields: dict[PeerPointer, dict[str, Any]] = field(default_factory=dict)
+    objects: dict[PeerPointer, DeclaredObject] = field(default_factory=dict)
     conflicts: list[Conflict] = field(default_factory=list)
     notes: list[Note] = field(default_factory=list)
 
+    def declare(self, node: PeerPointer) -> DeclaredObject:
+        """Return the fields to write on a node, which are empty at first."""
+        return self.objects.setdefault(node, DeclaredObject(node.kind, node.id, f"revert of node {node.id}"))
 
-def compute_inverse(context: RevertContext, kept: Iterable[PeerPointer]) -> Inverse:
-    """Return the writes that undo a run. ``kept`` has the objects that it created and that cannot be deleted."""
-    recreated = _restore_deleted_objects(context)
-    updated = _restore_values(context)
-    linked = _restore_links(context, recreated.fields.keys(), kept)
 
-    values = recreated.fields | updated.fields
-    objects = []
-    for node in sorted({*values, *linked.fields}):
-        origin = f"revert of node {node.id}"
-        objects.append(DeclaredObject(node.kind, node.id, origin, values.get(node, {}), linked.fields.get(node, {})))
-    return Inverse(objects, updated.conflicts + linked.conflicts, recreated.notes + updated.notes + linked.notes)
+def compute_inverse(context: RevertContext, undeletable: Iterable[PeerPointer]) -> Inverse:
+    """Return the writes that undo a run. ``undeletable`` has the objects that it created and that must stay."""
+    inverse = Inverse()
+    _restore_deleted_objects(context, inverse)
+    recreated = set(inverse.objects)
+    _restore_values(context, inverse)
+    _restore_links(context, inverse, recreated, undeletable)
+    return inverse
 
 
 # Attributes
 
 
-def _restore_deleted_objects(context: RevertContext) -> _Restored:
-    """Return the attributes of each deleted object that can be created again."""
-    restored = _Restored()
+def _restore_deleted_objects(context: RevertContext, inverse: Inverse) -> None:
     for node, item in context.changes.removed.items():
         kind = context.schema.node(node.kind)
         if kind is None:
-            restored.notes.append(Note(node, "its kind is no longer in the schema"))
+            inverse.notes.append(Note(node, "its kind is no longer in the schema"))
         elif node.id not in context.nodes:  # Otherwise an earlier revert has created it again.
-            restored.fields[node] = {name: value for name, value in item.values.items() if is_readable(kind, name)}
-            restored.notes += [Note(node, f"the password {name} was not stored") for name in item.secrets]
+            inverse.declare(node).values = {name: item.values[name] for name in item.values if is_readable(kind, name)}
+            inverse.notes += [Note(node, f"the password {name} was not stored") for name in item.secrets]
             unknown_fields = [name for name in (*item.values, *item.links) if not is_readable(kind, name)]
-            restored.notes += [Note(node, f"{name} is no longer in the schema") for name in unknown_fields]
-    return restored
+            inverse.notes += [Note(node, f"{name} is no longer in the schema") for name in unknown_fields]
 
 
-def _restore_values(context: RevertContext) -> _Restored:
-    """Return the previous attributes of the updated objects."""
+def _restore_values(context: RevertContext, inverse: Inverse) -> None:
     changes = context.changes
-    restored = _Restored()
     for node in changes.identities.keys() - changes.created - changes.removed.keys():
         if node.id not in context.nodes:
-            restored.notes.append(Note(node, "it has been deleted since the run"))
+            inverse.notes.append(Note(node, "it has been deleted since the run"))
             continue
         for name, change in sorted(changes.get_values(node).items()):
             if context.has_value(node, name, change.previous):
@@ -82,44 +69,49 @@ def _restore_values(context: RevertContext) -> _Restored:
             claimant = context.history.find_claimant(node, name, change.previous)
             if claimant or context.is_edited(node, name):
                 current = context.nodes[node.id].values[name]
-                restored.conflicts.append(build_conflict(node, name, change.previous, current, claimant))
+                inverse.conflicts.append(build_conflict(node, name, change.previous, current, claimant))
             else:
-                restored.fields.setdefault(node, {})[name] = change.previous
-    return restored
+                inverse.declare(node).values[name] = change.previous
 
 
 # Links
 
 
-def _restore_links(context: RevertContext, recreated: Set[PeerPointer], kept: Iterable[PeerPointer]) -> _Restored:
-    """Return the previous peer ids of the objects that are ``recreated``, or that existed before the run."""
-    restored = _Restored()
+def _restore_links(
+    context: RevertContext, inverse: Inverse, recreated: Set[PeerPointer], undeletable: Iterable[PeerPointer]
+) -> None:
     relationships = _list_relationships(context, recreated)
 
-    # First find the links that cannot be undone for a reason of their own.
-    obstructed = _list_own_references(context, kept)
+    # First freeze the links that cannot be undone for a reason of their own.
+    frozen = list_ends(context.schema, _list_references_of_undeletable(context, undeletable))
     for relationship in relationships:
-        peerless = _list_peerless_links(context, relationship, recreated)
+        dropped = relationship.dropped
+        peerless = {link for link in dropped if link.peer.id not in context.nodes and link.peer not in recreated}
         if peerless:
             text = f"a previous peer in {relationship.field} has been deleted since the run"
-            restored.notes.append(Note(relationship.holder, text))
-        obstacle = _find_obstacle(context, relationship, peerless)
-        obstructed |= obstacle.links
-        if obstacle.claimant or obstacle.is_edited:
-            restored.conflicts.append(_build_link_conflict(context, relationship, obstacle.claimant))
+            inverse.notes.append(Note(relationship.holder, text))
+        if relationship.is_single and context.get_peers(relationship) != relationship.previous_peers:
+            links, conflict = _check_replacement(context, relationship, peerless)
+        else:  # A list, or a single end that has its previous peer again.
+            links, conflict = _check_each_link(context, relationship, peerless)
+        frozen |= list_ends(context.schema, links)
+        if conflict is not None:
+            inverse.conflicts.append(conflict)
 
-    # Then find those that depend on them.
-    frozen, dependants = _freeze(context, relationships, obstructed)
-    restored.conflicts += [_build_link_conflict(context, relationship) for relationship in dependants]
+    # A single end cannot be undone in part: if an address must stay with port b, it cannot return to port a. That may
+    # freeze a part of a's single end in turn, so repeat until none is left.
+    while partly_frozen := _list_partly_frozen_singles(relationships, frozen):
+        for relationship in partly_frozen:
+            frozen |= list_ends(context.schema, relationship.links)
+            inverse.conflicts.append(_build_link_conflict(context, relationship))
 
     # Undo the rest. Only references are written, because Infrahub changes the other end by itself.
     for relationship in relationships:
+        if not any(link.is_dependency(context.schema) for link in relationship.links):
+            continue
         peers = _undo(context, relationship, relationship.links - frozen)
-        is_reference = any(link.is_dependency(context.schema) for link in relationship.links)
-        if is_reference and peers != context.get_peers(relationship):
-            fields = restored.fields.setdefault(relationship.holder, {})
-            fields[relationship.field] = tuple(sorted(peer.id for peer in peers))
-    return restored
+        if peers != context.get_peers(relationship):
+            inverse.declare(relationship.holder).peers[relationship.field] = tuple(sorted(peer.id for peer in peers))
 
 
 def _list_relationships(context: RevertContext, recreated: Set[PeerPointer]) -> list[ChangedRelationship]:
@@ -132,8 +124,8 @@ def _list_relationships(context: RevertContext, recreated: Set[PeerPointer]) -> 
     return relationships
 
 
-def _list_own_references(context: RevertContext, nodes: Iterable[PeerPointer]) -> set[Link]:
-    """Return the references that the run wrote on these nodes themselves. A created object that stays keeps them."""
+def _list_references_of_undeletable(context: RevertContext, nodes: Iterable[PeerPointer]) -> set[Link]:
+    """Return the references that the run wrote on some created objects. An object that must stay keeps them."""
     references: set[Link] = set()
     for node in nodes:
         for relationship in context.links.get_relationships(node):
@@ -142,37 +134,29 @@ def _list_own_references(context: RevertContext, nodes: Iterable[PeerPointer]) -
     return references
 
 
-def _list_peerless_links(
-    context: RevertContext, relationship: ChangedRelationship, recreated: Set[PeerPointer]
-) -> set[Link]:
-    """Return the dropped links whose peer is gone, and is not created again."""
-    return {link for link in relationship.dropped if link.peer.id not in context.nodes and link.peer not in recreated}
-
-
-class _Obstacle(NamedTuple):
-    """The links of one relationship that cannot be undone, and whether a claimant or an edit is the reason."""
-
-    links: set[Link]
-    claimant: str | None
-    is_edited: bool
-
-
-def _find_obstacle(context: RevertContext, relationship: ChangedRelationship, peerless: set[Link]) -> _Obstacle:
+def _check_each_link(
+    context: RevertContext, relationship: ChangedRelationship, peerless: set[Link]
+) -> tuple[set[Link], Conflict | None]:
+    """Return the links to freeze, and the conflict if one is claimed. Peers that others have added do not matter."""
     claimants = _find_link_claimants(context, relationship)
-    link_claimant = min(claimants.values(), default=None)
-    current, previous = context.get_peers(relationship), relationship.previous_peers
-    if not relationship.is_single or current == previous:
-        # Each link stands for itself, and peers that somebody has added to a list are no obstacle.
-        return _Obstacle(peerless | claimants.keys(), link_claimant, is_edited=False)
+    if not claimants:
+        return peerless, None
+    return peerless | claimants.keys(), _build_link_conflict(context, relationship, min(claimants.values()))
 
-    # A single peer is replaced as a whole, like the value of an attribute.
-    previous_id = min(previous).id if previous else None
+
+def _check_replacement(
+    context: RevertContext, relationship: ChangedRelationship, peerless: set[Link]
+) -> tuple[set[Link], Conflict | None]:
+    """Return all links of a single end or none to freeze, and its conflict. Its peer is like an attribute's value."""
+    previous_id = min((peer.id for peer in relationship.previous_peers), default=None)
+    link_claimant = min(_find_link_claimants(context, relationship).values(), default=None)
     claimant = link_claimant or context.history.find_claimant(relationship.holder, relationship.field, previous_id)
     left_by_run = {link.peer for link in relationship.added if link.peer.id in context.nodes}
-    is_edited = current != left_by_run
-    if peerless or claimant or is_edited:
-        return _Obstacle(relationship.links, claimant, is_edited)
-    return _Obstacle(set(), claimant=None, is_edited=False)
+    if claimant or context.get_peers(relationship) != left_by_run:
+        return relationship.links, _build_link_conflict(context, relationship, claimant)
+    if peerless:
+        return relationship.links, None
+    return set(), None
 
 
 def _find_link_claimants(context: RevertContext, relationship: ChangedRelationship) -> dict[Link, str]:
@@ -186,7 +170,8 @@ def _find_link_claimants(context: RevertContext, relationship: ChangedRelationsh
         sources: set[str] = set()
         for node, name, peer in link.list_ends(context.schema):
             owned = context.history.get(node)
-            # Whether the peer of an owned field may be replaced depends on its owner, not on who else claims it.
+            # Whether the peer of an owned field may be replaced depends on its owner, not on who else claims it. Such a
+            # field is a single end, and ``_check_replacement`` asks for its owner when that end has its turn.
             if is_replacement and name in owned.owners:
                 continue
             sources.update(owned.list_linking_sources(name, peer.id))
@@ -196,24 +181,10 @@ def _find_link_claimants(context: RevertContext, relationship: ChangedRelationsh
     return claimants
 
 
-def _freeze(
-    context: RevertContext, relationships: Sequence[ChangedRelationship], obstructed: set[Link]
-) -> tuple[set[Link], list[ChangedRelationship]]:
-    """Return both ends of all frozen links, and the relationships that are frozen only as a consequence.
-
-    A single end cannot be undone in part: if an address must stay with port b, it cannot return to port a. That may
-    freeze a part of a's single end in turn, so repeat until nothing is added.
-    """
-    frozen = list_ends(context.schema, obstructed)
-    singles = [relationship for relationship in relationships if relationship.is_single]
-    dependants: list[ChangedRelationship] = []
-    while True:
-        partly_frozen = [single for single in singles if single.links & frozen and single.links - frozen]
-        if not partly_frozen:
-            return frozen, dependants
-        dependants += partly_frozen
-        for relationship in partly_frozen:
-            frozen |= list_ends(context.schema, relationship.links)
+def _list_partly_frozen_singles(
+    relationships: Sequence[ChangedRelationship], frozen: set[Link]
+) -> list[ChangedRelationship]:
+    return [item for item in relationships if item.is_single and item.links & frozen and item.links - frozen]
 
 
 def _undo(context: RevertContext, relationship: ChangedRelationship, links: set[Link]) -> set[PeerPointer]:

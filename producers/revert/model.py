@@ -10,7 +10,7 @@ All node ids are current: an object that an earlier revert has created again has
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Set
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
@@ -32,14 +32,16 @@ class StoredRun:
     """A run that has ended.
 
     Attributes:
-        outcomes: By the id of each attempted operation: its node as of the run, or None if the outcome is unknown.
+        applied: The node id that the ledger recorded for each applied operation, by operation id.
+        in_doubt: The ids of the operations whose outcome is unknown.
         derive_id: Returns the node id that the writer gives to a create without a key, by operation id.
     """
 
     ledger: Ledger
     binding_id: int
     manifest: PlanManifest
-    outcomes: Mapping[str, str | None]
+    applied: Mapping[str, str]
+    in_doubt: Set[str]
     derive_id: Callable[[str], str]
 
 
@@ -198,7 +200,7 @@ class RevertContext:
         return identity or {NODE_ID: node.id}
 
     def has_value(self, node: PeerPointer, name: str, value: Any) -> bool:
-        """Return whether an attribute has a value now. A default or a profile's value satisfies None."""
+        """Return whether an existing node has a value now. A default or a profile's value satisfies None."""
         current = self.nodes[node.id]
         if value is None and name in current.inherited:
             return True

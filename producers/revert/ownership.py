@@ -54,7 +54,7 @@ class OwnershipHistory:
         # Keep the first position, so that the plan never claims to be newer than a part of what it has read.
         self.now = replace(self.now, objects={**self.now.objects, **found.objects})
 
-    async def fetch_users(self, node_ids: Collection[str]) -> None:
+    async def fetch_referrers(self, node_ids: Collection[str]) -> None:
         """Add the present ownership of the nodes whose claims link to some nodes."""
         await self.fetch(await self._ledger.list_linking_node_ids(self._binding_id, node_ids))
 
@@ -66,16 +66,20 @@ class OwnershipHistory:
         """Return the id of a node, or that of the node with which a revert has replaced it."""
         return self._new_ids.get(node_id, node_id)
 
-    def was_known(self, node_id: str) -> bool:
-        """Return whether the ledger knew, before the run, a node that the run wrote."""
-        return node_id in self._run.before
+    def get_current_node(self, kind: str, recorded_id: str) -> PeerPointer:
+        """Return a pointer with the current id of a node."""
+        return PeerPointer(kind, self.get_current_id(recorded_id))
+
+    def was_known(self, recorded_id: str) -> bool:
+        """Return whether the ledger knew, before the run, a node that the run wrote under this id."""
+        return recorded_id in self._run.before
 
     def list_changed(self) -> set[PeerPointer]:
         """Return the nodes whose ownership the run changed."""
         changed = set()
         for node_id in self._run.changed:
             owned = self._run.after.get(node_id) or self._run.before[node_id]
-            changed.add(PeerPointer(owned.kind, self.get_current_id(node_id)))
+            changed.add(self.get_current_node(owned.kind, node_id))
         return changed
 
     def get_versions(self, node: PeerPointer) -> Versions:

@@ -6,12 +6,12 @@ The docstring of this package follows an example through the steps. The operatio
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Sequence, Set
 from dataclasses import replace
 
 from ledger.core.schema import TEMPLATE_FIELD, DestinationSchema
 from ledger.infrahub.cascades import read_graph
-from ledger.infrahub.nodes import NodeReader, is_readable
+from ledger.infrahub.nodes import is_readable
 from ledger.plan.model import RemovedObject, collect_removed
 from producers.errors import PlanRefusedError
 from producers.planner.declared import DeclaredObject
@@ -28,17 +28,11 @@ from producers.planner.result import Plan
 from producers.planner.run import Run
 from producers.revert.changes import read_changes
 from producers.revert.claims import list_forced_fields, restore_claims
-from producers.revert.deletes import (
-    CreatedObjects,
-    DeleteOrder,
-    find_blocked_deletes,
-    inspect_created_objects,
-    order_deletes,
-)
+from producers.revert.deletes import CreatedObjects, find_blocked_deletes, find_last_deletes, inspect_created_objects
 from producers.revert.inverse import compute_inverse
 from producers.revert.model import ChangedLinks, RevertContext, RunChanges, StoredRun
 from producers.revert.ownership import OwnershipHistory
-from producers.revert.report import add_omissions, explain_skipped_creates, group_omissions
+from producers.revert.report import add_omissions, explain_skipped_creates
 
 _DELETE_ORIGIN = "created by the run"
 
@@ -59,27 +53,29 @@ async def make_revert_plan(run: Run, stored: StoredRun, history: OwnershipHistor
     changes = await read_changes(stored, history, reader, schema)
     links = ChangedLinks(changes, schema)
     observed = await observe_destination(run, _select_fields(changes, links, history, schema), provider="revert")
-    context = RevertContext(schema, changes, links, history, observed.destination.nodes)
-    graph = await read_graph(reader, schema, [node for node in changes.created if node.id in context.nodes])
-    templates = await _read_templates(reader, context)
+    nodes = observed.destination.nodes
+    graph = await read_graph(reader, schema, [node for node in changes.created if node.id in nodes])
+    used_templates = {link.peer for link in changes.added_as_written if link.field == TEMPLATE_FIELD}
+    templates = await read_graph(reader, schema, used_templates)
     # Read the claims on all that the revert may write or delete, but not on the rest of the inventory.
     await history.fetch({*changes.list_node_ids(), *graph.objects, *(node.id for node in history.list_changed())})
-    await history.fetch_users(graph.objects.keys())  # Another source can use an object by only listing it as a peer.
+    await history.fetch_referrers(graph.objects.keys())  # Another source can use an object by listing it as a peer.
+    context = RevertContext(schema, changes, links, history, nodes)
     present_claims = ClaimIndex(history.source, history.now, observed.mapping, observed.destination)
 
     # What can be undone?
-    created = inspect_created_objects(context, graph, templates, present_claims)
+    created = inspect_created_objects(context, graph, list(templates.objects.values()), present_claims)
     blocked = find_blocked_deletes(context, created)
-    inverse = compute_inverse(context, kept=blocked)
+    inverse = compute_inverse(context, undeletable=blocked)
+    objects = [inverse.objects[node] for node in sorted(inverse.objects)]
     deletable = {node.id for node in created.nodes.values() if node not in blocked}
-    order = order_deletes(created, deletable, inverse.objects)
-    remaining, plan = await _plan_operations(run, observed, created, order, inverse.objects)
+    remaining, plan = await _plan_operations(run, observed, created, deletable, objects)
     claims = restore_claims(context, plan)
 
     # What is left out?
     conflicts = [*created.edits, *inverse.conflicts, *list_forced_fields(claims, present_claims)]
     notes = [*changes.notes, *inverse.notes, *explain_skipped_creates(context, plan)]
-    computed = add_omissions(context, observed, plan, group_omissions(conflicts, notes, blocked))
+    computed = add_omissions(context, observed, plan, conflicts, notes, blocked)
 
     run.details.reverts = manifest.run_id
     return await run.save(
@@ -107,28 +103,23 @@ def _select_fields(
     return fields
 
 
-async def _read_templates(reader: NodeReader, context: RevertContext) -> list[RemovedObject]:
-    """Return the object templates that the run used, with their components."""
-    used = {link.peer for link in context.changes.added_as_written if link.field == TEMPLATE_FIELD}
-    graph = await read_graph(reader, context.schema, used)
-    return list(graph.objects.values())
-
-
 async def _plan_operations(
-    run: Run, observed: Context, created: CreatedObjects, order: DeleteOrder, objects: Sequence[DeclaredObject]
+    run: Run, observed: Context, created: CreatedObjects, deletable: Set[str], objects: Sequence[DeclaredObject]
 ) -> tuple[Context, DeclaredPlan]:
-    """Return the destination that the first deletes leave, and the plan of all deletes and writes."""
+    """Return the planner's context after the first deletes, and the plan of all deletes and writes."""
 
     def explain_kept(_root: str, member: RemovedObject) -> str | None:
         return created.explain_kept(member.id)
 
-    first = await read_deletes(run, observed, dict.fromkeys(order.first, _DELETE_ORIGIN), explain_kept)
+    last_ids = find_last_deletes(created, deletable, objects)
+    first_ids = deletable - last_ids
+    first = await read_deletes(run, observed, dict.fromkeys(sorted(first_ids), _DELETE_ORIGIN), explain_kept)
     remaining = await assume_deleted(run, observed, first)
-    last = await read_deletes(run, remaining, dict.fromkeys(order.last, _DELETE_ORIGIN), explain_kept)
+    last = await read_deletes(run, remaining, dict.fromkeys(sorted(last_ids), _DELETE_ORIGIN), explain_kept)
     plan = await run.reporter.run_in_thread(compute_declared_plan, remaining, first, objects, last)
 
     # The writes were planned as if these nodes were gone, so their deletes cannot be left out like other things.
-    if not first.node_ids <= collect_removed(plan.computed.operations).keys():
-        message = f"Some objects of {observed.source} cannot be planned."
+    if not first.removed_ids <= collect_removed(plan.computed.operations).keys():
+        message = "The revert must delete an object before its writes, but that delete is blocked."
         raise PlanRefusedError(message, findings=plan.computed.findings, next_action="correct them and plan again")
     return remaining, plan

@@ -2,14 +2,14 @@
 
 Each object concerned gets the reasons on its line of the coverage report: "description has changed since the run",
 "delete blocked: it is claimed by netbox" or "not restorable: the password key was not stored". What is not restorable
-is also a warning.
+is also a warning. A blocked delete gives no other reason, because its object stays as it is.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field, replace
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
 
 from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.coverage import CoverageLine, FieldConflict, MappingEntry
@@ -19,15 +19,6 @@ from ledger.plan.model import collect_removed
 from producers.planner.declared_planner import DeclaredPlan
 from producers.planner.model import ComputedPlan, Context
 from producers.revert.model import Conflict, Note, RevertContext
-
-
-@dataclass(slots=True)
-class Omissions:
-    """What a revert leaves out of one object. ``blocker`` is the reason why it is not deleted, if it should be."""
-
-    conflicts: list[FieldConflict] = field(default_factory=list)
-    notes: list[str] = field(default_factory=list)
-    blocker: str | None = None
 
 
 def explain_skipped_creates(context: RevertContext, plan: DeclaredPlan) -> list[Note]:
@@ -47,24 +38,22 @@ def explain_skipped_creates(context: RevertContext, plan: DeclaredPlan) -> list[
     return notes
 
 
-def group_omissions(
-    conflicts: Iterable[Conflict], notes: Iterable[Note], blocked: Mapping[PeerPointer, str]
-) -> dict[PeerPointer, Omissions]:
-    """Return conflicts, notes and the reasons of blocked deletes by object. A repeated note counts once."""
-    omissions: dict[PeerPointer, Omissions] = defaultdict(Omissions)
-    for node, detail in conflicts:
-        omissions[node].conflicts.append(detail)
-    for node, text in dict.fromkeys(notes):
-        omissions[node].notes.append(text)
-    for node, reason in blocked.items():
-        omissions[node].blocker = reason
-    return dict(omissions)
-
-
 def add_omissions(
-    context: RevertContext, observed: Context, plan: DeclaredPlan, omissions: Mapping[PeerPointer, Omissions]
+    context: RevertContext,
+    observed: Context,
+    plan: DeclaredPlan,
+    conflicts: Iterable[Conflict],
+    notes: Iterable[Note],
+    blocked: Mapping[PeerPointer, str],
 ) -> ComputedPlan:
-    """Return the plan with the omissions in its coverage report and its warnings."""
+    """Return the plan with conflicts, notes and the reasons of blocked deletes in its coverage and its warnings."""
+    conflicts_by_node: dict[PeerPointer, list[FieldConflict]] = defaultdict(list)
+    for node, detail in conflicts:
+        conflicts_by_node[node].append(detail)
+    notes_by_node: dict[PeerPointer, list[str]] = defaultdict(list)
+    for node, text in dict.fromkeys(notes):  # A repeated note counts once.
+        notes_by_node[node].append(text)
+
     computed = plan.computed
     lines: dict[str, CoverageLine] = {}  # By node id or, for a create, by operation id.
     for line in computed.coverage:
@@ -76,17 +65,21 @@ def add_omissions(
     # There is nothing to say about a created object that is gone, or that the revert deletes.
     gone = {node.id for node in context.changes.created if node.id not in context.nodes}
     gone.update(collect_removed(computed.operations))
-    for node in sorted(omissions):
+    for node in sorted({*conflicts_by_node, *notes_by_node, *blocked}):
         if node.id in gone:
             continue
-        omitted = omissions[node]
+        reasons = [f"{item.field} has changed since the run" for item in conflicts_by_node[node] if item.is_lost]
+        if node in blocked:
+            reasons = [f"delete blocked: {blocked[node]}"]
+        elif node in notes_by_node:
+            loss = f"not restorable: {'; '.join(notes_by_node[node])}"
+            reasons.append(loss)
+            warnings.append(f"{format_object(node.kind, context.get_identity(node))}: {loss}.")
+
         is_create = node.id in plan.rows and node.id not in context.nodes
         target = plan.build_create_id(node.id) if is_create else node.id
-        if target not in lines:
-            lines[target] = _build_line(context, observed, node, len(lines))
-        lines[target] = _annotate(lines[target], omitted)
-        if omitted.notes and omitted.blocker is None:
-            warnings.append(f"{format_object(node.kind, context.get_identity(node))}: {_describe_notes(omitted)}.")
+        line = lines.get(target) or _build_line(context, observed, node, len(lines))
+        lines[target] = _annotate(line, reasons, conflicts_by_node[node], blocked.get(node))
     return replace(computed, coverage=list(lines.values()), warnings=warnings)
 
 
@@ -106,23 +99,11 @@ def _build_line(context: RevertContext, observed: Context, node: PeerPointer, nu
     )
 
 
-def _annotate(line: CoverageLine, omitted: Omissions) -> CoverageLine:
+def _annotate(
+    line: CoverageLine, reasons: Sequence[str], conflicts: list[FieldConflict], blocker: str | None
+) -> CoverageLine:
     """Return a line with an object's omissions. An object that has a reason but no write counts as skipped."""
-    reasons = [line.reason] if line.reason else []
-    if omitted.blocker is not None:
-        reasons.append(f"delete blocked: {omitted.blocker}")
-    else:
-        reasons += [f"{item.field} has changed since the run" for item in omitted.conflicts if item.is_lost]
-        if omitted.notes:
-            reasons.append(_describe_notes(omitted))
-    update = {
-        "action": "skip" if line.action == "none" and reasons else line.action,
-        "reason": "; ".join(reasons) or None,
-        "conflicts": omitted.conflicts,
-        "blocker": omitted.blocker,
-    }
+    reason = "; ".join([line.reason, *reasons] if line.reason else reasons)
+    action = "skip" if line.action == "none" and reason else line.action
+    update = {"action": action, "reason": reason or None, "conflicts": conflicts, "blocker": blocker or line.blocker}
     return line.model_copy(update=update)
-
-
-def _describe_notes(omitted: Omissions) -> str:
-    return f"not restorable: {'; '.join(omitted.notes)}"

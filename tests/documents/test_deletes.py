@@ -123,6 +123,12 @@ async def test_cascade_stays_inside_the_scope(lab: DocumentLab) -> None:
     assert "is outside the scope, because it has another tenant" in message
 
 
+async def test_component_without_the_fields_of_the_scope_goes_with_its_parent(lab: DocumentLab) -> None:
+    add, scope = lab.pipeline.add, {"tenant": "red", "note": "ours"}
+    add("LabPort", name="p", host=add("LabHost", name="a", note="ours", tenant=add("LabTenant", name="red")))
+    assert (await lab.compile(reconcile("Host", scope=scope))).deletes_count == 2
+
+
 @pytest.mark.slow
 async def test_teardown_keeps_the_claims_on_other_objects(lab: DocumentLab) -> None:
     await lab.run(upsert("Host", "a", "b"), source="other")
