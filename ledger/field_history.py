@@ -76,8 +76,10 @@ class FieldHistory:
         self.count += 1
         self._kind_ids[record.kind] = record.kind_id
         kind = self._kinds.setdefault(record.kind_id, _KindHistory())
-        kind.name_by_id = {**record.fields, **kind.name_by_id} if is_from_branch else dict(record.fields)
+        recorded_names = dict(record.fields)  # By field id.
+        # A branch only adds fields. Those that are known already keep their names.
+        kind.name_by_id = recorded_names | kind.name_by_id if is_from_branch else recorded_names
         # A branch's own names are noted too, so that its plans' claims can be translated to those of the default one.
-        kind.last_id_by_name.update({name: field_id for field_id, name in record.fields.items()})
-        former_names = sorted(kind.last_id_by_name.keys() - kind.name_by_id.values())
-        kind.former_names = {name: kind.name_by_id.get(kind.last_id_by_name[name]) for name in former_names}
+        kind.last_id_by_name.update({name: field_id for field_id, name in recorded_names.items()})
+        unused_names = sorted(kind.last_id_by_name.keys() - kind.name_by_id.values())
+        kind.former_names = {name: kind.name_by_id.get(kind.last_id_by_name[name]) for name in unused_names}

@@ -134,10 +134,10 @@ class ObjectOwnership(BaseModel):
         contested = [field for field in self.owners if self._find_conflict(source, field, claim.get(field))]
         return {field: self.get_owned_value(field) for field in contested}
 
-    def list_identities(self) -> list[Identity]:
-        """Return the identities that sources claim, except those in which a field differs from its owner's value.
+    def choose_identity(self) -> Identity | None:
+        """Return the best name for the object: the identity of the source that owns most of its fields.
 
-        They are sorted by how many of their fields their source owns, so the last one is the best name for the object.
+        An identity in which a field differs from its owner's value is never chosen.
         """
         lost = {(conflict.source, conflict.field) for conflict in self.iter_conflicts()}
         ranked = []
@@ -145,7 +145,10 @@ class ObjectOwnership(BaseModel):
             if claim.identity and not any((source, field) in lost for field in claim.identity):
                 owned_parts = sum(self.owners.get(field) == source for field in claim.identity)
                 ranked.append((owned_parts, source, claim.identity))
-        return [identity for _, _, identity in sorted(ranked)]
+        if not ranked:
+            return None
+        _, _, identity = max(ranked)
+        return identity
 
     def list_linking_sources(self, field: str, peer: str) -> list[str]:
         """Return the sources whose link to ``peer`` is in force on this end of a relationship."""

@@ -2,52 +2,65 @@
 
 An operator may name a generic, or either end of a relationship. Ownership is recorded for node kinds, and on the ends
 that have cardinality one. An entry for ``LocationSite.devices`` therefore becomes one for ``DcimDevice.site``.
+
+Both ends of a one-to-one link must have the same owner, so the most specific entry for either end counts for both.
 """
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable, Iterator
 
 from ledger.core.errors import ConfigurationError
 from ledger.core.schema import DestinationSchema
 from ledger.core.text import with_close_match
 from ledger.events.catalog import Precedence
+from ledger.plan.split import find_reachable
 
 
 def resolve_precedence(precedence: Precedence, schema: DestinationSchema) -> Precedence:
     """Return the precedence for node kinds, with each relationship on its ends of cardinality one.
 
-    An entry for a node kind beats one for its generic. Resolving the result again changes nothing.
+    An entry for a field beats one for a kind, and one for a node kind beats one for its generic. Of equally specific
+    entries, the first in the alphabet wins. Resolving the result again changes nothing.
 
     Raises:
         ConfigurationError: An entry names an unknown kind or field, or a field that cannot have an owner.
     """
-    # A link to a generic has more than two ends. An entry for Port.address reaches Address.interface in one round, and
-    # Vlan.address in the next. This ends, because ends are only added, and only yield to entries that sort earlier.
-    while True:
-        resolved = _expand_entries(precedence, schema)
-        if resolved == precedence:
-            return resolved
-        precedence = resolved
-
-
-def _expand_entries(precedence: Precedence, schema: DestinationSchema) -> Precedence:
+    if not precedence.needs_schema:
+        return precedence
     kinds: dict[str, list[str]] = {}
     for name in _sort_by_specificity(precedence.kinds, schema):
         for kind in _list_node_kinds(name, schema):
             kinds.setdefault(kind, precedence.kinds[name])
-    fields: dict[str, list[str]] = {}
+
+    opposite_ends = _pair_one_to_one_ends(schema)
+    entries = []  # Paths of the form Kind.field with their order of sources, the most specific first.
     for name in _sort_by_specificity(precedence.fields, schema):
-        for path in _resolve_field(name, schema):
-            fields.setdefault(path, precedence.fields[name])
-    for kind, order in sorted(kinds.items()):
-        # Both ends of a one-to-one link must have the same owner.
-        for relationship in schema.kinds[kind].relationships.values():
-            ends = list(_iter_owned_ends(kind, relationship.name, schema))
-            if relationship.cardinality == "one" and len(ends) > 1:
-                for end in ends:
-                    fields.setdefault(end, order)
+        entries.append((_resolve_field(name, schema), precedence.fields[name]))
+    for kind, order in kinds.items():
+        paths = [f"{kind}.{name}" for name in schema.kinds[kind].relationships]
+        entries.append(([path for path in paths if path in opposite_ends], order))
+
+    fields: dict[str, list[str]] = {}
+    for paths, order in entries:
+        # A link to a generic has more than two ends: Port.address leads to Ip.interface, and that to Bond.address.
+        for path in sorted(find_reachable(opposite_ends, paths)):
+            fields.setdefault(path, order)
     return Precedence(sources=precedence.sources, kinds=kinds, fields=fields)
+
+
+def _pair_one_to_one_ends(schema: DestinationSchema) -> dict[str, set[str]]:
+    """Return the opposite ends of each end of a one-to-one relationship. All have the form ``Kind.field``."""
+    opposite_ends: dict[str, set[str]] = defaultdict(set)
+    for kind in schema.kinds.values():
+        for name, relationship in kind.relationships.items():
+            if kind.is_node and relationship.cardinality == "one":
+                end, *reverse_ends = _iter_owned_ends(kind.kind, name, schema)
+                for reverse in reverse_ends:
+                    opposite_ends[end].add(reverse)
+                    opposite_ends[reverse].add(end)
+    return dict(opposite_ends)
 
 
 def _sort_by_specificity(names: Iterable[str], schema: DestinationSchema) -> list[str]:
@@ -81,7 +94,7 @@ def _resolve_field(name: str, schema: DestinationSchema) -> list[str]:
 
 
 def _iter_owned_ends(kind: str, field: str, schema: DestinationSchema) -> Iterator[str]:
-    """Yield ``Kind.field`` for an attribute, or for each end of a relationship that has cardinality one."""
+    """Yield ``Kind.field`` for an attribute, or for each end of cardinality one, starting with this one."""
     relationship = schema.kinds[kind].relationships.get(field)
     if relationship is None:
         if field in schema.kinds[kind].attributes:

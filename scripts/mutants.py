@@ -372,8 +372,8 @@ MUTANTS = (
     Mutant(
         "a peer set keeps the peers of other sources",
         "producers/planner/ownership/kept_links.py",
-        "return is_claimed or is_left_to_peer",
-        "return is_left_to_peer",
+        "if is_claimed or is_left_to_peer",
+        "if is_left_to_peer",
         "tests/ownership/test_conflicts.py::test_owner_keeps_its_field_and_tags_are_merged",
     ),
     Mutant(
@@ -414,7 +414,7 @@ MUTANTS = (
     Mutant(
         "a claim waits for its operation",
         "ledger/projections/progress.py",
-        "if progress.is_pending and not progress.is_written:",
+        "if progress.blocks_claims and not progress.is_written:",
         "if False:",
         "tests/projections/test_ownership.py::test_claim_waits_for_its_operation",
     ),

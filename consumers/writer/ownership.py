@@ -11,7 +11,7 @@ node id of its peer. A list of peers has none: each of its links is claimed by i
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Container, Iterator, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property, lru_cache
 from typing import Any, NamedTuple
@@ -19,24 +19,15 @@ from typing import Any, NamedTuple
 from consumers.writer.effects import NodeField, PlanEffects
 from consumers.writer.history import RunHistory
 from consumers.writer.renamed_peers import check_renamed_peers
-from consumers.writer.violations import (
-    ClaimedLink,
-    ClaimedObject,
-    Dispute,
-    ExistingObject,
-    OwnedField,
-    UnreviewedConflict,
-    Violation,
-    Wording,
-)
 from ledger.core.errors import Finding
 from ledger.core.schema import DestinationSchema
 from ledger.infrahub.destination import OpenDestination
 from ledger.infrahub.nodes import NodeKey, PeerPointer
 from ledger.ownership import ObjectOwnership, Ownership
 from ledger.plan.canonical import same_bytes
-from ledger.plan.claims import Claim, ClaimChange
-from ledger.plan.describe import SecretFields
+from ledger.plan.claims import ClaimChange, OwnedValue
+from ledger.plan.describe import SecretFields, format_field, format_object
+from ledger.plan.errors import OwnershipConflictError
 from ledger.plan.read import PlanArtifact
 from ledger.plan.values import normal_form
 from ledger.store.ledger import Ledger
@@ -72,12 +63,10 @@ async def check_ownership(
 
     # A large plan takes seconds to judge, which on the event loop would delay the renewal of the lease.
     rules = await asyncio.to_thread(_Rules, source, artifact, destination.schema, effects, ownership, history)
-    violations, notes = await asyncio.to_thread(rules.check)
-    findings = []
-    if violations:
-        names = await _find_names(ledger, binding_id, violations, effects, ownership)
-        wording = Wording(source, names, SecretFields(destination.schema))
-        findings += await asyncio.to_thread(_describe, violations, wording)
+    violations = await asyncio.to_thread(rules.check_fields)
+    object_findings, notes = await asyncio.to_thread(rules.check_objects)
+    findings = await _report_violations(ledger, violations, effects, SecretFields(destination.schema))
+    findings += object_findings
     findings += await check_renamed_peers(ledger, binding_id, destination, artifact, source, history)
     return OwnershipResult(findings, notes)
 
@@ -90,39 +79,30 @@ def _collect_nodes(effects: PlanEffects, artifact: PlanArtifact) -> set[str]:
     return nodes
 
 
-async def _find_names(
-    ledger: Ledger, binding_id: int, violations: Sequence[Violation], effects: PlanEffects, ownership: Ownership
-) -> dict[str, NodeKey]:
-    """Return the names of the nodes in some violations: those in the plan, else in a claim, else in the history."""
-    mentioned: set[str] = set()
-    for violation in violations:
-        mentioned.update(violation.nodes)
-    names = effects.names | await asyncio.to_thread(_find_claimed_names, mentioned - effects.names.keys(), ownership)
-    unnamed = mentioned - names.keys()
-    if unnamed:
-        names.update({node.key: (node.kind, node.identity) for node in await ledger.list_nodes([binding_id], unnamed)})
-    return names
-
-
-def _find_claimed_names(nodes: Collection[str], ownership: Ownership) -> dict[str, NodeKey]:
-    names: dict[str, NodeKey] = {}
-    for node in nodes:
-        state = ownership.objects.get(node)
-        if state is not None and state.claimants:
-            names[node] = state.kind, state.claims[state.claimants[0]].identity or {}
-    return names
-
-
-def _describe(violations: Sequence[Violation], wording: Wording) -> list[Finding]:
-    return [violation.build_error(wording).findings[0] for violation in violations]
-
-
 class _LinkEnd(NamedTuple):
-    """One end of a link: its field, the node that it points to, and whether it holds only one peer."""
+    """One end of a link: its field, its node's kind, the node that it points to, and whether it holds only one peer."""
 
     field: NodeField
+    kind: str
     peer: str
     is_single: bool
+
+
+class _Violation(NamedTuple):
+    """A field for which the source ``rival`` claims the value ``theirs``, and the plan has ``ours``.
+
+    Attributes:
+        is_link: The values are node ids. ``ours`` is None if the plan removes the link.
+        reviewed: The owner and the value that the review showed, if they have changed since.
+    """
+
+    field: NodeField
+    kind: str
+    is_link: bool
+    rival: str
+    theirs: Any
+    ours: Any
+    reviewed: OwnedValue | None = None
 
 
 class _Rules:
@@ -147,18 +127,32 @@ class _Rules:
         self._written: dict[NodeField, Any] = effects.values | dict(self._iter_written_single_ends())
         """The new value of each attribute and single end that the plan sets."""
 
-    def check(self) -> tuple[list[Violation], dict[str, str]]:
-        """Return the violations, and a note for each create whose object a source knows, by operation id."""
-        refused_claims = self._check_claims()
-        existing = list(self._find_existing_objects())
-        violations: list[Violation] = [
-            *refused_claims.values(),
-            *self._check_writes(already_refused=refused_claims),
-            *self._check_removed_links(),
-            *self._check_deletes(),
-            *(item for item in existing if not self._can_upsert(item.node)),
-        ]
-        return violations, {item.operation_id: f"the object already existed: {item.origin}" for item in existing}
+    def check_fields(self) -> list[_Violation]:
+        """Check the fields that the plan claims or writes, and the links that it removes."""
+        refused_claims, forced = self._check_claims()
+        refused_writes = [item for item in self._check_writes(forced) if item.field not in refused_claims]
+        return [*refused_claims.values(), *refused_writes, *self._check_removed_links()]
+
+    def check_objects(self) -> tuple[list[Finding], dict[str, str]]:
+        """Check the deletes and the creates. Also return a note for each create whose object a source knows."""
+        findings, notes = [], {}
+        for node, item in self._effects.removed.items():
+            state = self._get_ownership(node)
+            rivals = set() if state is None else state.claims.keys() - {self._source}
+            if rivals:
+                name = format_object(item.kind, item.identity, secrets=SecretFields(self._schema))
+                findings.append(_report_delete(name, min(rivals)))
+        for operation_id, node in self._effects.existing.items():
+            state = self._get_ownership(node)
+            if state is None or operation_id in self._history.in_doubt:  # The create may have made the node itself.
+                continue
+            origin = f"source {state.created_by} created it" if state.created_by else "a source has mapped it"
+            notes[operation_id] = f"the object already existed: {origin}"
+            kind, identity = self._effects.names[node]
+            if self._schema.kinds[kind].keyed_by_constraint_alone:  # Infrahub cannot upsert it.
+                name = format_object(kind, identity, secrets=SecretFields(self._schema))
+                findings.append(_report_create(name, operation_id, origin))
+        return findings, notes
 
     def _iter_written_single_ends(self) -> Iterator[tuple[NodeField, str]]:
         """Yield each single end that a new link sets, on either of its nodes, with the peer that it gets."""
@@ -172,99 +166,96 @@ class _Rules:
         """Return the written end of a link and, if the relationship has one, the peer's end."""
         kind, _ = self._effects.names[written.node]
         relationship = self._schema.kinds[kind].relationships[written.name]
-        ends = [_LinkEnd(written, peer.id, relationship.cardinality == "one")]
+        ends = [_LinkEnd(written, kind, peer.id, relationship.cardinality == "one")]
         peer_ownership = self._get_ownership(peer.id)
-        peer_kind = peer.kind if peer_ownership is None else peer_ownership.kind  # The plan may give only a generic.
+        peer_kind = peer.kind if peer_ownership is None else peer_ownership.kind  # Trust the ledger over the plan.
         reverse = self._schema.find_reverse(relationship, peer_kind)
         if reverse is not None:
-            ends.append(_LinkEnd(NodeField(peer.id, reverse.name), written.node, reverse.cardinality == "one"))
+            peer_field = NodeField(peer.id, reverse.name)
+            ends.append(_LinkEnd(peer_field, peer_kind, written.node, reverse.cardinality == "one"))
         return ends
 
     # Claims
 
-    def _check_claims(self) -> dict[NodeField, Violation]:
-        """Check the fields that the plan claims, whether it writes them or not."""
-        violations: dict[NodeField, Violation] = {}
+    def _check_claims(self) -> tuple[dict[NodeField, _Violation], set[NodeField]]:
+        """Return the claimed fields that are refused, and those that the plan rightly forces."""
+        refused: dict[NodeField, _Violation] = {}
+        forced: set[NodeField] = set()
         for change in self._artifact.claims or ():
             node = self._effects.get_node(change.node)
             state = self._get_ownership(node)
-            if state is None or change.claim is None:
+            if state is None:
                 continue
-            claim = self._resolve_links(change.claim)
-            if self._history.started and not change.forced and state.claims.get(self._source) == claim:
-                continue  # An earlier attempt of this run has put it in force.
-            conflicts_now = state.find_contested(self._source, claim)
-            for name in claim.fields:
-                # Unless it is forced, a field is harmless if it has no other owner or agrees with that one.
-                if name in conflicts_now or name in change.forced:
-                    claimed = NodeField(node, name)
-                    violation = self._check_claimed_field(claimed, claim.get(name), state, change)
-                    if violation is not None:
-                        violations[claimed] = violation
-        return violations
+            for name, value in self._find_values_to_review(change, node, state).items():
+                claimed = NodeField(node, name)
+                violation = _build_violation(claimed, state, state.owners[name], value)
+                reviewed = change.contested.get(name)
+                if state.get_owned_value(name) != reviewed:
+                    refused[claimed] = violation._replace(reviewed=reviewed)
+                elif name in change.forced and self._may_force(violation):
+                    forced.add(claimed)
+                elif name in change.forced:
+                    refused[claimed] = violation
+        return refused, forced
 
-    def _resolve_links(self, claim: Claim) -> Claim:
-        """Return a claim whose links name a peer by its node id, if that exists by now, and not by its create."""
-        links = {name: self._effects.get_node(peer) for name, peer in claim.links.items()}
-        return claim.model_copy(update={"links": links})
+    def _find_values_to_review(self, change: ClaimChange, node: str, state: ObjectOwnership) -> dict[str, Any]:
+        """Return the claimed values, by field, that differ from those of another owner or are forced on one."""
+        if change.claim is None:
+            return {}
+        # A claim names a new peer by its create, but that node may exist by now.
+        links = {name: self._effects.get_node(peer) for name, peer in change.claim.links.items()}
+        claim = change.claim.model_copy(update={"links": links})
+        if self._history.started and not change.forced and state.claims.get(self._source) == claim:
+            return {}  # An earlier attempt of this run has put it in force.
+        conflicts = state.find_contested(self._source, claim)
+        values = {}
+        for name in claim.fields:
+            owner = state.owners.get(name)
+            if owner is None or owner == self._source:
+                continue
+            is_written = NodeField(node, name) in self._written
+            if is_written and self._precedence.outranks(self._source, owner, state.kind, name):
+                continue  # The plan wins the field, whatever its value is now.
+            if name in conflicts or name in change.forced:
+                values[name] = claim.get(name)
+        return values
 
-    def _check_claimed_field(
-        self, claimed: NodeField, value: Any, state: ObjectOwnership, change: ClaimChange
-    ) -> Violation | None:
-        """Check a field that the plan forces, or claims with another value than its owner's."""
-        name = claimed.name
-        owner = state.owners.get(name)
-        if owner is None or owner == self._source:
-            return None
-        if claimed in self._written and self._precedence.outranks(self._source, owner, state.kind, name):
-            return None  # The plan wins the field, whatever its value is now.
-
-        reviewed = change.contested.get(name)
-        if state.get_owned_value(name) != reviewed:
-            return UnreviewedConflict(_build_dispute(claimed, state, owner, value), reviewed)
-        if name in change.forced and not self._may_force(state, name, owner):
-            return OwnedField(_build_dispute(claimed, state, owner, value))
-        return None
-
-    def _may_force(self, state: ObjectOwnership, name: str, owner: str) -> bool:
-        is_overruled = self._precedence.outranks(owner, self._source, state.kind, name)
-        return not is_overruled and (name, owner) in self._shown_as_forced
+    def _may_force(self, violation: _Violation) -> bool:
+        """Return whether the review shows a conflict as forced, and precedence does not favour the owner."""
+        node, name = violation.field
+        if self._precedence.outranks(violation.rival, self._source, violation.kind, name):
+            return False
+        shown_on = self._shown_as_forced.get((name, violation.rival), set())
+        if violation.is_link:  # It can be shown on the line of its other end, which does not have this node's id.
+            return bool(shown_on)
+        return node in shown_on
 
     @cached_property
-    def _shown_as_forced(self) -> set[tuple[str, str]]:
-        """The fields and owners that the review shows as forced."""
-        shown: set[tuple[str, str]] = set()
+    def _shown_as_forced(self) -> dict[tuple[str, str], set[str | None]]:
+        """The nodes on whose lines the review shows a forced conflict, by field and owner."""
+        shown: dict[tuple[str, str], set[str | None]] = {}
         for line in self._artifact.coverage or ():
-            shown.update((conflict.field, conflict.owner) for conflict in line.conflicts if conflict.status == "forced")
+            for conflict in line.conflicts:
+                if conflict.status == "forced":
+                    shown.setdefault((conflict.field, conflict.owner), set()).add(line.destination_id)
         return shown
 
     # Writes
 
-    def _check_writes(self, already_refused: Container[NodeField]) -> Iterator[OwnedField]:
-        """Check the written fields. One that the plan may not force is among those ``already_refused``."""
-        forced = self._collect_forced_fields()
+    def _check_writes(self, forced: Container[NodeField]) -> Iterator[_Violation]:
         for written, value in self._written.items():
             state = self._get_ownership(written.node)
-            if state is None or written in already_refused:
+            if state is None:
                 continue
             name = written.name
             if state.decide_write(self._source, name, value, self._precedence, force=written in forced).may_write:
                 continue
             if value is not None and self._is_same_value(state.kind, name, value, state.get_value(name)):
                 continue
-            owner = state.owners[name]
-            if owner == self._source:  # The owner may not clear a value that another source also claims.
-                owner = state.list_other_holders(self._source, name)[0]
-            yield OwnedField(_build_dispute(written, state, owner, value))
-
-    def _collect_forced_fields(self) -> set[NodeField]:
-        forced: set[NodeField] = set()
-        for change in self._artifact.claims or ():
-            if change.forced and change.claim is not None:
-                node = self._effects.get_node(change.node)
-                # Only a field that is also claimed has been through ``_check_claims``.
-                forced.update(NodeField(node, name) for name in change.claim.fields if name in change.forced)
-        return forced
+            rival = state.owners[name]
+            if rival == self._source:  # Even the owner may not clear a value that another source also claims.
+                rival = state.list_other_holders(self._source, name)[0]
+            yield _build_violation(written, state, rival, value)
 
     def _is_same_value(self, kind: str, name: str, left: Any, right: Any) -> bool:
         """Compare two values as the server stores them, because other tools do not normalise their plans."""
@@ -276,22 +267,24 @@ class _Rules:
 
     # Removed links
 
-    def _check_removed_links(self) -> Iterator[ClaimedLink]:
+    def _check_removed_links(self) -> Iterator[_Violation]:
         for written, change in self._effects.links.items():
+            kind, _ = self._effects.names[written.node]
             for peer in change.removed:
-                sources = self._list_sources_against_removal(self._list_ends(written, peer))
-                if sources:
-                    yield ClaimedLink(written, peer.id, sources[-1])  # Naming one of them is enough.
+                if rival := self._find_rival_of_removal(self._list_ends(written, peer)):
+                    yield _Violation(written, kind, is_link=True, rival=rival, theirs=peer.id, ours=None)
 
-    def _list_sources_against_removal(self, ends: Sequence[_LinkEnd]) -> list[str]:
-        """Return the other sources whose claims forbid the removal of the link with these ends."""
-        replaced = [end.field for end in ends if end.field in self._written]  # Single ends that get another peer.
-        if any(self._has_owner(end) for end in replaced):
-            return []  # ``_check_writes`` judges the new peer against that owner.
-        others = [source for source in self._list_linking_sources(ends) if source != self._source]
-        if not replaced:
-            return others
-        return [source for source in others if not self._prevails_over(source, replaced[0])]
+    def _find_rival_of_removal(self, ends: Sequence[_LinkEnd]) -> str | None:
+        """Return another source whose claim forbids the removal of the link with these ends."""
+        replaced = [end for end in ends if end.field in self._written]  # The single ends that get another peer.
+        if any(self._has_owner(end.field) for end in replaced):
+            return None  # ``_check_writes`` judges the new peer against that owner.
+        for other in self._list_linking_sources(ends):
+            # A plan from another tool claims a link in the list that it writes, and leaves the single end unowned.
+            prevails = any(self._precedence.outranks(self._source, other, end.kind, end.field.name) for end in replaced)
+            if other != self._source and not prevails:
+                return other
+        return None
 
     def _has_owner(self, written: NodeField) -> bool:
         state = self._get_ownership(written.node)
@@ -305,34 +298,73 @@ class _Rules:
                 sources += state.list_linking_sources(end.field.name, end.peer)
         return sources
 
-    def _prevails_over(self, owner: str, written: NodeField) -> bool:
-        """Return whether precedence lets the source replace a link that ``owner`` wrote from its other end."""
-        kind, _ = self._effects.names.get(written.node, ("", {}))
-        return self._precedence.outranks(self._source, owner, kind, written.name)
 
-    # Whole objects
-
-    def _check_deletes(self) -> Iterator[ClaimedObject]:
-        for node in self._effects.removed:
-            state = self._get_ownership(node)
-            others = set() if state is None else state.claims.keys() - {self._source}
-            if others:
-                yield ClaimedObject(node, min(others))
-
-    def _find_existing_objects(self) -> Iterator[ExistingObject]:
-        """Yield the creates whose object a source knows."""
-        for operation_id, node in self._effects.existing.items():
-            state = self._get_ownership(node)
-            if state is None or operation_id in self._history.in_doubt:  # The create may have made the node itself.
-                continue
-            origin = f"source {state.created_by} created it" if state.created_by else "a source has mapped it"
-            yield ExistingObject(node, operation_id, origin)
-
-    def _can_upsert(self, node: str) -> bool:
-        kind, _ = self._effects.names[node]
-        return not self._schema.kinds[kind].keyed_by_constraint_alone
+def _build_violation(owned: NodeField, state: ObjectOwnership, rival: str, ours: Any) -> _Violation:
+    claim = state.claims[rival]
+    return _Violation(owned, state.kind, owned.name in claim.links, rival, theirs=claim.get(owned.name), ours=ours)
 
 
-def _build_dispute(disputed: NodeField, state: ObjectOwnership, owner: str, value: Any) -> Dispute:
-    is_link = disputed.name in state.claims[state.owners[disputed.name]].links
-    return Dispute(disputed, state.kind, is_link, owner, theirs=state.claims[owner].get(disputed.name), ours=value)
+# Messages
+
+
+async def _report_violations(
+    ledger: Ledger, violations: Sequence[_Violation], effects: PlanEffects, secrets: SecretFields
+) -> list[Finding]:
+    """Return a finding for each violation. The ledger supplies the names of the nodes that the plan does not name."""
+    if not violations:
+        return []
+    mentioned = {violation.field.node for violation in violations}
+    for violation in violations:
+        if violation.is_link:
+            peers = [violation.theirs, violation.ours, violation.reviewed.value if violation.reviewed else None]
+            mentioned.update(peer for peer in peers if isinstance(peer, str))
+    # Search all bindings, because a branch has no rows for the nodes that it inherits.
+    known = await ledger.list_nodes(None, mentioned - effects.names.keys())
+    names = {node.key: (node.kind, node.identity) for node in known} | effects.names
+    return await asyncio.to_thread(lambda: [_report_field(violation, names, secrets) for violation in violations])
+
+
+def _report_field(violation: _Violation, names: Mapping[str, NodeKey], secrets: SecretFields) -> Finding:
+    def format_node(node: str) -> str:
+        return format_object(*names[node], secrets=secrets) if node in names else f"node {node}"
+
+    def format_value(value: Any) -> str:
+        if violation.is_link and value is None:
+            return "no such link"
+        if violation.is_link and isinstance(value, str):
+            return format_node(value)
+        return format_field(violation.kind, violation.field.name, value, secrets=secrets)
+
+    rival, reviewed = violation.rival, violation.reviewed
+    subject = f"{violation.field.name} of {format_node(violation.field.node)}"
+    theirs, ours = format_value(violation.theirs), format_value(violation.ours)
+    if violation.is_link and theirs == ours:  # Two peers can have the same name.
+        theirs, ours = f"{theirs} (node {violation.theirs})", f"{ours} (node {violation.ours})"
+    review = f", and was reviewed against {format_value(reviewed.value)} of source {reviewed.owner}" if reviewed else ""
+    return OwnershipConflictError(
+        f"Source '{rival}' claims {theirs} for {subject}, but the plan has {ours}{review}.",
+        checked=subject,
+        expected=f"{theirs}, as source {rival} claims",
+        found=ours,
+        next_action=f"create a new plan; if that is refused too, sync {rival}, set a precedence or release its claims",
+    ).findings[0]
+
+
+def _report_delete(name: str, rival: str) -> Finding:
+    return OwnershipConflictError(
+        f"The plan deletes {name}, but source '{rival}' claims it.",
+        checked=f"the delete of {name}",
+        expected="no claim of another source",
+        found=f"a claim of source {rival}",
+        next_action=f"create a new plan; to delete it, first remove it from {rival} or release its claims",
+    ).findings[0]
+
+
+def _report_create(name: str, operation_id: str, origin: str) -> Finding:
+    return OwnershipConflictError(
+        f"{name} already exists, so Infrahub would reject its create in the middle of the run.",
+        checked=f"create {name} ({operation_id})",
+        expected="a new object, because this kind has no human-friendly id to match on",
+        found=origin,
+        next_action="create a new plan, which will update the object if necessary",
+    ).findings[0]

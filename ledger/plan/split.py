@@ -89,7 +89,7 @@ def split_plan(content: PlanContent, targets: Set[str]) -> tuple[PlanContent, Pl
     ``targets`` must include their dependants. The lines of objects that do not change stay in the first plan.
     """
     kept_operations, moved_operations = _partition(content.operations, lambda item: item.target in targets)
-    kept_lines, moved_lines = _partition(content.coverage, lambda line: line.target in targets)
+    kept_lines, moved_lines = _partition(content.coverage, lambda line: _find_target(line) in targets)
     moved_operations = _update_cascades(moved_operations, PlanContent(kept_operations, kept_lines))
     if content.claims is None:
         return PlanContent(kept_operations, kept_lines), PlanContent(moved_operations, moved_lines)
@@ -116,8 +116,19 @@ def leave_out(content: PlanContent, reasons: Mapping[str, str]) -> PlanContent:
 def skip_changes(content: PlanContent, reasons: Mapping[str, str]) -> PlanContent:
     """Return a plan that lists some changes as skipped, each with its reason. They must include their dependants."""
     kept, skipped = split_plan(content, reasons.keys())
-    lines = [_mark_skipped(line, reasons[line.target or ""]) for line in skipped.coverage]
+    lines = [_mark_skipped(line, reasons[_find_target(line) or ""]) for line in skipped.coverage]
     return replace(kept, coverage=[*kept.coverage, *lines])
+
+
+def _find_target(line: CoverageLine) -> str | None:
+    """Return the change that a line belongs to, if any.
+
+    A claim can force a value that the node already has. Its line has no operation, but the writer requires it.
+    """
+    forced = [conflict for conflict in line.conflicts if conflict.status == "forced"]
+    if line.target is None and forced and all(conflict.peer is None for conflict in forced):
+        return line.destination_id
+    return line.target
 
 
 def _partition(items: Iterable[_Item], is_moved: Callable[[_Item], bool]) -> tuple[list[_Item], list[_Item]]:

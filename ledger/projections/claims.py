@@ -4,7 +4,7 @@ For example, a run of the source ``netbox`` has created the device ``sw1``. At i
 stored under the new node id, and ``netbox`` becomes the owner of the claimed fields.
 
 ``progress`` says how much of a plan is in force, ``ledger.ownership`` has the rules for one object, and
-``ownership_table`` stores the result. Batches are computed in a thread, so that a writer can renew its lease meanwhile.
+``ownership_table`` stores the result. It works in batches, so that a writer can renew its lease in between.
 """
 
 from __future__ import annotations
@@ -162,8 +162,8 @@ class _RunEnd:
     async def _merge_claims(self, merge: MergeReplay, batch: OwnershipBatch, due: Mapping[str, ClaimChange]) -> None:
         """Apply only what each claim changed on the branch, because the default branch may have changed the rest."""
         tx, source = self._tx, self._run.source
-        base = await read_base(tx.session, merge.binding_id, self._end_position)
-        inherited = await read_nodes(tx.session, tx.binding_id, due, base.position if base else 0, None)
+        fork_point = await read_base(tx.session, merge.binding_id, self._end_position)
+        inherited = await read_nodes(tx.session, tx.binding_id, due, fork_point.position if fork_point else 0, None)
         for node_id, change in due.items():
             owned = self._get_or_add_object(batch, node_id, change.kind)
             before = merge.get_claim(node_id, source, inherited)
@@ -179,12 +179,12 @@ class _RunEnd:
             owned.restore(self._run.source, change.restore, is_new=node_id in self._run.created_node_ids)
 
     async def _fold_unclaimed_writes(self, written: Collection[str]) -> None:
-        """Settle the creator and the name of the nodes that were written without a change to their claim."""
+        """Visit the nodes that were written without a change to their claim, to settle their creator and name."""
         for node_ids in split_batches(sorted(written)):
             batch = await self._load(node_ids)
             for node_id in node_ids:
-                self._get_or_add_object(batch, node_id, self._run.just_written_kinds[node_id])
-            await batch.save()
+                self._get_or_add_object(batch, node_id, self._run.just_written_kinds[node_id])  # Sets the creator.
+            await batch.save()  # Chooses the name.
 
     # Plans from other tools
 

@@ -114,13 +114,13 @@ class OwnershipBatch:
     """
 
     def __init__(
-        self, tx: Transaction, position: int, base: Base | None, stored: StoredOwnership, index: NodeIndex
+        self, tx: Transaction, position: int, stored: StoredOwnership, index: NodeIndex, *, is_branch: bool
     ) -> None:
         self.objects = dict(stored)
         self.index = index
         self._tx = tx
         self._position = position
-        self._is_branch = base is not None
+        self._is_branch = is_branch
         self._stored_rows = {node_id: self._build_row(node_id, owned) for node_id, owned in self.objects.items()}
 
     @classmethod
@@ -130,7 +130,7 @@ class OwnershipBatch:
         """Read the present ownership of some nodes. ``names`` are those that will be looked up in ``index``."""
         stored = await read_nodes(tx.session, tx.binding_id, node_ids, None, base)
         index = await NodeIndex.load(tx, node_ids, names)
-        return await asyncio.to_thread(OwnershipBatch, tx, position, base, stored, index)
+        return await asyncio.to_thread(OwnershipBatch, tx, position, stored, index, is_branch=base is not None)
 
     def clear(self) -> None:
         """End the ownership of all nodes of the batch."""
@@ -156,10 +156,10 @@ class OwnershipBatch:
     def _choose_names(self) -> None:
         """Show each node under the identity of the source that owns its key, and not of the one that wrote last."""
         for node_id, owned in self.objects.items():
-            identities = owned.list_identities()
-            if not identities:
+            identity = owned.choose_identity()
+            if identity is None:
                 continue
-            name = Name.build(owned.kind, identities[-1])  # The last is from the source that owns most of the key.
+            name = Name.build(owned.kind, identity)
             if not self.index.is_shown_as(node_id, name):
                 self.index.set_display_name(node_id, name, self._position)
 

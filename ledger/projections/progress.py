@@ -39,36 +39,26 @@ class TargetProgress(NamedTuple):
         kind: The kind of that node.
         is_created: One of those operations is a create.
         is_just_written: One of them was applied in the attempt that has just ended.
-        has_remaining_writes: A create or an update has not been applied yet.
-        remaining_fields: The fields that those will change.
+        remaining_fields: The fields that the creates and updates which are not applied yet will change.
         updates_links: An update sets a relationship, applied or not. That can change the peer's end too.
-        is_in_delete: The object is in the cascade of a delete, applied or not.
-        is_removed: That delete has been applied.
+        blocks_claims: A create or an update remains, or the plan deletes the object. It then keeps its claims for as
+            long as it exists, although the plan releases it.
+        is_removed: Its delete has been applied, which ends its whole ownership.
     """
 
     written_node_id: str | None = None
     kind: str = ""
     is_created: bool = False
     is_just_written: bool = False
-    has_remaining_writes: bool = False
     remaining_fields: frozenset[str] = frozenset()
     updates_links: bool = False
-    is_in_delete: bool = False
+    blocks_claims: bool = False
     is_removed: bool = False
 
     @property
     def is_written(self) -> bool:
         """Whether any attempt has created or updated the object."""
         return self.written_node_id is not None
-
-    @property
-    def is_pending(self) -> bool:
-        """Whether claims have to wait for the object.
-
-        A plan releases the objects that it deletes, but they keep their claims for as long as they exist. Applying the
-        delete does not end that wait, because it ends their whole ownership instead.
-        """
-        return self.has_remaining_writes or self.is_in_delete
 
 
 _NO_OPERATIONS = TargetProgress()
@@ -179,7 +169,7 @@ async def _read_targets(
 
 
 def _add_delete(before: TargetProgress, *, is_applied: bool) -> TargetProgress:
-    return before._replace(is_in_delete=True, is_removed=before.is_removed or is_applied)
+    return before._replace(blocks_claims=True, is_removed=before.is_removed or is_applied)
 
 
 def _add_write(
@@ -192,9 +182,7 @@ def _add_write(
     if node_id is None:
         attributes = (operation.payload or {}).keys() - operation.identity.keys()
         remaining_fields = before.remaining_fields | attributes | relationships
-        return before._replace(
-            has_remaining_writes=True, remaining_fields=remaining_fields, updates_links=updates_links
-        )
+        return before._replace(blocks_claims=True, remaining_fields=remaining_fields, updates_links=updates_links)
     return before._replace(
         written_node_id=node_id,
         kind=operation.kind,
@@ -210,33 +198,25 @@ def _add_write(
 def is_due(run: RunProgress, change: ClaimChange) -> bool:
     """Return whether a claim, or a further part of it, takes effect at the end of this attempt."""
     progress = run.get(change.node)
-    if progress.is_pending and not progress.is_written:
+    if progress.blocks_claims and not progress.is_written:
         return False
-    if run.is_first_attempt or progress.is_just_written:
-        return True
-    # An earlier attempt has put this claim in force, and another source may have taken its fields since. It is
-    # repeated only to add a link that was waiting.
     peers = change.claim.list_peers() if change.claim else []
-    return any(_may_have_waited_for(run, peer) and run.get(peer).is_just_written for peer in peers)
+    return _is_all_new(run, change.node) or any(_has_ended_wait(run, peer) for peer in peers)
 
 
 def build_claim(run: RunProgress, change: ClaimChange, previous: Claim) -> tuple[Claim | None, list[str]]:
     """Return the part of a due claim that is in force, with node ids, and the fields that it takes by force.
 
-    A field that is still waiting stays as it is in the source's ``previous`` claim. None releases the object.
+    A field that is still waiting stays as it is in the source's ``previous`` claim. The claim is None if the source is
+    left without one, because it releases the object or because all that it claims is waiting.
     """
     target, planned = change.node, change.claim
     if planned is None:
         return None, []
 
-    links = {}
-    for name, peer in planned.links.items():
-        node_id = run.get_node_id(peer)
-        if node_id and not _waits_for_other_end(run, target, peer):
-            links[name] = node_id
-    waiting_links = planned.links.keys() - links.keys()
+    waiting_links = {name for name, peer in planned.links.items() if _is_link_waiting(run, target, peer)}
     waiting = waiting_links | run.get(target).remaining_fields
-
+    links = {name: run.get_node_id(peer) for name, peer in planned.links.items()}
     claim = Claim(
         identity=_resolve_identity(run, target, planned),
         rows=planned.rows,
@@ -246,28 +226,38 @@ def build_claim(run: RunProgress, change: ClaimChange, previous: Claim) -> tuple
         peers=_keep_previous(_resolve_peers(run, planned), previous.peers, waiting),
     )
     if waiting and claim == Claim():
-        return None, []  # No part of it is in force yet.
+        return None, []
 
     forced = [name for name in change.forced if name not in waiting]
-    if run.is_first_attempt or run.get(target).is_just_written:
+    if _is_all_new(run, target):
         return claim, forced
-    # Only the links that have waited until now are new. The other fields were forced once already.
-    new_links = [name for name, peer in planned.links.items() if run.get(peer).is_just_written]
+    new_links = [name for name, peer in planned.links.items() if _has_ended_wait(run, peer)]
     return claim, [name for name in forced if name in new_links]
 
 
-def _may_have_waited_for(run: RunProgress, peer: str) -> bool:
-    """Return whether links wait for this peer: until it is created, or as :func:`_waits_for_other_end` describes."""
-    return is_operation_id(peer) or run.get(peer).updates_links
+def _is_all_new(run: RunProgress, target: str) -> bool:
+    """Return whether a due claim counts in full, and not only for the links whose wait has ended.
+
+    If not, an earlier attempt has put the rest in force, and another source may have taken those fields since.
+    """
+    return run.is_first_attempt or run.get(target).is_just_written
 
 
-def _waits_for_other_end(run: RunProgress, target: str, peer: str) -> bool:
-    """Return whether a link may still be written from the peer's end.
+def _is_link_waiting(run: RunProgress, target: str, peer: str) -> bool:
+    """Return whether the peer of a link is not created yet, or may still write the link from its end.
 
     For example, an interface claims its device, but the plan writes that link in an update of the device's interfaces.
     """
+    if not run.get_node_id(peer):
+        return True
     other_end = run.get(peer)
-    return not run.get(target).is_written and other_end.updates_links and other_end.is_pending
+    return other_end.updates_links and other_end.blocks_claims and not run.get(target).is_written
+
+
+def _has_ended_wait(run: RunProgress, peer: str) -> bool:
+    """Return whether this attempt has written a peer for which links wait in one of those two ways."""
+    other_end = run.get(peer)
+    return other_end.is_just_written and (is_operation_id(peer) or other_end.updates_links)
 
 
 def _resolve_identity(run: RunProgress, target: str, claim: Claim) -> dict[str, Any] | None:

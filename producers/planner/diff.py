@@ -74,7 +74,7 @@ class Diff:
 
 def compute_diff(context: Context, resolution: Resolution, problems: Problems) -> Diff:
     """Sort the desired objects into drafts and unchanged ones, and record a delete for each node without a row."""
-    matches, objects = resolution.matches, resolution.objects
+    matches, objects = resolution.matches, resolution.written
     # An id only in ``desired`` is a create, and one only in ``observed`` is a delete. Neither needs its fields.
     desired: _EncodedObjects = {item.id: {} for item in _select_new_objects(context, resolution, problems)}
     observed: _EncodedObjects = {node.id: {} for node in _list_dropped_nodes(context, matches)}
@@ -142,7 +142,7 @@ def _select_new_objects(context: Context, resolution: Resolution, problems: Prob
     """Return the objects without a node that may be created, and report the others."""
     unmatched = set(resolution.matches.unmatched)
     selected = []
-    for item in resolution.objects.values():
+    for item in resolution.written.values():
         if item.node is not None:
             continue
         if namesake := _find_namesake(context, resolution.matches, unmatched, item):
@@ -186,7 +186,7 @@ def _report_namesake(item: DesiredObject, namesake: Node, parent: SourceRecord |
 def _find_new_parent(resolution: Resolution, item: DesiredObject) -> SourceRecord | None:
     """Return a parent that has no node either. If that one has a problem, the child counts as held back by it."""
     for object_id in resolution.matches.get_ids(item.row.parents):
-        parent = resolution.objects.get(object_id)
+        parent = resolution.written.get(object_id)
         if parent is not None and parent.node is None:
             return parent.record
     return None

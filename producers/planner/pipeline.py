@@ -66,7 +66,7 @@ def compute_plan(context: Context, extracted: Sequence[SourceRecord] | Declarati
     warnings = [
         *problems.warnings,
         *ordered.warnings,
-        *warn_about_unwritable(resolution.objects.values(), problems),
+        *warn_about_unwritable(resolution.written.values(), problems),
         *warn_about_untracked_renames(context, diff.matches, ordered.drafts),
     ]
     coverage, unchanged = build_coverage(context, diff, ordered, problems)
@@ -90,7 +90,7 @@ def _find_differences(context: Context, matches: Matches, problems: Problems) ->
 
     resolution = allowed
     if kept := keep_edits(context, diff.matches, diff.drafts):  # Which differences are people's edits that stay?
-        resolution = replace(resolution, objects={**resolution.objects, **kept})
+        resolution = replace(resolution, written={**resolution.written, **kept})
     resolution = drop_rejected_values(context, resolution)  # Which has somebody rejected?
     if resolution is allowed:  # Nothing was taken out, so save a second comparison.
         return resolution, diff

@@ -3,14 +3,19 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from datetime import UTC, datetime
 from typing import Any
 
 import pytest
 
 from ledger.core.exit_codes import ExitCode
-from ledger.events.catalog import Precedence
+from ledger.events.catalog import ApprovalRules, Precedence
+from ledger.plan.manifest import PlanHeader
+from ledger.plan.read import load_plan_artifact
+from ledger.plan.write import write_plan_artifact
 from producers.errors import PlanRefusedError
 from producers.planner.result import Plan
+from producers.run_directory import create_run_directory
 from tests.support.harness.lab import Inventory, Lab, is_settled, review
 from tests.support.harness.pipeline import operations
 from tests.support.plans.reviewed import render_text
@@ -185,6 +190,35 @@ async def test_forced_one_to_one_link_unlinks_previous_peer(lab: Lab) -> None:
     await lab.sync("b", {"Host": {"x": {"twin": None}, "z": {"twin": "y"}}}, force_conflicts=True)
     assert (await lab.sync("a", first)).conflicts == {"open": 1}
     assert (lab.get_peers("x", "twin"), lab.get_peers("y", "twin")) == (set(), {"z"})
+
+
+@pytest.mark.slow
+async def test_review_must_show_each_forced_attribute(lab: Lab) -> None:
+    await lab.sync("a", {"Host": {"x": {"note": "a"}, "y": {"note": "a"}}})
+    run = await lab.plan("b", {"Host": {"x": {"note": "b"}, "y": {"note": "b"}}}, force_conflicts=True)
+    plan = load_plan_artifact(run.run_dir)
+    shown, hidden = list(plan.coverage or ())
+    coverage = [shown, hidden.model_copy(update={"conflicts": []})]
+    header = PlanHeader(**{name: getattr(plan.manifest, name) for name in PlanHeader.model_fields})
+    header, now = header.model_copy(update={"source_snapshot": []}), datetime.now(UTC)
+    forged = create_run_directory(run.run_dir.parent, now)
+    write_plan_artifact(forged, header, plan.operations, created_at=now, coverage=coverage, claims=plan.claims)
+    outcome = await lab.pipeline.apply(forged, ledger_position=len(lab.pipeline.log))
+    assert [finding.checked for finding in outcome.findings] == [f"note of LabHost '{hidden.identity['name']}'"]
+
+
+@pytest.mark.slow
+async def test_held_plan_can_force_a_value_that_the_node_already_has(lab: Lab) -> None:
+    await lab.sync("a", host(note="a"))
+    lab.edit("h", note="b")
+    inventory = host(note="b") | {"Tag": {"safe": {}}}
+    run = await lab.plan("b", inventory, force_conflicts=True, approval=ApprovalRules(forced_conflicts=True))
+    safe, held = run.parts
+    assert await lab.apply(safe) is ExitCode.DONE
+    assert await lab.apply(held) is ExitCode.APPROVAL_MISSING
+    await lab.pipeline.decide("plan.approved", held.run_id)
+    assert (await lab.pipeline.drain(held.run_id)).exit_code is ExitCode.DONE
+    assert (await lab.get_state("h")).owners["note"] == "b"
 
 
 @pytest.mark.slow

@@ -128,6 +128,19 @@ async def test_link_is_protected_from_both_ends(sources: Sources) -> None:
         assert_refused(await sources.write("second", operation), "first", "OrganizationManufacturer 'M'")
 
 
+@pytest.mark.slow
+async def test_precedence_by_kind_moves_a_peer_out_of_another_tools_list(sources: Sources, real: RealWriter) -> None:
+    def region(slug: str, *references: RelationshipReference) -> PlannedOperation:
+        return create("LocationRegion", {"slug": slug}, {"slug": slug, "name": slug}, *references)
+
+    child = {"slug": "child"}
+    await sources.write("first", region("child"), region("old", many("children", "LocationRegion", child)))
+    move = [region("old", many("children", "LocationRegion")), region("new", many("children", "LocationRegion", child))]
+    assert_refused(await sources.write("second", *move), "children of LocationRegion 'old'", "'child'", "first")
+    real.changes["precedence"] = Precedence(kinds={"LocationRegion": ["second"]})
+    assert (await sources.write("second", *move)).findings == ()
+
+
 async def test_peer_set_must_keep_peers_of_other_sources(sources: Sources) -> None:
     red, blue = {"name": "red"}, {"name": "blue"}
     tags = [create("BuiltinTag", key, key) for key in (red, blue)]

@@ -37,6 +37,27 @@ def test_generics_and_other_ends_are_resolved() -> None:
 
 
 @pytest.mark.parametrize(
+    "declared",
+    [
+        Precedence(kinds={"Bond": ["b"]}, fields={"Port.address": ["a"]}),
+        Precedence(kinds={"Interface": ["b"], "Port": ["a"]}),
+    ],
+)
+def test_most_specific_entry_decides_all_ends_of_a_one_to_one_link(declared: Precedence) -> None:
+    address = Relationship("address", "Ip", "one", identifier="i")
+    kinds = [
+        Kind("Interface", is_node=False, used_by=("Bond", "Port")),
+        build_kind("Bond", address),
+        build_kind("Port", address),
+        build_kind("Ip", Relationship("interface", "Interface", "one", identifier="i")),
+    ]
+    schema = DestinationSchema({kind.kind: kind for kind in kinds})
+    resolved = resolve_precedence(declared, schema)
+    assert resolved.fields == {"Bond.address": ["a"], "Ip.interface": ["a"], "Port.address": ["a"]}
+    assert resolve_precedence(resolved, schema) == resolved
+
+
+@pytest.mark.parametrize(
     ("field", "message"),
     [
         ("Devise.serial", "did you mean Device"),

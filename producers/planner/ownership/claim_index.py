@@ -34,7 +34,7 @@ class ClaimIndex:
     Attributes:
         is_known: False if the ledger could not be read. The index is then empty.
         own: The nodes on which this source has a claim.
-        shared: The nodes on which another source has a claim.
+        shared: The nodes on which another source has a claim, whether or not this one has one too.
         dropped: The nodes that this source no longer maps, but whose row ids are remembered.
         inherited: On a branch, the nodes whose claims are those of the default branch.
         missing: Those of them that the branch lacks, by kind, if this source maps the kind.
@@ -69,20 +69,20 @@ class ClaimIndex:
         # The nodes by the name under which this source claimed them, only if they have another one now.
         self._renamed: dict[ObjectRef, list[str]] = defaultdict(list)
         for node_id, state in ownership.objects.items():
-            for claimant, claim in state.claims.items():
-                if claimant == source:
-                    self._add_own_claim(node_id, claim)
-                else:
-                    self._add_other_claim(claimant, node_id, claim)
-            if node_id in self.inherited and node_id not in destination.nodes and state.kind in mapping.kinds:
-                self.missing[state.kind].append(node_id)
-            if source in state.dropped_rows:
-                self.dropped.add(node_id)
-                self._add_row_ids(node_id, state.dropped_rows[source])
+            self._add_object(node_id, state)
 
     def get(self, node_id: str) -> ObjectOwnership | None:
         """Return the ownership of a node, or None if no source has ever claimed it."""
         return self._load(node_id)
+
+    def describe_node(self, node_id: str) -> Any:
+        """Return a node as the coverage report names a peer: by a known identity, or else by its id."""
+        if ref := self._destination.get_ref(node_id):
+            return ref.to_json()
+        state = self.get(node_id)
+        if state is not None and state.claimants:
+            return {"identity": state.claims[state.claimants[0]].identity, "peer_kind": state.kind}
+        return node_id
 
     # This source
 
@@ -111,8 +111,6 @@ class ClaimIndex:
     def find_by_row_id(self, kind: str, endpoint: str, row_id: str) -> Sequence[str]:
         """Return the existing nodes that are claimed with a row id, or else the dropped ones that were."""
         node_ids = self._by_row_id.get((kind, endpoint, row_id), ())
-        if len(node_ids) < 2:  # As for nearly every row.
-            return node_ids
         return [node_id for node_id in node_ids if node_id not in self.dropped] or node_ids
 
     def has_own_link(self, node: Node, name: str, peer: PeerPointer) -> bool:
@@ -134,9 +132,9 @@ class ClaimIndex:
         return [*state.former_identities, *(claim.identity for claim in state.claims.values() if claim.identity)]
 
     def get_last_claimant(self, node_id: str) -> str | None:
-        """Return the source that has dropped a node without a row: this one if it mapped it so far, or an earlier one.
+        """Return this source if it has mapped a node so far, or else the last one that did, if none does now.
 
-        The node is called an *orphan* of that source.
+        A node that has no row is called an *orphan* of that source.
         """
         state = self.get(node_id)
         if state is None:
@@ -173,16 +171,19 @@ class ClaimIndex:
         state = self.get_shared(node_id)
         return state is not None and not state.decide_write(self.source, field, None, self.precedence).may_write
 
-    def describe_node(self, node_id: str) -> Any:
-        """Return a node as the coverage report names a peer: by a known identity, or else by its id."""
-        if ref := self._destination.get_ref(node_id):
-            return ref.to_json()
-        state = self.get(node_id)
-        if state is not None and state.claimants:
-            return {"identity": state.claims[state.claimants[0]].identity, "peer_kind": state.kind}
-        return node_id
-
     # Building the index
+
+    def _add_object(self, node_id: str, state: ObjectOwnership) -> None:
+        for source, claim in state.claims.items():
+            if source == self.source:
+                self._add_own_claim(node_id, claim)
+            else:
+                self._add_other_claim(source, node_id, claim)
+        if node_id in self.inherited and node_id not in self._destination.nodes and state.kind in self._mapping.kinds:
+            self.missing[state.kind].append(node_id)
+        if self.source in state.dropped_rows:
+            self.dropped.add(node_id)
+            self._add_row_ids(node_id, state.dropped_rows[self.source])
 
     def _add_own_claim(self, node_id: str, claim: Claim) -> None:
         self.own.add(node_id)

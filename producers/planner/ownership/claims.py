@@ -8,7 +8,7 @@ can add to the claim on its peer: a site that lists device sw1 claims the ``site
 
 A problem is no evidence that the source has dropped something, so two things are claimed again:
 
-* If a row has a bad link in a field, the links that stay in that field (:func:`_list_peers_of_incomplete_field`).
+* If a row has a bad link in a field, the links that stay in that field (:func:`_list_staying_peers`).
 * If the plan leaves out a change to a node, all that its row has claimed so far (:func:`_add_claims_of_untouched`).
   Such a node is called *untouched*.
 """
@@ -16,7 +16,7 @@ A problem is no evidence that the source has dropped something, so two things ar
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Iterator, Sequence, Set
+from collections.abc import Collection, Sequence, Set
 
 from ledger.core.text import format_count
 from ledger.infrahub.nodes import PeerPointer
@@ -42,7 +42,7 @@ def build_claim_changes(
 
     # A branch lacks the nodes that were created on the default branch after the fork. Its merge must not release them.
     unseen = claims.own.intersection(claims.inherited).difference(context.destination.nodes)
-    if unseen and planned.has_creates:
+    if unseen and planned.create_ids:
         problems.warnings.append(
             f"This branch lacks {format_count(len(unseen), 'object')} that this source has on the default "
             "branch. Rebase it first, or the plan may create duplicates."
@@ -97,46 +97,58 @@ def _is_same(claim: Claim | None, other: Claim | None) -> bool:
 class _PlannedClaims:
     """The claims of the rows that are not skipped.
 
-    A link is claimed on its single ends or, if it has none, in the list of the row that has it. That between a site and
-    a device is claimed as the device's ``site``, whichever row sets it. A tag is claimed in the device's ``tags``.
+    The planner knows an object by its ``ObjectId``, and a claim by its *target*. For an existing object, both are its
+    node id. The target of a new one is the id of its create, which is in ``create_ids``.
     """
 
     def __init__(self, context: Context, resolution: Resolution, problems: Problems) -> None:
         self._context = context
+        self._lost_links = resolution.lost_links
         self._issuers = choose_issuers(context, resolution.matches)
         planned = [item for item in resolution.claimed.values() if not problems.is_skipped(item.record)]
         self._objects = {item.id: _drop_create_only_fields(item) for item in planned}
-        self._create_ids = {
+        self.create_ids = {
             item.id: canonical_operation_id("create", item.row.kind, item.row.ref.identity)
             for item in planned
             if item.node is None
         }
-        # By object and relationship: the peer of each single end, and the peers of the links without such an end.
-        self._links: dict[ObjectId, dict[str, str]] = defaultdict(dict)
+        # The targets of the claimed peers, by object and relationship.
+        self._single_peers: dict[ObjectId, dict[str, str]] = defaultdict(dict)
         self._peer_lists: dict[ObjectId, dict[str, list[str]]] = defaultdict(dict)
-        for item, name, peer in _iter_claimed_links(context, resolution, self._objects.values(), problems):
-            ends = context.find_single_ends(item.row.kind, (item.id, name), peer)
-            if not ends:
-                self._peer_lists[item.id].setdefault(name, []).append(self.get_target(peer.id))
-            # A link that lost a conflict is claimed only where it lost, so that it can take over there later.
-            # Claiming its other end would make this source the owner of a value that the destination lacks.
-            lost_ends = resolution.lost_links.get((item.id, name, peer.id))
-            for (object_id, field), points_to in ends.items():
-                if lost_ends is None or (object_id, field) in lost_ends:
-                    self._links[object_id][field] = self.get_target(points_to)
 
-    @property
-    def has_creates(self) -> bool:
-        """Whether any of the objects is new."""
-        return bool(self._create_ids)
+        for item in self._objects.values():
+            for name in problems.get_incomplete_fields(item.record):
+                for peer in _list_staying_peers(context, resolution, item, name):
+                    self._add_link(item, name, peer)
+        # The links that rows list come second, so that they replace a staying link on the same single end.
+        for item in self._objects.values():
+            for name, refs in item.peers.items():
+                for ref in refs:
+                    self._add_link(item, name, resolution.matches.get_pointer(ref))
+
+    def _add_link(self, item: DesiredObject, name: str, peer: PeerPointer) -> None:
+        """Claim a link on its single ends or, if it has none, in the list of the row that has it.
+
+        That between a site and a device is claimed as the device's ``site``, whichever row sets it. A tag is claimed in
+        the device's ``tags``.
+        """
+        ends = self._context.find_single_ends(item.row.kind, (item.id, name), peer)
+        if not ends:
+            self._peer_lists[item.id].setdefault(name, []).append(self.get_target(peer.id))
+        # A link that lost a conflict is claimed only where it lost, so that it can take over there later. Claiming its
+        # other end would make this source the owner of a value that the destination lacks.
+        claimed_ends = self._lost_links.get((item.id, name, peer.id), ends.keys())
+        for (object_id, field), points_to in ends.items():
+            if (object_id, field) in claimed_ends:
+                self._single_peers[object_id][field] = self.get_target(points_to)
 
     def list_objects(self) -> list[ObjectId]:
         """Return the objects of the rows, and the peers on which they claim a link. An object can be listed twice."""
-        return [*self._objects, *self._links]
+        return [*self._objects, *self._single_peers]
 
     def get_target(self, object_id: ObjectId) -> str:
-        """Return the id by which claims name an object: its node id or, if it is new, the id of its create."""
-        return self._create_ids.get(object_id, object_id)
+        """Return the id by which claims name an object."""
+        return self.create_ids.get(object_id, object_id)
 
     def get_kind(self, object_id: ObjectId) -> str:
         """Return the kind of a listed object."""
@@ -145,7 +157,7 @@ class _PlannedClaims:
 
     def build_claim(self, object_id: ObjectId) -> Claim | None:
         """Return what the rows claim about an object, or None if they claim nothing."""
-        item, links = self._objects.get(object_id), self._links.get(object_id, {})
+        item, links = self._objects.get(object_id), self._single_peers.get(object_id, {})
         if item is None:  # The object has no planned row, but another row may set a link from the other end.
             return Claim(links=links) if links else None
         rows = {}
@@ -168,23 +180,7 @@ def _drop_create_only_fields(item: DesiredObject) -> DesiredObject:
     return item
 
 
-def _iter_claimed_links(
-    context: Context, resolution: Resolution, objects: Collection[DesiredObject], problems: Problems
-) -> Iterator[tuple[DesiredObject, str, PeerPointer]]:
-    """Yield the object, the relationship and the peer of each link. On a single end, a later link replaces another."""
-    for item in objects:
-        for name in problems.get_incomplete_fields(item.record):
-            for peer in _list_peers_of_incomplete_field(context, resolution, item, name):
-                yield item, name, peer
-    for item in objects:
-        for name, refs in item.peers.items():
-            for ref in refs:
-                yield item, name, resolution.matches.get_pointer(ref)
-
-
-def _list_peers_of_incomplete_field(
-    context: Context, resolution: Resolution, item: DesiredObject, name: str
-) -> list[PeerPointer]:
+def _list_staying_peers(context: Context, resolution: Resolution, item: DesiredObject, name: str) -> list[PeerPointer]:
     """Return the peers that this source has claimed in a field with a bad link, and that stay linked.
 
     Any of them may be the link that was left out of the row, so the source must not release it.
@@ -192,7 +188,7 @@ def _list_peers_of_incomplete_field(
     if item.node is None:
         return []
     staying: Sequence[PeerPointer] = item.node.get_pointers(name)
-    written = resolution.objects[item.id].peers
+    written = resolution.written[item.id].peers
     if name in written:
         written_ids = set(resolution.matches.get_ids(written[name]))
         staying = [peer for peer in staying if peer.id in written_ids]
@@ -209,20 +205,20 @@ def _add_claims_of_untouched(
     if previous is None or not untouched:
         return from_rows
 
-    # Links are decided one by one, because the row at either end may have set them.
-    links = {}
+    # The peers of single ends are decided one by one, because the row at either end may have set them.
+    single_peers = {}
     for name, peer_id in previous.links.items():
         if not untouched.isdisjoint(_list_possible_setters(context, node_id, name, peer_id)):
-            links[name] = peer_id
+            single_peers[name] = peer_id
     if from_rows is not None:
-        links.update(from_rows.links)
+        single_peers.update(from_rows.links)
 
-    had_own_row = previous.identity is not None  # Otherwise the claim has only links that its peers' rows set.
-    if had_own_row and node_id in untouched:
-        return previous.model_copy(update={"links": links})
-    if from_rows is not None:
-        return from_rows.model_copy(update={"links": links})
-    return Claim(links=links) if links else None
+    # Everything else comes from the node's own row. A claim without an identity had no such row.
+    is_own_row_untouched = node_id in untouched and previous.identity is not None
+    rest = previous if is_own_row_untouched else from_rows
+    if rest is None:
+        return Claim(links=single_peers) if single_peers else None
+    return rest.model_copy(update={"links": single_peers})
 
 
 def _list_possible_setters(context: Context, node_id: str, name: str, peer_id: str) -> list[str]:

@@ -43,13 +43,13 @@ class _Conflict(NamedTuple):
     """A conflict that one field of a row causes.
 
     Attributes:
-        field: The field of the row, such as a site's ``devices``.
+        row_field: The field of the row, such as a site's ``devices``.
         peer: The peer in that field, or None if it is an attribute.
         end: The object and the field that another source owns, such as the ``site`` of that device.
         details: Both values, the owner and the result. The values of a link are node ids.
     """
 
-    field: str
+    row_field: str
     peer: ObjectRef | None
     end: End
     details: FieldConflict
@@ -71,7 +71,7 @@ def settle_conflicts(
                 owned_id, owned_field = conflict.end
                 forced[owned_id].add(owned_field)
             if conflict.details.is_lost and conflict.peer is not None:
-                lost_links[item.id, conflict.field, matches.get_id(conflict.peer)].add(conflict.end)
+                lost_links[item.id, conflict.row_field, matches.get_id(conflict.peer)].add(conflict.end)
         item = _attach_conflicts(context, matches, item, conflicts)
         item = _leave_out_blocked_nulls(context, item)
         settled[item.id] = _leave_out_lost_values(item, conflicts, problems)
@@ -79,7 +79,7 @@ def settle_conflicts(
 
 
 def would_lose(context: Context, matches: Matches, row: Row, node_id: str, name: str) -> bool:
-    """Return whether a row may not write an attribute, or a relationship of cardinality one, to its node."""
+    """Return whether a row may not write an attribute, or a single end for which it has a peer, to its node."""
     if name in row.record.values:
         conflicts = _find_value_conflicts(context, (node_id, name), row.record.values[name])
     else:
@@ -187,10 +187,11 @@ def _leave_out_blocked_nulls(context: Context, item: DesiredObject) -> DesiredOb
 
 
 def _leave_out_lost_values(item: DesiredObject, conflicts: Sequence[_Conflict], problems: Problems) -> DesiredObject:
+    """Return an object without the values that have lost, or skip its row if it cannot be created without one."""
     lost_by_field: dict[str, list[_Conflict]] = defaultdict(list)
     for conflict in conflicts:
         if conflict.details.is_lost:
-            lost_by_field[conflict.field].append(conflict)
+            lost_by_field[conflict.row_field].append(conflict)
     for name, lost in lost_by_field.items():
         if name in item.peers and item.kind.relationships[name].cardinality == "many":
             lost_peers = {conflict.peer for conflict in lost}

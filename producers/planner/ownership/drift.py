@@ -33,7 +33,7 @@ from producers.planner.extract.mapping import FieldMapping
 from producers.planner.extract.records import Node, ObjectRef
 from producers.planner.match.missing_nodes import find_recreated_nodes
 from producers.planner.model import Context, DesiredObject, Draft, Matches, Need, ObjectId, Row
-from producers.planner.ownership.edits import Edit, EditFinder, LinkChange
+from producers.planner.ownership.edits import Edit, EditFinder, PeerChange
 from producers.planner.problems import Problems
 
 _HOLD = Hold(cause="manual_edit", reason="it undoes manual edits that on_drift protects")
@@ -49,7 +49,7 @@ class Verdict(IntEnum):
 
 
 def keep_edits(context: Context, matches: Matches, drafts: Sequence[Draft]) -> dict[ObjectId, DesiredObject]:
-    """Return the objects of which something is left alone, without those differences."""
+    """Return only those objects of which something is left alone, without those differences."""
     if not context.is_sync:
         return {}
     judge = DriftJudge(context, matches)
@@ -163,11 +163,11 @@ class DriftJudge:
         verdicts = {}
         for peer in before ^ after:
             reverse = self._context.mapping.get_reverse(row.kind, name, peer.kind)
-            change = LinkChange(node, name, peer, reverse, is_added=peer in after)
+            change = PeerChange(node, name, peer, reverse, is_added=peer in after)
             verdicts[peer] = self._judge_link(row.record.entry.get_field(name), change)
         return verdicts
 
-    def _judge_link(self, field: FieldMapping, change: LinkChange) -> Verdict:
+    def _judge_link(self, field: FieldMapping, change: PeerChange) -> Verdict:
         """Judge one link. If both ends are mapped, they must agree, so the settings of the peer's field count too."""
         if change.node is not None and field.create_only:
             return Verdict.KEEP
@@ -181,7 +181,7 @@ class DriftJudge:
         edits = self._edits.find_link_edits(change)
         return max(_apply_policy(edit, policy) for edit, policy in product(edits, policies))
 
-    def _find_peer_field(self, change: LinkChange) -> FieldMapping | None:
+    def _find_peer_field(self, change: PeerChange) -> FieldMapping | None:
         """Return the mapping of the peer's end of a link, if the peer already exists and its row maps that end."""
         peer_row = self._matches.get_row(change.peer.id)
         if peer_row is None or change.reverse is None:

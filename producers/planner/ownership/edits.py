@@ -23,7 +23,8 @@ from ledger.plan.claims import Claim
 from producers.planner.extract.records import Node
 from producers.planner.model import Context, End, Matches, ObjectId
 
-_ALL_NULL = Claim()
+_EXPECT_NULL = Claim()
+"""The baseline of a field that should be null."""
 
 
 class Edit(Enum):
@@ -34,7 +35,7 @@ class Edit(Enum):
     REPLACE = auto()  # It sets a value that the source has changed since.
 
 
-class LinkChange(NamedTuple):
+class PeerChange(NamedTuple):
     """A peer that the write of a row adds to a relationship, or removes from it.
 
     Attributes:
@@ -70,7 +71,7 @@ class EditFinder:
             return Edit.NONE
         return Edit.REPAIR if same_bytes(wanted, expected) else Edit.REPLACE
 
-    def find_link_edits(self, change: LinkChange) -> list[Edit]:
+    def find_link_edits(self, change: PeerChange) -> list[Edit]:
         """Return what a change does on each single end that already exists or, if there is none, to the link itself."""
         node, peer, reverse = change.node, change.peer, change.reverse
         ends = []
@@ -98,7 +99,7 @@ class EditFinder:
             return Edit.NONE
         return Edit.REPAIR if self._wanted_peers.get(end) == expected_id else Edit.REPLACE
 
-    def _find_list_edit(self, change: LinkChange) -> Edit:
+    def _find_list_edit(self, change: PeerChange) -> Edit:
         """Judge a link without a single end, such as a tag.
 
         If the write adds a link that is claimed already, a person has removed it. If it removes one that nobody has
@@ -135,7 +136,7 @@ class EditFinder:
         if dropped is not None:
             return dropped
         # A row that has had its turn and claims no value has left the field null. Adopting an object finds no edits.
-        return None if is_new_row else _ALL_NULL
+        return None if is_new_row else _EXPECT_NULL
 
     def _find_dropped_baseline(self, node: Node, name: str) -> Claim | None:
         """Return the claim with which a node's row has left the source, if that can still be trusted for a field.

@@ -64,11 +64,11 @@ def align_fields_with_name(item: DesiredObject) -> DesiredObject:
     """
     if item.row.ref == item.row.source_ref:
         return item
-    for name, part in item.row.ref.identity.items():
-        is_other_value = name in item.values and not same_bytes(item.values[name], part)
-        is_other_peer = name in item.peers and is_reference(part) and item.peers[name] != (ObjectRef.from_json(part),)
+    for field, part in item.row.ref.identity.items():
+        is_other_value = field in item.values and not same_bytes(item.values[field], part)
+        is_other_peer = field in item.peers and is_reference(part) and item.peers[field] != (ObjectRef.from_json(part),)
         if is_other_value or is_other_peer:
-            item = note_kept(item.with_identifier(name), name)
+            item = note_kept(item.with_identifier(field), field)
     return item
 
 
@@ -80,12 +80,12 @@ def _find_kept_identifiers(context: Context, matches: Matches) -> dict[Row, list
         node = matches.get_node(row)
         if node is None or node.ref == row.ref or not row.has_valid_identity:
             continue
-        for name in row.ref.identity:
-            is_set = name in row.record.values or name in row.peers
-            if not is_set or name in node.many:
+        for field in row.ref.identity:
+            is_set = field in row.record.values or field in row.peers
+            if not is_set or field in node.many:
                 continue
-            if would_lose(context, matches, row, node.id, name) or drift.keeps_identifier(row, node, name):
-                kept[row].append(name)
+            if would_lose(context, matches, row, node.id, field) or drift.keeps_identifier(row, node, field):
+                kept[row].append(field)
     return dict(kept)
 
 
@@ -110,19 +110,19 @@ class _FinalNames:
     def _build(self, row: Row) -> ObjectRef:
         identity = dict(row.ref.identity)
         if node := self._matches.get_node(row):
-            for name in self._kept_identifiers.get(row, ()):
-                identity[name] = self._get_current_part(node, name)
-        for name, part in identity.items():
-            is_attribute = name in row.record.values
+            for field in self._kept_identifiers.get(row, ()):
+                identity[field] = self._get_current_part(node, field)
+        for field, part in identity.items():
+            is_attribute = field in row.record.values
             if not is_attribute:
-                identity[name] = self._rename_parents(part)
+                identity[field] = self._rename_parents(part)
         return ObjectRef.build(row.kind, identity)
 
-    def _get_current_part(self, node: Node, name: str) -> Any:
-        """Return a node's attribute or single peer, in the form that it has in an identity."""
-        pointer = node.one.get(name)
+    def _get_current_part(self, node: Node, field: str) -> Any:
+        """Return a node's attribute or single peer as an identity has it, or None if that peer has no name."""
+        pointer = node.one.get(field)
         peer = None if pointer is None else self._matches.get_final_ref(pointer.id)
-        return node.values.get(name) if peer is None else peer.to_json()
+        return node.values.get(field) if peer is None else peer.to_json()
 
     def _rename_parents(self, part: Any) -> Any:
         if isinstance(part, list):
@@ -134,7 +134,7 @@ class _FinalNames:
 def _replace_names(matches: Matches, replacements: Mapping[ObjectRef, ObjectRef]) -> Matches:
     rows = {}
     for row in matches.rows:
-        peers = {name: tuple(replacements.get(ref, ref) for ref in refs) for name, refs in row.peers.items()}
+        peers = {field: tuple(replacements.get(ref, ref) for ref in refs) for field, refs in row.peers.items()}
         rows[row] = replace(row, ref=replacements.get(row.ref, row.ref), peers=peers)
     added_nodes = {new: matches.nodes_by_ref[old] for old, new in replacements.items() if old in matches.nodes_by_ref}
     return replace(

@@ -17,7 +17,7 @@ from producers.planner.model import Context, DesiredObject, End, Matches, Object
 from producers.planner.ownership.conflicts import LinkKey, settle_conflicts
 from producers.planner.ownership.desired import build_desired_objects
 from producers.planner.ownership.kept_keys import align_fields_with_name, keep_current_names
-from producers.planner.ownership.kept_links import KeptLinks
+from producers.planner.ownership.kept_links import LinkAdjuster
 from producers.planner.problems import Problems
 
 
@@ -29,14 +29,14 @@ class Resolution:
         matches: The matches, with each row under the name that its object has after the plan.
         claimed: The objects as the source wants them. A value that loses is still claimed, so that it can take over
             when its owner lets go.
-        objects: The objects as the plan writes them.
+        written: The objects as the plan writes them.
         forced: The fields that ``--force-conflicts`` takes over, by node.
         lost_links: The ends on which each link lost a conflict. Such a link is claimed, but not written.
     """
 
     matches: Matches
     claimed: Mapping[ObjectId, DesiredObject]
-    objects: Mapping[ObjectId, DesiredObject]
+    written: Mapping[ObjectId, DesiredObject]
     forced: Mapping[ObjectId, Set[str]]
     lost_links: Mapping[LinkKey, Set[End]]
 
@@ -48,22 +48,19 @@ def resolve_ownership(context: Context, source_matches: Matches, problems: Probl
 
     # Which links an object keeps depends on those that all the others have won, so conflicts are settled first.
     settled = settle_conflicts(context, matches, claimed, problems)
-    links = KeptLinks(context, matches, claimed.values(), settled.lost_links.keys(), problems)
+    links = LinkAdjuster(context, matches, claimed.values(), settled.lost_links.keys(), problems)
 
-    objects = {}
+    written = {}
     for object_id, item in settled.objects.items():
         item = align_fields_with_name(item)
         item = links.unlink_moved_peers(item)
         item = links.add_kept_peers(item)
-        objects[object_id] = _add_undeclared_key(item)
-    return Resolution(matches, claimed, objects, settled.forced, settled.lost_links)
+        written[object_id] = item if context.is_sync else _add_undeclared_key(item)
+    return Resolution(matches, claimed, written, settled.forced, settled.lost_links)
 
 
 def _add_undeclared_key(item: DesiredObject) -> DesiredObject:
     """Add the key fields that a document or a revert leaves out. An operation needs them, but they are not claimed."""
-    is_declared = bool(item.record.origin)
-    if not is_declared:  # The row of a sync always has its key fields.
-        return item
     for name in item.row.ref.identity:
         is_field = name in item.kind.attributes or name in item.kind.relationships  # A name can also be a node id.
         if is_field and name not in item.values and name not in item.peers:

@@ -27,20 +27,20 @@ def drop_rejected_values(context: Context, resolution: Resolution) -> Resolution
     rejections: dict[str, list[HeldChange]] = defaultdict(list)
     forbidden, _ = split_rejections(context.ledger.rejected)
     for change in forbidden:
-        if change.operation.action == "update" and change.target in resolution.objects:
+        if change.operation.action == "update" and change.target in resolution.written:
             rejections[change.target].append(change)
     if not rejections:
         return resolution
 
     # ``objects`` has what the plan writes, and ``claimed`` what the source claims afterwards.
-    objects, claimed = dict(resolution.objects), dict(resolution.claimed)
+    objects, claimed = dict(resolution.written), dict(resolution.claimed)
     for node_id, changes in rejections.items():
         droppable = _find_droppable_values(context, resolution.matches, objects[node_id], changes)
         for name in droppable:
             objects[node_id] = objects[node_id].without(name)
             claimed[node_id] = _keep_claim(context, resolution.matches, claimed[node_id], name)
         objects[node_id] = replace(objects[node_id], rejected=droppable)
-    return replace(resolution, objects=objects, claimed=claimed)
+    return replace(resolution, written=objects, claimed=claimed)
 
 
 def _find_droppable_values(
