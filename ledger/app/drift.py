@@ -22,7 +22,7 @@ from typing import Any, Literal, NamedTuple
 from pydantic import Field
 
 from ledger.app.branches import try_noticing_endings
-from ledger.app.conflicts import NodeView
+from ledger.app.conflicts import NodeView, find_conflicts
 from ledger.app.context import Context
 from ledger.app.destinations import Target, read_destination, resolve_run_destination
 from ledger.app.lookup import require_kind, select_binding
@@ -44,6 +44,9 @@ from ledger.retries import MIN_REPEATS
 from ledger.store.history import FieldWrite, Node
 from ledger.store.ledger import Ledger
 from ledger.store.log import BindingRow
+
+# Version 0.3.0 documents ``find_conflicts`` as part of this module.
+__all__ = ["DriftView", "check_drift", "find_conflicts", "find_drift"]
 
 _BATCH_SIZE = 2000
 _RECENT_EVENTS = 200

@@ -26,8 +26,9 @@ from ledger.app.destinations import (
 from ledger.app.inputs import ResolvedSource, Source, check_source, report_warnings, resolve_source
 from ledger.app.lookup import read_manifest, require_kind
 from ledger.app.ownership import read_ownership, warn_about_misspelt_source
-from ledger.app.policy import predict_policy
 from ledger.approval_rules import validate_approval_kinds
+from ledger.app.policy import predict_policy, warn_about_max_deletes
+from ledger.app.revert import plan_revert
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
 from ledger.events.commit import Delivery
@@ -51,6 +52,9 @@ from producers.planner.result import Plan
 from producers.planner.run import reduce_gc_frequency
 from producers.planner.sync import make_plan
 from producers.run_directory import RUN_FILE, STDIN_COPY, read_run_record, update_run_record
+
+# Version 0.3.0 documents ``plan_revert`` as part of this module.
+__all__ = ["create_plan", "create_snapshot", "plan_revert", "plan_source", "read_ledger_state", "run_planner"]
 
 
 async def create_plan(context: Context, source: Source, options: PlanOptions = PlanOptions()) -> Plan:
@@ -223,16 +227,6 @@ def _record_document(run_dir: Path, path: Path, stream_content: bytes) -> None:
         write_durably(run_dir / STDIN_COPY, stream_content)
     location = "-" if is_stream(path) else str(path.resolve())
     update_run_record(run_dir, document=location)
-
-
-def warn_about_max_deletes(context: Context, plan: Plan, max_deletes: int | None) -> None:
-    """Warn if the writer will refuse a plan, or its held part, for the number of its deletes."""
-    count = max(part.deletes_count for part in plan.parts)
-    if max_deletes is not None and count > max_deletes:
-        context.reporter.warning(
-            f"The plan deletes more objects ({count:,}) than max_deletes allows "
-            f"({max_deletes:,}). Delete fewer at a time, or raise that setting of the writer."
-        )
 
 
 async def create_snapshot(

@@ -16,6 +16,7 @@ from ledger.events.catalog import PolicyChanged, Precedence
 from ledger.precedence import resolve_precedence
 from ledger.store.errors import LedgerUnavailableError
 from ledger.store.log import UNREGISTERED_ID, BindingRow
+from producers.planner.result import Plan
 
 
 async def predict_policy(context: Context, binding: DestinationBinding) -> PolicyChanged:
@@ -69,3 +70,13 @@ async def has_unrecorded_policy(context: Context, destination: DestinationSettin
             precedence = resolve_precedence(declared.precedence, await reader.schema())
         declared = declared.model_copy(update={"precedence": precedence})
     return declared != recorded
+
+
+def warn_about_max_deletes(context: Context, plan: Plan, max_deletes: int | None) -> None:
+    """Warn if the writer will refuse a plan, or its held part, for the number of its deletes."""
+    count = max(part.deletes_count for part in plan.parts)
+    if max_deletes is not None and count > max_deletes:
+        context.reporter.warning(
+            f"The plan deletes more objects ({count:,}) than max_deletes allows "
+            f"({max_deletes:,}). Delete fewer at a time, or raise that setting of the writer."
+        )

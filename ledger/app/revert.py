@@ -11,8 +11,7 @@ from ledger.app.branches import notice_endings
 from ledger.app.context import Context
 from ledger.app.destinations import Target, read_destination, resolve_run_destination
 from ledger.app.lookup import find_plan_origin, parse_run_id
-from ledger.app.planning import warn_about_max_deletes
-from ledger.app.policy import predict_policy
+from ledger.app.policy import predict_policy, warn_about_max_deletes
 from ledger.app.submit import select_run_binding
 from ledger.approval_rules import match_approval_rules
 from ledger.core.errors import UnavailableError, UsageError

@@ -131,10 +131,7 @@ async def record_commit(context: Context, target: SyncTarget, plan: Plan) -> Non
 
 
 async def record_pass(context: Context, target: SyncTarget, plan: Plan, *, is_idle: bool) -> None:
-    """Record a complete pass, with the problems of its last plan.
-
-    The pass is idle, and has thereby succeeded, if it committed no part of that plan. Otherwise the run decides.
-    """
+    """Record a pass with the problems of its last plan. If it ends idle it has succeeded, or else its run decides."""
     with suppress(StoreError):
         ledger = await context.get_ledger()
         since = {problem.key: problem.since for problem in await ledger.list_open_problems(target)}

@@ -3,9 +3,13 @@
 Suppose that a source has a new site, and has dropped a device whose delete needs approval. The pass then:
 
 1. plans, which saves a *safe* plan that creates the site and a *held* plan that deletes the device;
-2. applies the safe plan, and returns to step 1 if a new plan can get further, such as past a rejected write;
-3. requests a decision on the held plan, unless an earlier pass has already requested the same;
-4. records the status of the sync, and returns a :class:`SyncResult`.
+2. applies the safe plan;
+3. proposes a run that was approved earlier, if that had to wait for another proposal;
+4. returns to step 1 for another *round*, if a new plan can get further, such as past a rejected write;
+5. requests a decision on the held plan, unless an earlier pass has already requested the same.
+
+The steps only note what has happened, in a :class:`_Round`. From the rounds, :class:`_Report` derives everything that
+the pass says about itself: its result, its exit code, and what it records as the status of the sync.
 
 If nothing has changed since a pass that had nothing to commit, it repeats that pass's report instead
 (:mod:`ledger.app.shortcut`).
@@ -16,7 +20,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Literal
 
 from pydantic import BaseModel, ConfigDict
@@ -32,7 +36,7 @@ from ledger.app.retention import mark_disposable, remove_old_branches, remove_ol
 from ledger.app.runs import WaitOptions, get_run, wait_for_run
 from ledger.app.schedules import describe_error, get_sync, record_commit, record_failure, record_pass
 from ledger.app.shortcut import PendingShortcut, Shortcut
-from ledger.app.submit import commit_plan, resume_run, validate_reason
+from ledger.app.submit import Receipt, commit_plan, resume_run, validate_reason
 from ledger.core.errors import ApplyLedgerError, UsageError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
@@ -58,14 +62,16 @@ class SyncResult(BaseModel):
     """The result of one pass, as ``sync --output json`` prints it.
 
     Attributes:
-        outcome: ``unchanged`` if there was nothing new to write or record, ``declined`` if a plan was not confirmed,
-            ``duplicate`` if the only changes already wait for a decision or a merge, and otherwise ``committed``.
+        outcome: ``unchanged`` if there was nothing new to write or record, ``declined`` if the last plan was not
+            confirmed or the pass was stopped before it, ``duplicate`` if the only changes already waited for a decision
+            or a merge, and otherwise ``committed``. A ``declined`` pass can have ``earlier_runs``.
         shortcut: Whether nothing has changed since an earlier pass, so that no rows were read. ``plan`` is its plan.
         plan: The last plan of the pass. Its ``findings`` are the open problems.
-        run: The run of the safe changes, or else of the held ones, or else the last of ``earlier_runs``, or else that
-            of the open proposal.
+        run: The approved run that the pass has resumed after its last plan, or else the run of that plan's safe
+            changes, or else ``held_run``, or else the last of ``earlier_runs``, or else that of the open proposal.
         held_run: The run of the held changes, which may be from an earlier pass.
-        earlier_runs: The runs after which the pass planned again.
+        earlier_runs: The runs after which the pass planned again or resumed an approved run, oldest first. Together
+            with ``run`` and ``held_run``, these are all runs of the pass.
         exit_code: The exit status of ``sync``. Check it, because a failed run raises no error.
     """
 
@@ -126,27 +132,106 @@ async def run_sync(
 
 
 @dataclass(frozen=True, slots=True)
-class _PartResult:
-    """What has become of the safe changes of a plan, or of its held changes.
+class _Round:
+    """One plan of a pass, and what has become of it.
 
     Attributes:
-        outcome: As in :class:`SyncResult`, for these changes alone.
-        run: The run that has them, if the outcome is ``committed`` or ``duplicate``.
+        runs: The run of the safe plan, and then the approved run that was resumed. Either can be missing.
+        held_run: The run that has the held changes. Only the last round can have one.
+        is_cut_short: Whether a part of the plan was not committed because a person said no, the pass was interrupted,
+            or its schedule stood in the way. This ends the pass.
     """
 
-    outcome: Outcome
-    run: Run | None = None
+    plan: Plan
+    runs: tuple[Run, ...] = ()
+    held_run: Run | None = None
+    is_cut_short: bool = False
+
+    def has_committed(self, part: Plan) -> bool:
+        """Return whether the safe or the held part of the plan has become a run."""
+        return any(run is not None and run.run_id == part.run_id for run in (*self.runs, self.held_run))
 
     @property
-    def has_succeeded(self) -> bool:
-        """Whether there was nothing to do, or the changes are now in Infrahub."""
-        if self.run is None:
-            return self.outcome == "unchanged"
-        return self.run.state in ("applied", "proposed")
+    def has_new_request(self) -> bool:
+        """Whether ``held_run`` was committed in this round, and not by an earlier pass."""
+        return self.plan.held_part is not None and self.has_committed(self.plan.held_part)
 
 
-_UNCHANGED = _PartResult("unchanged")
-_DECLINED = _PartResult("declined")
+@dataclass(frozen=True, slots=True)
+class _Report:
+    """What a pass says about itself, as it follows from its rounds.
+
+    Attributes:
+        rounds: At least one, oldest first.
+        proposed_run: The run of the proposal that was open when the last plan was made.
+        is_shortcut: Whether the only round repeats the plan of an earlier pass.
+    """
+
+    rounds: Sequence[_Round]
+    proposed_run: Run | None
+    is_shortcut: bool
+
+    @property
+    def last(self) -> _Round:
+        return self.rounds[-1]
+
+    @property
+    def runs(self) -> tuple[Run, ...]:
+        """The runs of all rounds, apart from the held one."""
+        return tuple(run for item in self.rounds for run in item.runs)
+
+    @property
+    def is_recorded(self) -> bool:
+        """Whether the pass becomes the status of the sync. Only one that was cut short before any run does not."""
+        return bool(self.runs) or not self.last.is_cut_short
+
+    @property
+    def ends_idle(self) -> bool:
+        """Whether the last round had nothing to do. The sync has then succeeded. Otherwise its last run decides."""
+        if self.last.runs or self.last.has_new_request or self.last.is_cut_short:
+            return False
+        held_run = self.last.held_run  # The request of an earlier pass may have been approved and written in this one.
+        return held_run is None or (held_run.state == "waiting" and not held_run.is_pending)
+
+    def build_result(self) -> SyncResult:
+        return SyncResult(
+            outcome=self._choose_outcome(),
+            shortcut=self.is_shortcut,
+            plan=self.last.plan,
+            run=self._choose_run(),
+            held_run=self.last.held_run,
+            earlier_runs=self.runs[:-1] if self.last.runs else self.runs,
+            exit_code=self._choose_exit_code(),
+        )
+
+    def _choose_outcome(self) -> Outcome:
+        if self.last.is_cut_short and not self.last.runs:
+            return "declined"
+        if self.runs or self.last.has_new_request:
+            return "committed"
+        return "duplicate" if self.last.held_run or self.proposed_run else "unchanged"
+
+    def _choose_run(self) -> Run | None:
+        if self.last.runs:
+            return self.last.runs[-1]
+        if self.last.held_run is not None:
+            return self.last.held_run
+        if self.runs:
+            return self.runs[-1]
+        return None if self.last.is_cut_short else self.proposed_run
+
+    def _choose_exit_code(self) -> ExitCode:
+        last = self.last
+        if last.held_run is not None:  # The safe changes have succeeded.
+            return last.held_run.exit_code
+        if last.runs and last.runs[-1].exit_code is not ExitCode.DONE:
+            return last.runs[-1].exit_code
+        if last.is_cut_short:  # REFUSED promises that nothing was written.
+            may_have_written = any(run.state != "refused" for run in self.runs)
+            return ExitCode.INTERRUPTED if may_have_written else ExitCode.REFUSED
+        # An object that --only names can be held by the request of an earlier pass.
+        is_selection_held = any(item.outcome == "held" for item in last.plan.selected)
+        return ExitCode.APPROVAL_MISSING if is_selection_held else ExitCode.DONE
 
 
 @dataclass(frozen=True, slots=True)
@@ -169,61 +254,54 @@ class Pass:
     async def run(self) -> SyncResult:
         """Run the pass and record it as the status of the sync."""
         may_release = self.prompts.release is not None
-        retry_policy = self._choose_retry_policy(earlier_runs=())
+        retry_policy = self._choose_retry_policy(earlier=())
         shortcut = Shortcut(self.context, self.source, self.options, self.policy, retry_policy, may_release)
         async with self._recording_failure():
             check_source(self.context, self.source, self.options)
             found = await shortcut.check()
         if isinstance(found, Plan):
-            result = await self._repeat_report(found)
+            rounds = [await self._repeat_plan(found)]
         else:
-            result = await self._plan_and_apply(found)
-        if result.outcome in ("unchanged", "duplicate"):
-            await remove_old_branches(self.context, self.source.destination)
-        await self._report_other_requests(result.held_run)
-        return result
+            rounds = await self._run_rounds(watch=None if found is None else found.watch)
 
-    async def _repeat_report(self, plan: Plan) -> SyncResult:
-        """Report and record the plan of an earlier pass again."""
+        proposal = rounds[-1].plan.backlog.proposal
+        proposed_run = None if proposal is None else await get_run(self.context, proposal.run_id)
+        report = _Report(rounds, proposed_run, is_shortcut=isinstance(found, Plan))
+        await self._record(report)
+        if report.ends_idle and not report.runs:
+            if isinstance(found, PendingShortcut):
+                found.save(report.last.plan)
+            await remove_old_branches(self.context, self.source.destination)
+        await self._report_other_requests(report.last.held_run)
+        return report.build_result()
+
+    async def _repeat_plan(self, plan: Plan) -> _Round:
         self.context.reporter.info(f"Nothing has changed since plan {plan.run_id}, so no rows were read.")
         report_warnings(self.context, self.source, plan.warnings)
-        await record_pass(self.context, self.source.sync_target, plan, is_idle=True)
-        held = _UNCHANGED
-        if plan.held_part is not None and plan.held_part.duplicate_of is not None:
-            held = _PartResult("duplicate", await get_run(self.context, plan.held_part.duplicate_of))
-        result = await self._build_result(plan, _UNCHANGED, held, earlier_runs=())
-        return result.model_copy(update={"shortcut": True})
+        if plan.held_part is None or plan.held_part.duplicate_of is None:
+            return _Round(plan)
+        return _Round(plan, held_run=await get_run(self.context, plan.held_part.duplicate_of))
 
-    async def _plan_and_apply(self, shortcut: PendingShortcut | None) -> SyncResult:
-        """Take the four steps of a pass. If it turns out to have nothing to commit, save ``shortcut``."""
-        earlier_runs: list[Run] = []
-        plan = await self._plan(earlier_runs, watch=None if shortcut is None else shortcut.watch)
-        safe = await self._apply_safe_changes(plan)
-        while safe.run is not None and self._should_plan_again(plan, safe.run, earlier_runs):
-            self.context.reporter.info(f"Run {safe.run.run_id} ended as {safe.run.state}, and the pass plans again.")
-            if plan.held_part is not None:
-                mark_disposable(plan.held_part)
-            earlier_runs.append(safe.run)
-            plan = await self._plan(earlier_runs)
-            safe = await self._apply_safe_changes(plan)
-
-        held = _UNCHANGED
-        if plan.held_part is not None:
-            if safe.has_succeeded:  # The held changes may need the safe ones.
-                held = await self._request_decision(plan.held_part)
-            if held.outcome != "committed":
-                mark_disposable(plan.held_part)
-
-        result = await self._build_result(plan, safe, held, earlier_runs)
-        if result.outcome != "declined":
-            await self._record(plan, is_idle="committed" not in (safe.outcome, held.outcome))
-        if shortcut is not None and result.outcome in ("unchanged", "duplicate"):
-            shortcut.save(plan)
-        return result
+    async def _run_rounds(self, watch: Watch | None) -> list[_Round]:
+        """Take the five steps. ``watch`` is for the shortcut, which can only save the first plan."""
+        earlier: list[_Round] = []
+        while True:
+            plan = await self._plan(earlier, watch=None if earlier else watch)
+            current = await self._apply_safe_plan(plan)
+            current = await self._propose_approved_run(current)
+            if not self._should_plan_again(current, earlier):
+                break
+            run = current.runs[-1]
+            self.context.reporter.info(f"Run {run.run_id} ended as {run.state}, and the pass plans again.")
+            self._discard_unused_plans(current)
+            earlier.append(current)
+        current = await self._request_decision(current)
+        self._discard_unused_plans(current)
+        return [*earlier, current]
 
     # Step 1: planning
 
-    async def _plan(self, earlier_runs: Sequence[Run], watch: Watch | None = None) -> Plan:
+    async def _plan(self, earlier: Sequence[_Round], watch: Watch | None) -> Plan:
         from ledger.app.planning import plan_source  # The planner is slow to import, and the shortcut does without it.
 
         async with self._recording_failure():
@@ -232,56 +310,52 @@ class Pass:
                 self.source,
                 self.options,
                 apply_here=True,
-                retry_policy=self._choose_retry_policy(earlier_runs),
+                retry_policy=self._choose_retry_policy(earlier),
                 watch=watch,
                 deliver=self.policy.deliver,
             )
 
-    def _choose_retry_policy(self, earlier_runs: Sequence[Run]) -> RetryPolicy:
-        """Return which of the writes that have failed before the next plan leaves out."""
-        if not self.options.continue_on_error:
-            return RetryPolicy()
-        backs_off = self._is_unattended  # Somebody at a terminal has probably just corrected the cause.
-        if not earlier_runs:
-            return RetryPolicy(backs_off=backs_off)
-        if len(earlier_runs) == MAX_REPLANS:  # The last plan risks no retry, so that the pass can end well.
-            return RetryPolicy(skip_after=0)
-        pass_start = earlier_runs[0].committed_position  # What has failed in this pass is not tried again.
-        return RetryPolicy(skip_after=pass_start, backs_off=backs_off)
-
     # Step 2: the safe changes
 
-    async def _apply_safe_changes(self, plan: Plan) -> _PartResult:
-        """Apply the safe plan, if there is one. Then propose the approved run whose turn has come, if there is one.
-
-        A source has one open proposal at a time, so a run that is approved meanwhile is left to a later pass.
-        """
-        safe = _UNCHANGED if plan.holds else await self._apply_safe_plan(plan)
-        due_run = plan.backlog.approved_run if plan.backlog.proposal is None else None
-        may_propose = safe.outcome == "unchanged" or (safe.run is not None and safe.run.state == "applied")
-        if due_run is not None and may_propose and await self._may_commit():
-            return _PartResult("committed", await self._resume(due_run))
-        return safe
-
-    async def _apply_safe_plan(self, plan: Plan) -> _PartResult:
+    async def _apply_safe_plan(self, plan: Plan) -> _Round:
+        if plan.holds:  # No change is safe.
+            return _Round(plan)
         review = await review_plan(self.context, plan.run)
         if not await _needs_commit(self.context, self.source, plan, review.plan):
-            mark_disposable(plan)
-            return _UNCHANGED
+            return _Round(plan)
         self._preview(review)
         if await self._may_commit() and self._confirm(review):
-            return _PartResult("committed", await self._commit(plan))
-        if self._is_unattended:  # A person may still want to look at a plan that they have declined.
-            mark_disposable(plan)
-        return _DECLINED
+            return _Round(plan, runs=(await self._commit(plan),))
+        return _Round(plan, is_cut_short=True)
 
-    def _should_plan_again(self, plan: Plan, run: Run, earlier_runs: Sequence[Run]) -> bool:
-        if run.is_pending or not plan.is_repeatable or len(earlier_runs) == MAX_REPLANS:
+    # Step 3: an approved run
+
+    async def _propose_approved_run(self, current: _Round) -> _Round:
+        """Resume the approved run whose turn has come. A source has one open proposal at a time."""
+        backlog = current.plan.backlog
+        if backlog.approved_run is None or backlog.proposal is not None:
+            return current
+        # A safe run that is not applied has either failed, or become the open proposal.
+        if current.is_cut_short or any(run.state != "applied" for run in current.runs) or not await self._may_commit():
+            return current
+        reason = self.reason or "The earlier proposal has ended"
+        async with self._recording_failure():
+            receipt = await resume_run(self._committer, backlog.approved_run, reason=reason, target=self._target)
+        resumed = await self._record_and_wait(receipt, current.plan)
+        return replace(current, runs=(*current.runs, resumed))
+
+    # Step 4: another round
+
+    def _should_plan_again(self, current: _Round, earlier: Sequence[_Round]) -> bool:
+        if not current.runs or not current.plan.is_repeatable or len(earlier) == MAX_REPLANS:
             return False
-        if any(earlier.plan_checksum == run.plan_checksum for earlier in earlier_runs):
+        run = current.runs[-1]
+        if run.is_pending:
+            return False
+        if any(item.runs[-1].plan_checksum == run.plan_checksum for item in earlier):
             return False  # Planning again has already led back to the same plan.
         if run.state == "applied":
-            return plan.needs_second_pass
+            return current.plan.needs_second_pass
         if run.state == "refused":
             return self._is_unattended and run.exit_code is ExitCode.STALE
         has_failed_write = (
@@ -289,22 +363,37 @@ class Pass:
         )
         return has_failed_write and self.options.continue_on_error
 
-    # Step 3: the held changes
+    def _choose_retry_policy(self, earlier: Sequence[_Round]) -> RetryPolicy:
+        """Return which of the writes that have failed before the next plan leaves out."""
+        if not self.options.continue_on_error:
+            return RetryPolicy()
+        backs_off = self._is_unattended  # Somebody at a terminal has probably just corrected the cause.
+        if not earlier:
+            return RetryPolicy(backs_off=backs_off)
+        if len(earlier) == MAX_REPLANS:  # The last plan risks no retry, so that the pass can end well.
+            return RetryPolicy(skip_after=0)
+        pass_start = earlier[0].runs[0].committed_position  # What has failed in this pass is not tried again.
+        return RetryPolicy(skip_after=pass_start, backs_off=backs_off)
 
-    async def _request_decision(self, held_plan: Plan) -> _PartResult:
-        """Commit a held plan unless its changes already wait, and let the person at the terminal release them."""
+    # Step 5: the held changes
+
+    async def _request_decision(self, current: _Round) -> _Round:
+        """Commit the held plan unless its changes already wait, and let the person at the terminal release them."""
+        held_plan = current.plan.held_part
+        has_failed = any(run.state not in ("applied", "proposed") for run in current.runs)
+        if held_plan is None or current.is_cut_short or has_failed:  # The held changes may need the safe ones.
+            return current
         review = await review_plan(self.context, held_plan.run)
-        if held_plan.duplicate_of is None:
-            if not await self._may_commit():
-                return _DECLINED
+        if held_plan.duplicate_of is not None:
+            run = await get_run(self.context, held_plan.duplicate_of)
+            if run.is_pending:  # It has been approved, and may need this process as its writer.
+                run = await wait_for_run(self.context, run.run_id, self.wait)
+        elif await self._may_commit():
             self._preview(review)
             run = await self._commit(held_plan)
-            return _PartResult("committed", await self._offer_release(run, held_plan, review))
-
-        run = await get_run(self.context, held_plan.duplicate_of)
-        if run.is_pending:  # It has been approved, and may need this process as its writer.
-            run = await wait_for_run(self.context, run.run_id, self.wait)
-        return _PartResult("duplicate", await self._offer_release(run, held_plan, review))
+        else:
+            return replace(current, is_cut_short=True)
+        return replace(current, held_run=await self._offer_release(run, held_plan, review))
 
     async def _offer_release(self, run: Run, held_plan: Plan, review: Review) -> Run:
         """Ask whether to apply a run that waits with the changes of a held plan. Return the run as it is afterwards."""
@@ -318,40 +407,22 @@ class Pass:
         await approve_plan(self._committer, run.run_id, reason=reason, expected_checksum=run.plan_checksum)
         return await wait_for_run(self.context, run.run_id, self.wait)
 
-    # Step 4: the result and the status
+    # The status of the sync, and the run directories
 
-    async def _build_result(
-        self, plan: Plan, safe: _PartResult, held: _PartResult, earlier_runs: Sequence[Run]
-    ) -> SyncResult:
-        outcomes = (safe.outcome, held.outcome)
-        if "declined" in outcomes and safe.run is None:
-            return SyncResult(
-                outcome="declined", plan=plan, earlier_runs=tuple(earlier_runs), exit_code=ExitCode.REFUSED
-            )
-        run = safe.run or held.run
-        if run is None and earlier_runs:
-            run = earlier_runs[-1]
-        if run is None and plan.backlog.proposal is not None:
-            run = await get_run(self.context, plan.backlog.proposal.run_id)
+    def _discard_unused_plans(self, finished: _Round) -> None:
+        for part in finished.plan.parts:
+            # A person may still want to look at a plan that they have declined.
+            is_kept = part is finished.plan and finished.is_cut_short and not self._is_unattended
+            if not is_kept and not finished.has_committed(part):
+                mark_disposable(part)
 
-        outcome: Outcome = "unchanged"
-        if "committed" in outcomes or earlier_runs:
-            outcome = "committed"
-        elif run is not None:
-            outcome = "duplicate"
-        return SyncResult(
-            outcome=outcome,
-            plan=plan,
-            run=run,
-            held_run=held.run,
-            earlier_runs=tuple(earlier_runs),
-            exit_code=_choose_exit_code(plan, safe, held),
-        )
-
-    async def _record(self, plan: Plan, *, is_idle: bool) -> None:
+    async def _record(self, report: _Report) -> None:
+        if not report.is_recorded:
+            return
         if not self.options.only:  # A partial pass says nothing about the state of the whole sync.
-            await record_pass(self.context, self.source.sync_target, plan, is_idle=is_idle)
-        await remove_old_runs(self.context, self.source.name)
+            await record_pass(self.context, self.source.sync_target, report.last.plan, is_idle=report.ends_idle)
+        if not report.is_shortcut:  # It has added no run directory, and there can be many old ones.
+            await remove_old_runs(self.context, self.source.name)
 
     @asynccontextmanager
     async def _recording_failure(self) -> AsyncIterator[None]:
@@ -426,15 +497,11 @@ class Pass:
                 policy=self.policy.model_copy(update={"allow_deletes": allow_deletes}),
                 target=self._target,
             )
-        if not self.options.only:
-            await record_commit(self.context, self.source.sync_target, plan)
-        return await wait_for_run(self.context, receipt, self.wait)
+        return await self._record_and_wait(receipt, plan)
 
-    async def _resume(self, run_id: str) -> Run:
-        """Resume an approved run and wait until it has ended."""
-        reason = self.reason or "The earlier proposal has ended"
-        async with self._recording_failure():
-            receipt = await resume_run(self._committer, run_id, reason=reason, target=self._target)
+    async def _record_and_wait(self, receipt: Receipt, plan: Plan) -> Run:
+        if not self.options.only:  # This comes first, because the pass may be killed while it waits.
+            await record_commit(self.context, self.source.sync_target, plan)
         return await wait_for_run(self.context, receipt, self.wait)
 
 
@@ -445,6 +512,11 @@ async def _needs_commit(context: Context, source: ResolvedSource, plan: Plan, sa
     # Fingerprints and recorded deletes are left to the next full pass, or to the first after the merge.
     if saved.manifest.only or plan.backlog.proposal is not None:
         return False
+    return await _adds_to_baseline(context, source, saved)
+
+
+async def _adds_to_baseline(context: Context, source: ResolvedSource, saved: SavedPlan) -> bool:
+    """Return whether a plan without writes has other fingerprints or recorded deletes than the last applied run."""
     ledger = await context.get_ledger()
     row = await ledger.get_binding(source.destination.binding)
     previous = await ledger.get_baseline_manifest(row.id, source.name) if row else None
@@ -469,15 +541,3 @@ async def _can_release(run: Run, shown: Plan) -> bool:
 
 async def _compute_fingerprint(plan: Plan) -> str:
     return await asyncio.to_thread(lambda: fingerprint_plan(load_plan_artifact(plan.run_dir)))
-
-
-def _choose_exit_code(plan: Plan, safe: _PartResult, held: _PartResult) -> ExitCode:
-    if held.run is not None:  # The safe changes have succeeded.
-        return held.run.exit_code
-    if safe.run is not None and safe.run.exit_code is not ExitCode.DONE:
-        return safe.run.exit_code
-    if held.outcome == "declined":  # The pass was cut short between its two plans.
-        return ExitCode.INTERRUPTED
-    # An object that --only names can be held by the request of an earlier pass.
-    is_selection_held = any(item.outcome == "held" for item in plan.selected)
-    return ExitCode.APPROVAL_MISSING if is_selection_held else ExitCode.DONE

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import pkgutil
 import runpy
 from collections.abc import Iterator
 from unittest import mock
@@ -50,3 +51,8 @@ async def test_application_syncs_approves_audits_and_reverts(cli: CommandLine) -
 
         revert = await app.revert(result.plan.run)
         assert (await app.review(revert.run)).origin.reverts == result.plan.run_id
+
+
+@pytest.mark.parametrize("name", ["plans.Plan", "planning.plan_revert", "drift.find_conflicts"])
+def test_name_that_has_moved_can_still_be_imported_as_released(name: str) -> None:
+    assert callable(pkgutil.resolve_name(f"ledger.app.{name}"))

@@ -304,6 +304,15 @@ async def test_approved_run_replaces_an_outdated_proposal_although_other_changes
     assert result.held_run is not None
 
 
+async def test_result_has_both_the_safe_run_and_the_resumed_one(site: Installation) -> None:
+    approved = await defer_deletes(site)
+    merge(site)
+    result = await sync(site, "ab", a=NEW, b=NEW)
+    assert result.run is not None
+    assert (result.run.run_id, site.read()["b"]) == (approved, "new")
+    assert [(run.run_id, run.applied) for run in result.earlier_runs] == [(result.plan.run_id, 1)]
+
+
 async def test_shortcut_does_not_hide_an_approved_run_that_is_due(site: Installation) -> None:
     approved = await defer_deletes(site)
     merge(site)

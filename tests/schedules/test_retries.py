@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from ledger.app import PlanOptions
-from ledger.app.schedules import trigger_sync
+from ledger.app import PlanOptions, Prompts
+from ledger.app.schedules import get_sync, trigger_sync
 from ledger.core.exit_codes import ExitCode
 from scripts.servers.sandbox.faults import ActiveFault, FaultAnswer, FaultRule
 from tests.schedules.conftest import NAME
@@ -88,6 +88,31 @@ async def test_retries_come_last_and_take_turns(site: Installation) -> None:
     write(site, a="poison a", b="poison b", c="poison c", d="new", e="new", f="new")
     runs = [(await site.app.sync("config.yml")).run for _ in range(3)]
     assert [(run.applied, run.failed_operation) for run in runs if run] == [(3, first), (0, second), (0, third)]
+
+
+@pytest.mark.slow
+async def test_pass_that_has_written_is_reported_although_its_next_plan_is_declined(site: Installation) -> None:
+    write(site, a="fine", b="fine", c="fine")
+    site.cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.INVALID_VALUE, nth=2, branch=site.cli.branch))
+    answers = iter([True, False])
+    prompts = Prompts(confirm=lambda _: next(answers))
+    result = await site.app.sync("config.yml", PlanOptions(continue_on_error=True), prompts=prompts)
+    assert (result.outcome, result.exit_code) == ("declined", ExitCode.INTERRUPTED)
+    assert [run.applied for run in result.earlier_runs] == [1]
+    assert len((await get_sync(site.app, "tags")).problems) == 1
+
+
+@pytest.mark.slow
+async def test_failure_of_an_earlier_request_that_the_pass_releases_is_recorded(site: Installation) -> None:
+    await site.app.sync("config.yml")
+    site.write("a")  # The deletes are held as a mass delete.
+    await site.app.sync("config.yml", PlanOptions(prune=True))
+    reject(site, "BuiltinTagDelete")
+    prompts = Prompts(confirm=lambda _: True, release=lambda _: True)
+    result = await site.app.sync("config.yml", PlanOptions(prune=True), prompts=prompts)
+    assert result.held_run is not None
+    assert result.held_run.failure is not None
+    assert (await get_sync(site.app, "tags")).state == "failing"
 
 
 @pytest.mark.slow
