@@ -40,7 +40,6 @@ from ledger.infrahub.nodes import (
 )
 from ledger.infrahub.reader import InfrahubReader
 from ledger.ownership import ObjectOwnership
-from ledger.retries import MIN_REPEATS
 from ledger.store.history import FieldWrite, Node
 from ledger.store.ledger import Ledger
 from ledger.store.log import BindingRow
@@ -53,8 +52,8 @@ _RECENT_EVENTS = 200
 """Number of events that are searched for a run whose files declare the destination."""
 
 
-class WriteView(NodeView):
-    """The last confirmed write of a field."""
+class DriftView(NodeView):
+    """The last confirmed write of a field, which did not last."""
 
     field: str | None = Field(description="Null if the entry is about the whole object.")
     written: Any
@@ -62,13 +61,8 @@ class WriteView(NodeView):
     run_id: str
     position: Position
     repeats: int = Field(description="The number of consecutive runs of the source that wrote this same value.")
-
-
-class DriftView(WriteView):
-    """A write that did not last."""
-
-    status: Literal["changed", "deleted", "not_converging"]
-    current: Any = Field(description="The destination's value. With `not_converging`, it may equal `written` for now.")
+    status: Literal["changed", "deleted"]
+    current: Any = Field(description="The destination's value.")
 
 
 async def check_drift(context: Context, target: Target = Target(), *, kind: str | None = None) -> list[DriftView]:
@@ -99,7 +93,7 @@ async def _find_destination(context: Context, ledger: Ledger, row: BindingRow, t
 
 
 async def find_drift(ledger: Ledger, row: BindingRow, reader: InfrahubReader, kind: str | None) -> list[DriftView]:
-    """Return the changed values, deleted objects and fields that do not converge, of all kinds or of one."""
+    """Return the changed values and deleted objects, of all kinds or of one."""
     schema = await reader.schema()
     require_kind(kind, schema.kinds, scope="the destination's schema")
     start = (await ledger.get_binding(row.binding) or row).head_position
@@ -111,8 +105,7 @@ async def find_drift(ledger: Ledger, row: BindingRow, reader: InfrahubReader, ki
     lookup = NodeLookup(reader, schema)
     await lookup.resolve(_list_peers_without_id(objects))
     links = await asyncio.to_thread(_replay_links, objects, lookup, schema)
-    repeated = {(write.node_id, write.field) for write in await ledger.list_repeated_writes(row.id, MIN_REPEATS)}
-    comparison = _Comparison(lookup, links, repeated)
+    comparison = _Comparison(lookup, links)
 
     kinds = schema.kinds if kind is None else schema.concrete_kinds(kind)
     selected = sorted((item for item in objects if item.node.kind in kinds), key=lambda item: item.node.kind)
@@ -123,15 +116,6 @@ async def find_drift(ledger: Ledger, row: BindingRow, reader: InfrahubReader, ki
 
     await _require_no_write(ledger, row, after=start)
     return sorted(found, key=NodeView.get_sort_key)
-
-
-async def list_not_converging(ledger: Ledger, row: BindingRow) -> list[WriteView]:
-    """Return the fields to which the last :data:`MIN_REPEATS` or more runs of a source wrote the same value."""
-    await ledger.catch_up(row.id)
-    writes = await ledger.list_repeated_writes(row.id, MIN_REPEATS)
-    node_ids = {write.node_id for write in writes if write.node_id}
-    nodes = {node.node_id: node for node in await ledger.list_nodes([row.id], node_ids)}
-    return sorted((_describe_write(nodes[write.node_id], write) for write in writes), key=NodeView.get_sort_key)
 
 
 async def _require_no_write(ledger: Ledger, row: BindingRow, *, after: int) -> None:
@@ -291,15 +275,10 @@ def _replay_links(objects: Sequence[_WrittenObject], lookup: NodeLookup, schema:
 
 @dataclass(frozen=True, slots=True)
 class _Comparison:
-    """Compares batches of written objects with the destination.
-
-    Attributes:
-        repeated: The node id and name of each field that does not converge. It is reported whatever its value.
-    """
+    """Compares batches of written objects with the destination."""
 
     lookup: NodeLookup
     links: _Links
-    repeated: set[tuple[str | None, str]]
 
     async def compare(
         self, objects: Sequence[_WrittenObject], ownership: Mapping[str, ObjectOwnership]
@@ -325,8 +304,6 @@ class _Comparison:
         return found
 
     def _has_drifted(self, observed: ObservedObject, write: FieldWrite, owned: ObjectOwnership | None) -> bool:
-        if (observed.id, write.field) in self.repeated:
-            return True
         if self._has_written_value(observed, write):
             return False
         # If the sources have followed a manual edit, no run will ever write it, and it is not drift.
@@ -354,22 +331,22 @@ class _Comparison:
         return not repeats_write and self.lookup.matches(observed, field, {"destination_id": claimed})
 
     def _describe_change(self, node: Node, observed: ObservedObject, write: FieldWrite, current: Any) -> DriftView:
-        entry = dict(_describe_write(node, write))
-        if write.field not in observed.attributes:  # The expected peers include those written from the other end.
-            peers = self.links.list_references(_End(observed.id, write.field))
-            entry["written"] = peers if write.field in observed.many else next(iter(peers), None)
-        is_repeated = (observed.id, write.field) in self.repeated
-        return DriftView(**entry, status="not_converging" if is_repeated else "changed", current=current)
+        view = _describe_write(node, write, current)
+        if write.field in observed.attributes:
+            return view
+        peers = self.links.list_references(_End(observed.id, write.field))  # Also those written from the other end.
+        expected = peers if write.field in observed.many else next(iter(peers), None)
+        return view.model_copy(update={"written": expected})
 
 
 def _describe_deletion(item: _WrittenObject) -> DriftView:
     last_write = max(item.fields.values(), key=lambda write: write.order)
-    entry = dict(_describe_write(item.node, last_write), field=None, written=None)
-    return DriftView(**entry, status="deleted", current=None)
+    view = _describe_write(item.node, last_write, current=None)
+    return view.model_copy(update={"status": "deleted", "field": None, "written": None})
 
 
-def _describe_write(node: Node, write: FieldWrite) -> WriteView:
-    return WriteView(
+def _describe_write(node: Node, write: FieldWrite, current: Any) -> DriftView:
+    return DriftView(
         **NodeView.describe(node),
         field=write.field,
         written=write.new,
@@ -377,4 +354,6 @@ def _describe_write(node: Node, write: FieldWrite) -> WriteView:
         run_id=write.run_id,
         position=write.position,
         repeats=write.repeats,
+        status="changed",
+        current=current,
     )

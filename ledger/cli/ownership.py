@@ -135,7 +135,7 @@ def drift(
 ) -> None:
     """Read the destination and list what differs from the values that the ledger last wrote.
 
-    The list includes deleted objects, and fields that are not converging because every run writes them again.
+    The list includes deleted objects.
     """
     found = call_app(context, lambda app: check_drift(app, target, kind=kind))
     if output is not OutputFormat.TABLE:
@@ -149,5 +149,5 @@ def drift(
 
 
 def _build_row(item: ConflictView | DriftView, *value_columns: str) -> dict[str, object]:
-    row = dict(item, object=format_object(item.kind, item.identity), status=item.status.replace("_", " "))
+    row = dict(item, object=format_object(item.kind, item.identity))
     return row | {name: format_value(row[name]) for name in value_columns}

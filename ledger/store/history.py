@@ -326,10 +326,6 @@ class HistoryQueries:
         """Return a run's writes to relationships, oldest first."""
         return [_parse_write(row) for row in await self._session.fetch_all("written_links", binding_id, run_id)]
 
-    async def list_repeated_writes(self, binding_id: int, min_repeats: int) -> list[FieldWrite]:
-        """Return the last write of each field to which a source's last ``min_repeats`` runs wrote the same value."""
-        return [_parse_write(row) for row in await self._session.fetch_all("repeated_writes", binding_id, min_repeats)]
-
     async def list_restored_node_ids(self, binding_id: int) -> list[str]:
         """Return the existing nodes that a revert has created in place of deleted ones."""
         return [row["node_id"] for row in await self._session.fetch_all("restored_node_ids", binding_id)]

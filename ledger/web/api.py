@@ -18,7 +18,7 @@ from ledger.app import bindings, decisions, schedules
 from ledger.app.bindings import BindingView
 from ledger.app.conflicts import ConflictView, list_conflicts
 from ledger.app.destinations import Target
-from ledger.app.drift import DriftView, WriteView, list_not_converging
+from ledger.app.drift import DriftView
 from ledger.app.reviews import PlanReview, ReviewFilter
 from ledger.app.submit import Receipt
 from ledger.app.tokens import Permission
@@ -310,16 +310,6 @@ async def get_conflicts(
     row = await service.get_binding_row(binding_id)
     conflicts = await list_conflicts(service.ledger, row, resolved=query.resolved)
     return paginate_list(conflicts, query.cursor, query.limit, scope=["conflicts", binding_id, query.resolved])
-
-
-@_objects.get("/bindings/{binding_id}/not-converging")
-async def get_not_converging(
-    service: Service, binding_id: BindingId, query: Annotated[Pagination, Query()]
-) -> Page[WriteView]:
-    """Return the fields to which the last three or more runs of a source wrote the same value."""
-    row = await service.get_binding_row(binding_id)
-    writes = await list_not_converging(service.ledger, row)
-    return paginate_list(writes, query.cursor, query.limit, scope=["not-converging", binding_id])
 
 
 @_objects.get("/bindings/{binding_id}/drift", dependencies=[CAN_AUDIT])

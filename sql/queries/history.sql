@@ -208,22 +208,6 @@ select node_id, field, position, action, run_id, source, recorded_at, old, new, 
 from write where peer_ids is not null
 order by position, branch_position;
 
--- name: repeated_writes
--- The last writes that were repeated at least $2 times, unless their source has since applied a run without them.
-select w.node_id, w.field, w.position, w.action, w.run_id, w.source, w.recorded_at, w.old, w.new, w.peer_ids,
-       w.confirmed, w.repeats, w.branch_position
-from ledger.field_write w
-where w.binding_id = $1 and w.repeats > 1 and w.repeats >= $2
-  and not exists (
-      select from ledger.field_write later
-      where (later.binding_id, later.node_id, later.field) = (w.binding_id, w.node_id, w.field)
-        and (later.position, later.branch_position) > (w.position, w.branch_position) and later.confirmed)
-  and not exists (
-      select from ledger.run r
-      where (r.binding_id, r.source) = (w.binding_id, w.source) and r.state = 'applied'
-        and r.started_position > w.position)
-order by w.node_id, w.field;
-
 -- name: restored_node_ids
 -- The existing nodes that a revert has created again.
 select node_id from ledger.ownership where binding_id = $1 and to_position is null and former_ids <> '{}';

@@ -40,13 +40,15 @@ def test_effects_of_precedence_are_explained(cli: CommandLine) -> None:
 
 
 @pytest.mark.slow
-def test_field_that_is_changed_back_is_not_converging(cli: CommandLine) -> None:
+def test_field_that_is_changed_back_is_a_problem(cli: CommandLine) -> None:
     node = cli.sandbox.store.create("BuiltinTag", {"name": "a"}, branch=cli.branch)
     sync_as(cli, "tags", "lukewarm")
     for is_fourth_write in (False, False, True):
         cli.sandbox.store.update(node, {"description": "edited"}, branch=cli.branch)
         assert ("does not stay" in sync_as(cli, "tags", "lukewarm")) is is_fourth_write
-    assert "not converging" in cli.expect(0, "drift", "--branch", cli.branch)
+    cli.sandbox.store.update(node, {"description": "edited"}, branch=cli.branch)
+    [drift] = cli.read(0, "drift", "--branch", cli.branch)
+    assert (drift["status"], drift["current"], drift["repeats"]) == ("changed", "edited", 4)
 
 
 @pytest.mark.slow

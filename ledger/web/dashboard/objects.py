@@ -9,7 +9,6 @@ from pydantic import Field
 from starlette.responses import Response
 
 from ledger.app.conflicts import list_conflicts
-from ledger.app.drift import list_not_converging
 from ledger.audit.bounds import parse_bound, resolve_upper_bound
 from ledger.audit.history import get_blame, get_history
 from ledger.audit.lookup import get_node, search_nodes
@@ -97,12 +96,11 @@ async def show_object(
 
 @router.get("/conflicts")
 async def show_conflicts(request: Request, service: Service, query: Annotated[ConflictsQuery, Query()]) -> Response:
-    """Show the open conflicts, the fields that do not converge, and the conflicts that precedence decides."""
+    """Show the open conflicts, and those that precedence decides."""
     ledger = service.ledger
-    conflicts, repeated = [], []
+    conflicts = []
     for row in await ledger.list_bindings():
         conflicts += [(row, item) for item in await list_conflicts(ledger, row, resolved=True)]
-        repeated += [(row, item) for item in await list_not_converging(ledger, row)]
     return render(
         request,
         "conflicts.html",
@@ -110,7 +108,6 @@ async def show_conflicts(request: Request, service: Service, query: Annotated[Co
         current="/conflicts",
         open=[(row, item) for row, item in conflicts if item.status == "open"],
         resolved=[(row, item) for row, item in conflicts if item.status != "open"],
-        repeated=repeated,
         start=query.start,
         end=query.start + CONFLICTS_PER_PAGE,
     )
