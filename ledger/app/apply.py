@@ -39,9 +39,9 @@ class RunWaiter:
     binding_id: int
     run_id: str
     report_progress: ProgressCallback
-    _last_notice: str = ""
-    _position: int = 0
-    _finished_operations: set[str] = field(default_factory=set)
+    _last_notice: str = field(default="", init=False)
+    _position: int = field(default=0, init=False)
+    _finished_operations: set[str] = field(default_factory=set, init=False)
 
     async def is_pending(self) -> bool:
         """Return whether a command that would start or continue the run is open."""
@@ -119,8 +119,8 @@ class _PauseAnnouncer:
 
     reporter: Reporter
     binding: DestinationBinding
-    _is_merging: bool = False
-    _settled_at: float = 0.0
+    _is_merging: bool = field(default=False, init=False)
+    _settled_at: float = field(default=0.0, init=False)
 
     def observe(self, progress: WriterProgress) -> None:
         if progress.phase == "settling":

@@ -120,8 +120,13 @@ async def find_drift(ledger: Ledger, row: BindingRow, reader: InfrahubReader, ki
 
 async def _require_no_write(ledger: Ledger, row: BindingRow, *, after: int) -> None:
     """Raise ``UnavailableError`` if a write is in flight or follows a position, because it would look like drift."""
-    in_flight = (await ledger.get_binding(row.binding) or row).in_flight
-    run_id = in_flight.run_id if in_flight else await ledger.find_last_writing_run(row.id, after)
+    current = await ledger.get_binding(row.binding) or row
+    run_id = current.in_flight.run_id if current.in_flight else await ledger.find_last_writing_run(row.id, after)
+    if current.in_flight and not current.has_live_lease:
+        raise UnavailableError(
+            f"Cannot check for drift, because the writer of run {run_id} ended during a write to {row.binding}.",
+            next_action=f"continue the run with `apply-ledger apply {run_id}`, or leave it to `apply-ledger work`",
+        )
     if run_id:
         raise UnavailableError(
             f"Cannot check for drift while run {run_id} writes to {row.binding}.",

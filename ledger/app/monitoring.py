@@ -162,11 +162,11 @@ class _Scrape(Collector):
 class _EventCounter:
     """Counts the events that follow the first scrape. Each is read once, however long the log is.
 
-    A binding that is not among ``states`` is counted from its first event.
+    A binding that is not in ``baseline`` is counted from its first event.
     """
 
-    def __init__(self, states: Sequence[BindingState]) -> None:
-        self._counted_up_to = {state.id: state.head_position for state in states}
+    def __init__(self, baseline: Sequence[BindingState]) -> None:
+        self._counted_up_to = {state.id: state.head_position for state in baseline}
         self._counts: dict[int, Counter[str]] = defaultdict(Counter)
         self._lock = asyncio.Lock()  # Two scrapes at once must not both add the same events.
 

@@ -41,6 +41,9 @@ MAX_LEASE_TTL = 30.0
 POLL_INTERVAL = 1.0
 RETENTION_INTERVAL = 3600.0
 
+_RENEWALS_PER_LEASE = 6
+_USABLE_SHARE_OF_LEASE = 0.9
+
 
 class PassEnd(IntEnum):
     """How a pass has ended. The value is the exit status of its process.
@@ -128,11 +131,11 @@ class Scheduler:
         pipe = cast("asyncio.StreamWriter", process.stdin)
         exited = asyncio.create_task(process.wait())
         stopped = asyncio.create_task(stop.wait())
+        renewal_interval = self._ttl / _RENEWALS_PER_LEASE
         try:
             pipe.write(f"{job.hex()}\n".encode())
             while True:
-                deadline = renewed_at + self._ttl * 0.9
-                renewal_interval = self._ttl / 6
+                deadline = renewed_at + self._ttl * _USABLE_SHARE_OF_LEASE
                 pipe.write(f"{deadline}\n".encode())
                 await asyncio.wait([exited, stopped], timeout=renewal_interval, return_when=asyncio.FIRST_COMPLETED)
                 if exited.done():
@@ -173,7 +176,7 @@ def _run_job(settings: Settings, entry: SyncSettings) -> int:
 async def run_pass(context: Context, entry: SyncSettings, wait: WaitOptions = WaitOptions()) -> PassEnd:
     """Run one pass of a scheduled sync, and record its result or its error. The caller must hold the sync's lease."""
     source = await declare_sync(context, entry)
-    if source is None:
+    if source is None:  # It cannot be loaded, and that has been recorded.
         return PassEnd.FINISHED
     scheduled = Pass(
         context,
@@ -192,7 +195,8 @@ async def run_pass(context: Context, entry: SyncSettings, wait: WaitOptions = Wa
     except ApplyLedgerError as error:
         await record_failure(context, source.sync_target, describe_error(error))
         return PassEnd.FINISHED
-    return PassEnd.REPEAT if result.outcome == "declined" else PassEnd.FINISHED
+    was_held_up = result.outcome == "declined"  # Nobody is asked, so the sync is paused or has a run in the queue.
+    return PassEnd.REPEAT if was_held_up else PassEnd.FINISHED
 
 
 async def _require_own_source(context: Context, name: str, target: SyncTarget) -> None:

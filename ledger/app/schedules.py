@@ -38,7 +38,7 @@ async def get_sync(context: Context, name: str) -> SyncStatus:
     """Return the status of one sync."""
     ledger = await context.get_ledger()
     if matches := await ledger.list_syncs(name):
-        return matches[0]
+        return matches[0]  # The scheduled one, if a source of this name has several destinations.
     statuses = await list_syncs(context)
     for status in statuses:
         if status.name == name:  # No worker has declared this entry yet.

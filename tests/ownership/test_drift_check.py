@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from unittest import mock
+
 import pytest
 
 from ledger.app.drift import find_drift
+from ledger.core.errors import UnavailableError
 from tests.support.harness.lab import Inventory, Lab
 
 
@@ -30,3 +33,12 @@ async def test_manual_edit_is_drift_until_the_source_follows_it(lab: Lab) -> Non
 
     await lab.sync("netbox", build_inventory("new", "fra", "blue"))
     assert await list_drift(lab) == []
+
+
+@pytest.mark.parametrize(("has_live_lease", "advice"), [(True, "try again"), (False, "apply-ledger apply run-1")])
+async def test_write_in_flight_is_awaited_only_while_its_writer_lives(has_live_lease: bool, advice: str) -> None:
+    row = mock.Mock(in_flight=mock.Mock(run_id="run-1"), has_live_lease=has_live_lease, head_position=1)
+    ledger = mock.Mock(get_binding=mock.AsyncMock(return_value=row))
+    with pytest.raises(UnavailableError) as raised:
+        await find_drift(ledger, row, mock.AsyncMock(), None)
+    assert advice in raised.value.next_action
