@@ -26,9 +26,9 @@ from ledger.app.destinations import (
 from ledger.app.inputs import ResolvedSource, Source, check_source, report_warnings, resolve_source
 from ledger.app.lookup import read_manifest, require_kind
 from ledger.app.ownership import read_ownership, warn_about_misspelt_source
-from ledger.approval_rules import validate_approval_kinds
 from ledger.app.policy import predict_policy, warn_about_max_deletes
 from ledger.app.revert import plan_revert
+from ledger.approval_rules import validate_approval_kinds
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
 from ledger.events.commit import Delivery
