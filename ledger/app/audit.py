@@ -27,7 +27,7 @@ from ledger.audit.checkpoint import (
 from ledger.audit.export import ExportManifest, export_binding, read_export_checkpoint, verify_export
 from ledger.audit.keys import KeyFolder, PublicKey, load_public_key
 from ledger.audit.verify import VerifyReport, verify_binding
-from ledger.core.errors import ConfigurationError, NotFoundError, TamperingError
+from ledger.core.errors import ApplyLedgerError, ConfigurationError, NotFoundError, TamperingError, UsageError
 from ledger.events.catalog import Checkpoint
 from ledger.store.database import Timeouts
 from ledger.store.ledger import Ledger
@@ -85,13 +85,17 @@ async def verify(
     Raises:
         NotFoundError: The ledger is empty.
         ConfigurationError: A key cannot be read, or none of the keys signed a checkpoint.
+        UsageError: ``url`` or ``branch`` leaves out the binding of a checkpoint.
         TamperingError: The binding of a checkpoint is missing, or the address of a binding was edited.
     """
     trusted_keys = _load_trusted_keys(context, keys)
     trusted_checkpoints = [_load_trusted_checkpoint(path, trusted_keys) for path in checkpoints]
     ledger = await context.get_existing_ledger()
     rows = await select_bindings(ledger, url, branch)
-    _require_genuine_bindings(rows, trusted_checkpoints)
+    for row in rows:
+        _require_normal_address(row)
+    for checkpoint in trusted_checkpoints:
+        await _require_selected(ledger, checkpoint, rows)
     if not rows:
         raise NotFoundError(
             "The ledger is empty, so there is nothing to verify.",
@@ -112,7 +116,7 @@ async def verify(
 
 async def verify_on_server(settings: Settings, ledger: Ledger, row: BindingRow) -> VerifyReport:
     """Verify one binding as :func:`verify` does, with the installation's keys if this process may read them."""
-    _require_genuine_bindings([row], checkpoints=[])
+    _require_normal_address(row)
     try:
         keys = KeyFolder(settings.checkpoint_keys).list_keys()
     except ConfigurationError as error:  # The folder has the private keys too, so a server may be kept out of it.
@@ -127,13 +131,15 @@ async def verify_exported(
     """Verify an export without the database. See :func:`verify` for the arguments.
 
     If ``keys`` are given, one of them must have signed the export's checkpoint. Otherwise the export may come from
-    another installation, and a signer that this one does not know is only a warning.
+    another installation, and a signer that this one does not know is only a warning. A forger gains nothing from that,
+    because the result is the same as for a deleted checkpoint: no ``signed_position``.
     """
+    has_explicit_keys = bool(keys)
     trusted_keys = _load_trusted_keys(context, keys)
     trusted_checkpoints = [_load_trusted_checkpoint(path, trusted_keys) for path in checkpoints]
     included = read_export_checkpoint(folder)
     if included is not None:
-        if keys or find_claimed_signers(included, trusted_keys):
+        if has_explicit_keys or find_claimed_signers(included, trusted_keys):
             trusted_checkpoints.append(included)
         else:
             context.reporter.warning(
@@ -145,7 +151,7 @@ async def verify_exported(
             folder, checkpoints=trusted_checkpoints, keys=trusted_keys, progress=partial(show, "verifying")
         )
     # Whoever passes a key relies on a signature. Deleting the checkpoint must not turn a forgery into a pass.
-    if keys and report.is_intact and report.signed_position is None:
+    if has_explicit_keys and report.is_intact and report.signed_position is None:
         raise NotFoundError(
             f"The export in {folder} has no checkpoint to check with the key.",
             next_action="pass a checkpoint with --checkpoint, or omit --key to check everything else",
@@ -183,8 +189,12 @@ async def publish_checkpoints(
             published.append(await publish_checkpoint(ledger, row, keys, folder or context.settings.checkpoint_dir))
         except TamperingError as error:
             errors.append(error)
+        except ApplyLedgerError:
+            if not errors:  # Otherwise it would hide the tampering.
+                raise
+            break
     if errors:
-        raise errors[0]
+        raise TamperingError(" ".join(error.message for error in errors), next_action=errors[0].next_action)
     return published
 
 
@@ -230,18 +240,19 @@ def _load_trusted_checkpoint(path: Path, keys: Sequence[PublicKey]) -> Checkpoin
     return checkpoint
 
 
-def _require_genuine_bindings(rows: Sequence[BindingRow], checkpoints: Sequence[Checkpoint]) -> None:
-    """Detect a binding that was removed, or that was given an address under which it would escape verification."""
-    bindings = [row.binding for row in rows]
-    for binding in bindings:
-        if binding != binding.normalised():
-            raise TamperingError(
-                f"The address of the binding {binding} is not one that apply-ledger would store.",
-                next_action="compare the table ledger.binding with a backup",
-            )
-    for checkpoint in checkpoints:
-        if checkpoint.binding not in bindings:
-            raise TamperingError(
-                f"A checkpoint belongs to {checkpoint.binding}, which is not among the bindings to verify.",
-                next_action="check --url, --branch and the ledger's address; otherwise the binding was removed",
-            )
+def _require_normal_address(row: BindingRow) -> None:
+    """Detect a binding that was given an address under which it would escape verification."""
+    if row.binding != row.binding.normalised():
+        raise TamperingError(
+            f"The address of the binding {row.binding} is not one that apply-ledger would store.",
+            next_action="compare the table ledger.binding with a backup",
+        )
+
+
+async def _require_selected(ledger: Ledger, checkpoint: Checkpoint, selected: Sequence[BindingRow]) -> None:
+    if any(row.binding == checkpoint.binding for row in selected):
+        return
+    message = f"A checkpoint belongs to {checkpoint.binding}, which is not among the bindings to verify."
+    if any(row.binding == checkpoint.binding for row in await ledger.list_bindings()):
+        raise UsageError(message, next_action="omit --url and --branch")
+    raise TamperingError(message, next_action="check the ledger's address; otherwise the binding was removed")

@@ -14,6 +14,7 @@ from ledger.store.ledger import Ledger
 from ledger.store.log import BindingRow
 
 _WHOLE_SECONDS = re.compile(r"[T ]\d\d:\d\d:\d\d(?![.,\d])")
+_COMPACT_DATE = re.compile(r"20\d\d[01]\d[0-3]\d")
 
 Bound = int | datetime
 """A position or a timezone-aware timestamp."""
@@ -52,6 +53,7 @@ async def resolve_upper_bound(ledger: Ledger, row: BindingRow, bound: Bound | No
     if bound is None:
         return row.head_position
     if isinstance(bound, int):
+        _reject_compact_date(row, bound)
         return min(bound, row.head_position)
     return await _count_events(ledger, row, bound, inclusive=True)
 
@@ -61,8 +63,14 @@ async def resolve_lower_bound(ledger: Ledger, row: BindingRow, bound: Bound | No
     if bound is None:
         return 0
     if isinstance(bound, int):
+        _reject_compact_date(row, bound)
         return max(bound - 1, 0)
     return await _count_events(ledger, row, bound, inclusive=False)
+
+
+def _reject_compact_date(row: BindingRow, position: int) -> None:
+    if position > row.head_position and _COMPACT_DATE.fullmatch(str(position)):
+        raise UsageError(f"The log has no position {position}.", next_action="write a date with dashes: 2026-11-29")
 
 
 async def _count_events(ledger: Ledger, row: BindingRow, timestamp: datetime, *, inclusive: bool) -> int:

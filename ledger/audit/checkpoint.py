@@ -19,12 +19,7 @@ from pydantic import ValidationError
 
 from ledger.audit.keys import KeyFolder, PublicKey
 from ledger.core.cancellation import wait_unless_stopped
-from ledger.core.errors import (
-    ApplyLedgerError,
-    ConflictError,
-    TamperingError,
-    UsageError,
-)
+from ledger.core.errors import ApplyLedgerError, ConflictError, TamperingError, UsageError
 from ledger.events.catalog import Checkpoint, StoredEvent, new_event
 from ledger.events.chain import ChainVerifier
 from ledger.events.commit import format_utc
@@ -131,19 +126,20 @@ async def publish_checkpoint(ledger: Ledger, row: BindingRow, keys: KeyFolder, f
     last_event = await ledger.get_last_checkpoint_event(row.id)
     from_log = _parse_trusted_checkpoint(last_event, keys)
     # Read the head last. Otherwise a checkpoint that another process has just published could be ahead of it.
-    head = await ledger.get_binding_by_id(row.id) or row
+    row = await ledger.get_binding_by_id(row.id) or row
 
     earlier = [checkpoint for checkpoint in (from_folder, from_log) if checkpoint is not None]
     for checkpoint in earlier:
-        await _require_extended(ledger, head, checkpoint)
+        await _require_extended(ledger, row, checkpoint)
     latest = max(earlier, key=lambda checkpoint: checkpoint.position, default=None)
-    await _require_unbroken_chain(ledger, head, start=latest)
+    await _require_unbroken_chain(ledger, row, start=latest)
 
+    is_idle = count_unsigned_events(row, last_event) == 0
+    active_keys = keys.list_active_keys()
     # After a rotation, even an idle log needs a checkpoint that the new key has signed.
-    is_idle = count_unsigned_events(head, last_event) == 0
-    if from_log is not None and is_idle and _is_signed_by_all(from_log, keys.list_active_keys()):
+    if is_idle and from_log is not None and find_signers(from_log, active_keys) == active_keys:
         return await _save(from_log, subfolder, is_new=False)
-    return await _save(await _record_checkpoint(ledger, head, keys), subfolder, is_new=True)
+    return await _save(await _record_checkpoint(ledger, row, keys), subfolder, is_new=True)
 
 
 def _parse_trusted_checkpoint(event: StoredEvent | None, keys: KeyFolder) -> Checkpoint | None:
@@ -152,10 +148,6 @@ def _parse_trusted_checkpoint(event: StoredEvent | None, keys: KeyFolder) -> Che
         return None
     checkpoint = parse_checkpoint_event(event)
     return checkpoint if find_signers(checkpoint, keys.list_keys()) else None
-
-
-def _is_signed_by_all(checkpoint: Checkpoint, keys: Sequence[PublicKey]) -> bool:
-    return len(find_signers(checkpoint, keys)) == len(keys)
 
 
 async def _save(checkpoint: Checkpoint, folder: Path, *, is_new: bool) -> PublishedCheckpoint:
@@ -237,8 +229,8 @@ class CheckpointScheduler:
     Attributes:
         keys: The signing keys. They are read for each checkpoint, so they can be rotated without a restart.
         folder: Where the checkpoint files are saved.
-        events: Publish after this many new events. None disables the limit.
-        seconds: Publish when the last checkpoint is this old and there are new events. None disables the limit.
+        every_events: Publish after this many new events. None disables the limit.
+        every_seconds: Publish new events when the last checkpoint is this old. None disables the limit.
 
     Raises:
         ConfigurationError: There is no usable signing key.
@@ -246,8 +238,8 @@ class CheckpointScheduler:
 
     keys: KeyFolder
     folder: Path
-    events: int | None = None
-    seconds: float | None = None
+    every_events: int | None = None
+    every_seconds: float | None = None
     _problems: dict[int, str] = field(default_factory=dict, init=False)
 
     def __post_init__(self) -> None:
@@ -269,7 +261,9 @@ class CheckpointScheduler:
         for row in await ledger.list_bindings():
             try:
                 if await self._is_due(ledger, row):
-                    await self._publish(ledger, row)
+                    published = await publish_checkpoint(ledger, row, self.keys, self.folder)
+                    position, file = published.checkpoint.position, str(published.path)
+                    _log.info("published a checkpoint", url=row.url, branch=row.branch, position=position, file=file)
             except ApplyLedgerError as exc:
                 if exc.message != self._problems.get(row.id):
                     _log.error("could not publish a checkpoint", url=row.url, branch=row.branch, error=str(exc))
@@ -282,14 +276,9 @@ class CheckpointScheduler:
         unsigned = count_unsigned_events(row, last_event)
         if unsigned == 0:
             return False
-        if self.events is not None and unsigned >= self.events:
+        if self.every_events is not None and unsigned >= self.every_events:
             return True
-        if self.seconds is None:
+        if self.every_seconds is None:
             return False
         since = await ledger.get_recorded_at(row.id, 1) if last_event is None else last_event.recorded_at
-        return since is not None and (datetime.now(UTC) - since).total_seconds() >= self.seconds
-
-    async def _publish(self, ledger: Ledger, row: BindingRow) -> None:
-        published = await publish_checkpoint(ledger, row, self.keys, self.folder)
-        position, file = published.checkpoint.position, str(published.path)
-        _log.info("published a checkpoint", url=row.url, branch=row.branch, position=position, file=file)
+        return since is not None and (datetime.now(UTC) - since).total_seconds() >= self.every_seconds

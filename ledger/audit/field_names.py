@@ -8,31 +8,31 @@ belongs to another field, which has taken the name.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass
 
+from ledger.events.catalog import SchemaRecorded
 from ledger.field_history import FieldHistory
 from ledger.store.history import FieldWrite
 from ledger.store.ledger import Ledger
-from ledger.store.ownership import FieldRename
 
 
 @dataclass(frozen=True, slots=True)
 class FieldNames:
-    """The names of a binding's fields at one position. ``renames`` has those up to there by kind, oldest first."""
+    """The names of a binding's fields at one position. ``renames`` is by kind and position, oldest first."""
 
     history: FieldHistory
-    renames: Mapping[str, Sequence[FieldRename]]
+    renames: Mapping[str, Mapping[int, SchemaRecorded]]
 
     def find_present_name(self, kind: str, write: FieldWrite) -> str | None:
         """Return the name of a written field, or None if it was removed and another field was given its name."""
         name = write.field
-        for rename in self.renames.get(kind, ()):
-            if rename.position < write.position:
+        for position, record in self.renames.get(kind, {}).items():
+            if position < write.position:
                 continue
-            if name in rename.new_names:
-                name = rename.new_names[name]
-            elif name in rename.new_names.values():
+            if name in record.renamed:
+                name = record.renamed[name]
+            elif name in record.renamed.values():
                 return None
         # A write on a branch, or by a plan that has waited, can use a name that was already out of date.
         return self.history.get_former_names(kind).get(name) or name
@@ -44,14 +44,14 @@ class FieldNames:
 
     def list_rename_positions(self) -> list[int]:
         """Return the positions at which any field was renamed, in order."""
-        return sorted({rename.position for renames in self.renames.values() for rename in renames})
+        return sorted({position for records in self.renames.values() for position in records})
 
 
 async def read_field_names(ledger: Ledger, binding_id: int, at: int) -> FieldNames:
     """Return the names of a binding's fields at a position."""
     history = await ledger.read_field_history(binding_id, at)
-    renames: dict[str, list[FieldRename]] = defaultdict(list)
-    for rename in await ledger.list_field_renames(binding_id, at):
-        for kind in history.list_kind_names(rename.kind_id):
-            renames[kind].append(rename)
+    renames: dict[str, dict[int, SchemaRecorded]] = defaultdict(dict)
+    for position, record in (await ledger.read_field_renames(binding_id, at)).items():
+        for kind in history.list_kind_names(record.kind_id):
+            renames[kind][position] = record
     return FieldNames(history, renames)

@@ -15,7 +15,7 @@ from typing import Any
 from pydantic import Field
 
 from ledger.audit.field_names import read_field_names
-from ledger.audit.state import ObjectState, get_state, list_outcomes_by_name
+from ledger.audit.state import ObjectState, find_outcomes_by_name, get_state
 from ledger.core.models import Position, View
 from ledger.ownership import ObjectOwnership
 from ledger.plan.claims import rename_keys
@@ -135,7 +135,7 @@ async def get_history(ledger: Ledger, node: Node, *, before: int | None = None, 
 async def _list_positions(ledger: Ledger, node: Node, before: int | None, limit: int | None) -> list[int]:
     before = END_OF_LOG if before is None else before
     positions = set(await ledger.list_node_positions(node.binding_id, node.key, before, limit))
-    attempts = await list_outcomes_by_name(ledger, node)
+    attempts = await find_outcomes_by_name(ledger, node)
     positions.update(attempt.position for attempt in attempts if attempt.position < before)
     return sorted(positions, reverse=True)[:limit]
 
@@ -144,15 +144,15 @@ async def get_blame(ledger: Ledger, node: Node, *, at: int | None = None) -> Bla
     """Return the value, the owner and the last change of each field of an object, now or at a position."""
     at = END_OF_LOG if at is None else at
     state = await get_state(ledger, node, at)
-    owned = await ledger.read_ownership_at(node.binding_id, at, [node.key])
-    ownership = owned.get(node.key) or ObjectOwnership(kind=node.kind)
+    objects = await ledger.read_ownership_at(node.binding_id, at, [node.key])
+    owned = objects.get(node.key) or ObjectOwnership(kind=node.kind)
     field_names = await read_field_names(ledger, node.binding_id, at)
     inherited = await _find_inherited_fields(ledger, node, at)
     entries = await _load_entries(ledger, node, _list_state_positions(state))
 
     fields = []
-    for name in sorted({*state.writes, *state.in_doubt, *inherited, *ownership.owners}):
-        last, owner = state.writes.get(name), ownership.owners.get(name)
+    for name in sorted({*state.writes, *state.in_doubt, *inherited, *owned.owners}):
+        last, owner = state.writes.get(name), owned.owners.get(name)
         doubts = [
             _describe_doubt(entries[write.order], write, name) for write in reversed(state.in_doubt.get(name, []))
         ]
@@ -174,7 +174,7 @@ async def get_blame(ledger: Ledger, node: Node, *, at: int | None = None) -> Bla
     return Blame(
         node=node,
         fields=fields,
-        claimed_by=ownership.claimants,
+        claimed_by=owned.claimants,
         deletion=entries.get(state.deletion.order) if state.deletion else None,
         recorded_delete=entries.get(Order(state.recorded_delete)) if state.recorded_delete else None,
     )
@@ -192,6 +192,8 @@ def _list_state_positions(state: ObjectState) -> set[int]:
 
 def _describe_doubt(entry: HistoryEntry, write: FieldWrite, present_name: str) -> HistoryEntry:
     """Return the entry of a write in doubt, in which readers find the value under the field's present name."""
+    if write.field == present_name:
+        return entry
     return entry.model_copy(update={"changes": rename_keys(entry.changes, {write.field: present_name})})
 
 
@@ -214,56 +216,56 @@ async def _load_entries(ledger: Ledger, node: Node, positions: Collection[int]) 
     for write in await ledger.list_writes_at(node.binding_id, node.key, positions):
         writes[write.order].append(write)
     entries = {}
-    for attempt in await ledger.list_outcomes(node.binding_id, positions):
-        order = Order(attempt.position)
-        entries[order] = _build_entry(node, attempt, writes[order])
+    for row in await ledger.list_outcomes(node.binding_id, positions):
+        order = Order(row.position)
+        entries[order] = _build_entry(node, row, writes[order])
     for merge in await ledger.list_merges(node.binding_id, positions):
         await ledger.catch_up(merge.branch_binding_id)  # The run and the operation are in the tables of the branch.
         merged = [order.branch_position for order in writes if order.position == merge.position]
-        for attempt in await ledger.list_outcomes(merge.branch_binding_id, merged, merged_into=node.binding_id):
-            order = Order(merge.position, attempt.position)
-            entries[order] = _build_entry(node, attempt, writes[order], merge)
+        for row in await ledger.list_outcomes(merge.branch_binding_id, merged, merged_into=node.binding_id):
+            order = Order(merge.position, row.position)
+            entries[order] = _build_entry(node, row, writes[order], merge)
     return {order: entries[order] for order in sorted(entries, reverse=True)}
 
 
 def _build_entry(
-    node: Node, attempt: OutcomeRow, writes: Sequence[FieldWrite], merge: RecordedMerge | None = None
+    node: Node, row: OutcomeRow, writes: Sequence[FieldWrite], merge: RecordedMerge | None = None
 ) -> HistoryEntry:
-    approval = Signoff.model_validate(attempt.approval) if attempt.approval else None
-    resumption = Signoff.model_validate(attempt.resumption) if attempt.resumption else None
+    approval = Signoff.model_validate(row.approval) if row.approval else None
+    resumption = Signoff.model_validate(row.resumption) if row.resumption else None
     if approval and resumption and (approval.actor, approval.reason) == (resumption.actor, resumption.reason):
         resumption = None  # An approval queues its run with a resume command of its own.
 
-    is_other_delete = attempt.action == "delete" and attempt.node_id not in (None, node.node_id)
+    is_other_delete = row.action == "delete" and row.node_id not in (None, node.node_id)
     return HistoryEntry(
-        position=merge.position if merge else attempt.position,
-        recorded_at=attempt.recorded_at,
+        position=merge.position if merge else row.position,
+        recorded_at=row.recorded_at,
         merge=merge,
-        branch_position=attempt.position if merge else 0,
-        outcome=attempt.outcome,
-        rejected=attempt.rejected,
-        action=writes[0].action if writes else attempt.action,
-        run_id=attempt.run_id,
-        operation_id=attempt.operation_id,
-        ordinal=attempt.ordinal,
-        attempt=attempt.attempt,
-        source=attempt.source,
-        actor=attempt.actor,
-        reason=attempt.reason,
-        error=attempt.error,
-        message=attempt.message,
+        branch_position=row.position if merge else 0,
+        outcome=row.outcome,
+        rejected=row.rejected,
+        action=writes[0].action if writes else row.action,
+        run_id=row.run_id,
+        operation_id=row.operation_id,
+        ordinal=row.ordinal,
+        attempt=row.attempt,
+        source=row.source,
+        actor=row.actor,
+        reason=row.reason,
+        error=row.error,
+        message=row.message,
         approval=approval,
         resumption=resumption,
-        cause=Cause.model_validate(attempt) if is_other_delete else None,
-        changes={write.field: Change.model_validate(write) for write in writes} or _list_planned_changes(attempt),
+        cause=Cause.model_validate(row) if is_other_delete else None,
+        changes={write.field: Change.model_validate(write) for write in writes} or _list_planned_changes(row),
     )
 
 
-def _list_planned_changes(attempt: OutcomeRow) -> dict[str, Change]:
+def _list_planned_changes(row: OutcomeRow) -> dict[str, Change]:
     """Return what the plan wanted to write, for an outcome that left no rows in ``field_write``."""
-    observed = observed_values(attempt.coverage)
-    planned = asserted_fields(attempt.line or {})
-    if attempt.action == "update" and observed:
+    observed = observed_values(row.coverage)
+    planned = asserted_fields(row.line or {})
+    if row.action == "update" and observed:
         # An update also lists the fields that only name its object.
         planned = {name: value for name, value in planned.items() if name in observed}
     return {

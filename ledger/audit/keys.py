@@ -16,11 +16,7 @@ from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey, Ed25519PublicKey
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, load_pem_private_key
 
-from ledger.core.errors import (
-    ConfigurationError,
-    ConflictError,
-    NotFoundError,
-)
+from ledger.core.errors import ConfigurationError, ConflictError, NotFoundError
 from ledger.plan.files import translate_write_errors, write_durably
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
@@ -39,13 +35,13 @@ class PublicKey:
         return f"{self.name}:{self.data.hex()}"
 
     @classmethod
-    def parse(cls, text: str) -> Self:
-        """Parse the text form of a key, or raise ``ConfigurationError``."""
+    def parse(cls, text: str, *, subject: str = "A public key") -> Self:
+        """Parse the text form of a key, or raise a ``ConfigurationError`` about ``subject``."""
         match = _PUBLIC_KEY.fullmatch(text.strip())
         if match is None:
             # The text is not quoted, because it could be a private key that was passed by mistake.
             raise ConfigurationError(
-                "A public key must have the form NAME:HEX, with 64 hexadecimal digits.",
+                f"{subject} must have the form NAME:HEX, with 64 hexadecimal digits.",
                 next_action="use the output of `apply-ledger checkpoint key public`",
             )
         return cls(match[1], bytes.fromhex(match[2]))
@@ -61,7 +57,8 @@ class PublicKey:
 
 def load_public_key(text_or_path: str) -> PublicKey:
     """Return a key that is given as ``NAME:HEX`` or as the path of a file. Raise ``ConfigurationError`` if invalid."""
-    if _PUBLIC_KEY.fullmatch(text_or_path):
+    # The error for a missing file quotes its path, so a shortened or a private key must not be taken for one.
+    if re.fullmatch(rf"{_NAME.pattern}:\w*", text_or_path) or "PRIVATE KEY" in text_or_path:
         return PublicKey.parse(text_or_path)
     return _read_public_key(Path(text_or_path))
 
@@ -113,9 +110,10 @@ class KeyFolder:
     def get_key(self, name: str) -> PublicKey:
         """Return one public key, or raise ``NotFoundError``."""
         path = self._get_path(name, ".pub")
-        if not path.exists():
+        key = _read_public_key(path) if path.exists() else None
+        if key is None or key.name != name:  # Retiring a copied file must not delete the key that it was copied from.
             raise NotFoundError(f"There is no key named {name!r} in {self.path}.", next_action=_LIST_KEYS)
-        return _read_public_key(path)
+        return key
 
     def is_active(self, key: PublicKey) -> bool:
         """Return whether the folder has the private half of a key."""
@@ -162,7 +160,7 @@ class KeyFolder:
 
 
 def _read_public_key(path: Path) -> PublicKey:
-    return PublicKey.parse(_read_key_file(path).decode(errors="replace"))
+    return PublicKey.parse(_read_key_file(path).decode(errors="replace"), subject=f"The public key in {path}")
 
 
 def _read_key_file(path: Path) -> bytes:

@@ -10,16 +10,17 @@ from collections import defaultdict
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
-from typing import Any, Literal
+from typing import Any, Literal, Self
 
 from ledger.audit.field_names import FieldNames, read_field_names
 from ledger.events.commit import format_utc
 from ledger.plan.canonical import object_key, same_bytes
 from ledger.plan.records import asserted_fields
-from ledger.store.history import Deletion, FieldWrite, Milestones, Node, OutcomeWithoutNode
+from ledger.store.history import Deletion, FieldWrite, Milestones, Node, OutcomeByName
 from ledger.store.ledger import Ledger
 
 _NODES_PER_QUERY = 2000
+_MAX_HOLDERS_OF_A_NAME = 2000
 
 
 @dataclass(slots=True)
@@ -48,7 +49,7 @@ class ObjectState:
 
     @property
     def exists(self) -> bool:
-        """Whether the object was, or may have been, written and has not been deleted."""
+        """Whether it may exist: there was a write or an unconfirmed delete, and no confirmed delete."""
         return not self.is_deleted and bool(self.writes or self.in_doubt or self.deletion)
 
     @property
@@ -95,7 +96,7 @@ class ObjectState:
 
 @dataclass(frozen=True, slots=True)
 class StateChange:
-    """The states of an object at two positions. ``before`` can be the later one."""
+    """Two different states of an object. ``before`` can be the later one."""
 
     before: ObjectState
     after: ObjectState
@@ -103,7 +104,7 @@ class StateChange:
     @property
     def change(self) -> Literal["added", "changed", "removed"]:
         """What happened to the object. Backwards in time, a create removes it and a delete adds it."""
-        if self.before.is_deleted:  # An object that is deleted at both positions is not a change.
+        if self.before.is_deleted:
             return "added"
         if not self.after.exists:
             return "removed"
@@ -136,16 +137,14 @@ class StateChange:
 
 async def get_state(ledger: Ledger, node: Node, at: int) -> ObjectState:
     """Return the state of one object at a position."""
-    outcomes = await list_outcomes_by_name(ledger, node)
-    reader = _StateReader(ledger, node.binding_id, outcomes, await read_field_names(ledger, node.binding_id, at))
+    reader = await _StateReader.open(ledger, node.binding_id, names_at=at, only=node)
     [state] = await reader.read_states([node], at)
     return state
 
 
 async def list_states(ledger: Ledger, binding_id: int, at: int, *, kind: str | None = None) -> list[ObjectState]:
     """Return the state of each object that exists at a position, sorted by object key."""
-    outcomes = await ledger.list_outcomes_without_node(binding_id)
-    reader = _StateReader(ledger, binding_id, outcomes, await read_field_names(ledger, binding_id, at))
+    reader = await _StateReader.open(ledger, binding_id, names_at=at)
     states = []
     async for nodes in reader.iter_touched_nodes(0, at, kind):
         states += [state for state in await reader.read_states(nodes, at) if state.exists]
@@ -160,118 +159,127 @@ async def list_state_changes(
     ``second`` may be the earlier position.
     """
     earlier, later = sorted((first, second))
-    outcomes = await ledger.list_outcomes_without_node(binding_id)
-    reader = _StateReader(ledger, binding_id, outcomes, await read_field_names(ledger, binding_id, later))
+    reader = await _StateReader.open(ledger, binding_id, names_at=later)
     changes = []
     async for nodes in reader.iter_touched_nodes(earlier, later, kind):
-        old_states = await reader.read_states(nodes, earlier)
-        new_states = await reader.read_states(nodes, later)
-        for old, new in zip(old_states, new_states, strict=True):
-            if _has_changed(old, new):
-                changes.append(StateChange(old, new) if first < second else StateChange(new, old))
+        pairs = zip(await reader.read_states(nodes, first), await reader.read_states(nodes, second), strict=True)
+        changes += [StateChange(before, after) for before, after in pairs if _are_different(before, after)]
     return sorted(changes, key=lambda change: change.after.object_key)
 
 
-async def list_outcomes_by_name(ledger: Ledger, node: Node) -> list[OutcomeWithoutNode]:
-    """Return the outcomes that belong to an object although they have no node id, oldest first."""
+def _are_different(first: ObjectState, second: ObjectState) -> bool:
+    if first.is_deleted and second.is_deleted:
+        return False
+    if first.is_deleted or second.is_deleted:
+        # An object that was both created and deleted between the two positions is no difference.
+        predates_ledger = first.node.created_position is None
+        return first.exists or second.exists or predates_ledger
+    if first.recorded_delete != second.recorded_delete or first.list_doubts() != second.list_doubts():
+        return True
+    return not same_bytes(first.fields, second.fields)
+
+
+async def find_outcomes_by_name(ledger: Ledger, node: Node) -> list[OutcomeByName]:
+    """Return the outcomes that belong to an object through one of its names, oldest first."""
     if node.node_id is None:
         keys = [object_key(node.kind, node.identity)]
     else:
         keys = [name.object_key for name in await ledger.list_node_names(node.binding_id, [node.node_id])]
-    outcomes = await ledger.list_outcomes_without_node(node.binding_id, keys)
-    return [outcome for outcome in outcomes if outcome.node_id == node.node_id]
-
-
-def _has_changed(old: ObjectState, new: ObjectState) -> bool:
-    if new.is_deleted:
-        if old.is_deleted:
-            return False
-        # An object that was both created and deleted between the two positions is no difference.
-        was_created_since = not old.exists and new.node.created_position is not None
-        return not was_created_since
-    if old.recorded_delete != new.recorded_delete or old.list_doubts() != new.list_doubts():
-        return True
-    return not same_bytes(old.fields, new.fields)
+    outcomes = await ledger.list_outcomes_by_name(node.binding_id, keys)
+    return [outcome for outcome in outcomes if outcome.node_key == node.key]
 
 
 @dataclass(frozen=True, slots=True)
 class _StateReader:
-    """Reads the states of a binding's objects. ``outcomes`` are those without a node id that may belong to them."""
+    """Reads the states of a binding's objects, in batches. It holds what all batches need."""
 
     ledger: Ledger
     binding_id: int
-    outcomes: Sequence[OutcomeWithoutNode]
+    outcomes: Sequence[OutcomeByName]
     field_names: FieldNames
 
+    @classmethod
+    async def open(cls, ledger: Ledger, binding_id: int, *, names_at: int, only: Node | None = None) -> Self:
+        """Return a reader for all objects or for ``only`` one. Fields get the names that they have at ``names_at``."""
+        if only is None:
+            outcomes = await ledger.list_outcomes_by_name(binding_id)
+        else:
+            outcomes = await find_outcomes_by_name(ledger, only)
+        return cls(ledger, binding_id, outcomes, await read_field_names(ledger, binding_id, names_at))
+
     async def iter_touched_nodes(self, after: int, until: int, kind: str | None) -> AsyncIterator[list[Node]]:
-        """Yield, in batches, the objects that had an outcome after one position and up to another."""
+        """Yield the objects that had an outcome after one position and up to another."""
         outcomes = [outcome for outcome in self.outcomes if after < outcome.position <= until]
         node_ids = set(await self.ledger.list_written_node_ids(self.binding_id, after, until))
-        node_ids.update(outcome.node_id for outcome in outcomes if outcome.node_id)
+        node_ids.update(outcome.resolved_node_id for outcome in outcomes if outcome.resolved_node_id)
         remaining = iter(sorted(node_ids))
         while batch := list(islice(remaining, _NODES_PER_QUERY)):
             nodes = await self.ledger.list_nodes([self.binding_id], batch)
             yield [node for node in nodes if kind in (None, node.kind)]
 
         unidentified = []  # The objects whose node id the ledger never learned, as after a failed create.
-        for key in {outcome.object_key for outcome in outcomes if outcome.node_id is None}:
-            matches = await self.ledger.match_names([self.binding_id], kind, key=key, limit=_NODES_PER_QUERY)
+        for key in {outcome.object_key for outcome in outcomes if outcome.resolved_node_id is None}:
+            matches = await self.ledger.match_names([self.binding_id], kind, key=key, limit=_MAX_HOLDERS_OF_A_NAME)
             unidentified += [match.node for match in matches if match.node.node_id is None]
         yield unidentified
 
     async def read_states(self, nodes: Sequence[Node], at: int) -> list[ObjectState]:
         """Return the state of each node at a position."""
         node_ids = [node.node_id for node in nodes if node.node_id]
-        milestones = await self.ledger.read_milestones(self.binding_id, node_ids, at)
         renamed_at = self.field_names.list_rename_positions()
+
+        # All three are by ``Node.key``, which is the node id if there is one.
+        milestones = await self.ledger.read_milestones(self.binding_id, node_ids, at)
         writes: dict[str | None, list[FieldWrite]] = defaultdict(list)
         for write in await self.ledger.list_latest_writes(self.binding_id, node_ids, at, renamed_at):
             writes[write.node_id].append(write)
-        outcomes: dict[str, list[OutcomeWithoutNode]] = defaultdict(list)  # By ``Node.key``.
+        outcomes: dict[str, list[OutcomeByName]] = defaultdict(list)
         for outcome in self.outcomes:
             if outcome.position <= at:
-                outcomes[outcome.node_id or outcome.object_key.hex()].append(outcome)
+                outcomes[outcome.node_key].append(outcome)
 
-        states = []
-        for node in nodes:
-            own_milestones = milestones.get(node.key, Milestones())
-            states.append(
-                _build_state(node, own_milestones, writes[node.node_id], outcomes[node.key], self.field_names)
-            )
-        return states
+        return [
+            self._build_state(node, milestones.get(node.key, Milestones()), writes[node.key], outcomes[node.key])
+            for node in nodes
+        ]
+
+    def _build_state(
+        self, node: Node, milestones: Milestones, writes: Sequence[FieldWrite], outcomes: Sequence[OutcomeByName]
+    ) -> ObjectState:
+        state = ObjectState(node, milestones.identity or node.identity)
+        unconfirmed = _list_unconfirmed_writes(outcomes, {write.position for write in writes})
+        for write in sorted([*writes, *unconfirmed], key=lambda write: write.order):
+            _add_write(state, write, self.field_names)
+
+        deletion = milestones.deletion
+        if deletion and (deletion.confirmed or not _was_written_since(deletion.position, writes)):
+            state.deletion = deletion
+
+        recorded_deletes = [outcome.position for outcome in outcomes if outcome.result == "skipped"]
+        if milestones.recorded_delete:
+            recorded_deletes.append(milestones.recorded_delete)
+        if recorded_deletes and not state.is_deleted and not _was_written_since(max(recorded_deletes), writes):
+            state.recorded_delete = max(recorded_deletes)
+        return state
 
 
-def _build_state(
-    node: Node,
-    milestones: Milestones,
-    writes: Sequence[FieldWrite],
-    outcomes: Sequence[OutcomeWithoutNode],
-    field_names: FieldNames,
-) -> ObjectState:
-    state = ObjectState(node, milestones.identity or node.identity)
-    all_writes = [*writes, *_list_unconfirmed_writes(outcomes, {write.position for write in writes})]
-    last_sent = 0  # The position of the last confirmed write to this object, which shows that it still existed.
-    for write in sorted(all_writes, key=lambda write: write.order):
-        is_unlink = write.action == "unlink"
-        name = _find_unlinked_field(state, write) if is_unlink else field_names.find_present_name(node.kind, write)
-        if name is None:
-            continue
-        if not write.confirmed:
-            state.in_doubt.setdefault(name, []).append(write)
-            continue
+def _was_written_since(position: int, writes: Sequence[FieldWrite]) -> bool:
+    """Return whether a write shows that the object still existed. An unlink does not, because it was never sent."""
+    return any(write.confirmed and write.action != "unlink" and write.position >= position for write in writes)
+
+
+def _add_write(state: ObjectState, write: FieldWrite, field_names: FieldNames) -> None:
+    if write.action == "unlink":
+        name = _find_unlinked_field(state, write)
+    else:
+        name = field_names.find_present_name(state.node.kind, write)
+    if name is None:
+        return
+    if write.confirmed:
         state.writes[name] = write
         state.in_doubt.pop(name, None)
-        if not is_unlink:
-            last_sent = write.position
-
-    deletion = milestones.deletion
-    if deletion and (deletion.confirmed or deletion.position > last_sent):
-        state.deletion = deletion
-    skipped_deletes = [outcome.position for outcome in outcomes if outcome.result == "skipped"]
-    recorded_delete = max([milestones.recorded_delete or 0, *skipped_deletes])
-    if recorded_delete > last_sent and not state.is_deleted:
-        state.recorded_delete = recorded_delete
-    return state
+    else:
+        state.in_doubt.setdefault(name, []).append(write)
 
 
 def _find_unlinked_field(state: ObjectState, unlink: FieldWrite) -> str | None:
@@ -283,7 +291,7 @@ def _find_unlinked_field(state: ObjectState, unlink: FieldWrite) -> str | None:
     return max(names, key=lambda name: state.writes[name].order, default=None)
 
 
-def _list_unconfirmed_writes(outcomes: Sequence[OutcomeWithoutNode], known_positions: set[int]) -> list[FieldWrite]:
+def _list_unconfirmed_writes(outcomes: Sequence[OutcomeByName], known_positions: set[int]) -> list[FieldWrite]:
     """Return what the creates with an unknown outcome sent, unless ``field_write`` has their rows already."""
     writes = []
     for outcome in outcomes:
@@ -294,7 +302,7 @@ def _list_unconfirmed_writes(outcomes: Sequence[OutcomeWithoutNode], known_posit
             if value is not None:
                 writes.append(
                     FieldWrite(
-                        node_id=outcome.node_id,
+                        node_id=outcome.resolved_node_id,
                         field=name,
                         position=outcome.position,
                         action=outcome.action,

@@ -81,10 +81,8 @@ _REQUIRED_RUN_STATES = {
     "delivery.failed": {_RunState.BEING_DELIVERED},
     "run.proposed": {_RunState.BEING_DELIVERED},
     "proposal.withdrawn": {_RunState.PROPOSED},
-    "proposal.ended": {
-        _RunState.PROPOSED,
-        _RunState.MERGED_OR_CLOSED,
-    },  # The branch of a closed proposal can still be merged.
+    # The branch of a closed proposal can still be merged.
+    "proposal.ended": {_RunState.PROPOSED, _RunState.MERGED_OR_CLOSED},
     "branch.removed": {_RunState.NOT_STARTED, _RunState.MERGED_OR_CLOSED},
 }
 """The state that a run must be in for an event. Refusals and approvals can occur at any time after the commit."""

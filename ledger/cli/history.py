@@ -15,20 +15,8 @@ from ledger.audit.bounds import parse_bound
 from ledger.audit.history import Blame, Change, FieldBlame, History, HistoryEntry
 from ledger.audit.lookup import AmbiguousNameError
 from ledger.cli.invocation import call_app
-from ledger.cli.options import (
-    BranchOption,
-    OutputOption,
-    UrlOption,
-)
-from ledger.cli.output import (
-    OutputFormat,
-    format_time,
-    print_line,
-    print_table,
-    stderr,
-    write_document,
-    write_records,
-)
+from ledger.cli.options import BranchOption, OutputOption, UrlOption
+from ledger.cli.output import OutputFormat, format_time, print_line, print_table, stderr, write_document, write_records
 from ledger.core.text import escape_text
 from ledger.plan.canonical import same_bytes
 from ledger.plan.describe import format_object, format_value

@@ -16,14 +16,7 @@ from ledger.audit.bounds import Bound, parse_bound
 from ledger.audit.lookup import parse_selector
 from ledger.audit.records import event_to_dict
 from ledger.cli.invocation import call_app
-from ledger.cli.options import (
-    MAX_LIMIT,
-    BranchOption,
-    OutputOption,
-    UrlOption,
-    allow_only,
-    require_with,
-)
+from ledger.cli.options import MAX_LIMIT, BranchOption, OutputOption, UrlOption, allow_only, require_with
 from ledger.cli.output import (
     OutputFormat,
     print_table,
@@ -164,13 +157,18 @@ def _print_events(records: Sequence[Record]) -> None:
 
 
 def _print_states(records: Sequence[Record]) -> None:
-    _print_rows([_describe_object(record) for record in records], _STATE_COLUMNS, spare=("recorded_at", "run_id"))
-    _print_positions(records, "as of event {as_of:,}")
+    _print_objects(records, _STATE_COLUMNS, footer="as of event {as_of:,}")
 
 
 def _print_changes(records: Sequence[Record]) -> None:
-    _print_rows([_describe_object(record) for record in records], _DIFF_COLUMNS, spare=("recorded_at", "run_id"))
-    _print_positions(records, "from event {from:,} to {to:,}")
+    _print_objects(records, _DIFF_COLUMNS, footer="from event {from:,} to {to:,}")
+
+
+def _print_objects(records: Sequence[Record], columns: Sequence[str], *, footer: str) -> None:
+    _print_rows([_describe_object(record) for record in records], columns, spare=("recorded_at", "run_id"))
+    # Show the positions that times, or positions past the head, were resolved to.
+    for line in sorted({f"{record['url']} [{record['branch']}]: {footer.format_map(record)}" for record in records}):
+        stderr.print(escape_text(line), style="dim")
 
 
 def _describe_object(record: Record) -> Record:
@@ -186,18 +184,12 @@ def _describe_object(record: Record) -> Record:
 
 def _print_rows(rows: Sequence[Record], columns: Sequence[str], *, spare: Sequence[str]) -> None:
     """Print a table. A narrow terminal drops the ``spare`` columns, in that order."""
-    if len({row["run_id"] for row in rows}) == 1:  # A column that is the same in every row goes first.
+    if len({row["run_id"] for row in rows}) == 1:  # A column that is the same in every row is dropped first.
         spare = ("run_id", *spare)
     if len({row["branch"] for row in rows}) > 1:  # Each branch has positions of its own.
         columns = ("branch", *columns)
     shortened = [{**row, "recorded_at": shorten_timestamp(row["recorded_at"])} for row in rows]
     print_table(shortened, columns, spare=spare, folded=("details", "fields"))
-
-
-def _print_positions(records: Sequence[Record], template: str) -> None:
-    """Show the positions that times, or positions past the head, were resolved to."""
-    for line in sorted({f"{record['url']} [{record['branch']}]: {template.format_map(record)}" for record in records}):
-        stderr.print(escape_text(line), style="dim")
 
 
 def summarize_event(kind: str, body: object) -> str:

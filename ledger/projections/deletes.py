@@ -42,8 +42,8 @@ async def _record_nodes(tx: Transaction, outcome: Outcome, cascade: Collection[R
     index = await NodeIndex.load(tx, [item.id for item in cascade])
     for item in cascade:
         # A cascade names an object by its id if it has no key. That should not become a name of a known node.
-        is_keyless = get_node_id(item.identity) is not None
-        if item.id not in index or not is_keyless:
+        has_key = get_node_id(item.identity) is None
+        if has_key or item.id not in index:
             index.add_lookup_name(item.id, Name.build(item.kind, item.identity), outcome.position)
         if outcome.is_applied:
             index.mark_deleted(item.id, outcome.position)
@@ -66,7 +66,7 @@ def _build_removal_rows(
         field: canonical_json_text(value) for field, value in get_removed_fields(item).items()
     }
     for last in last_writes:
-        if last.run_id == outcome.run_id:
+        if last.run_id == outcome.run_id:  # The run has written it since the plan observed it.
             old_values[last.field] = last.new
         elif last.new != _NULL:
             old_values.setdefault(last.field, None)  # The plan leaves out nulls and defaults, so it may be either.

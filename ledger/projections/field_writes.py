@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.records import observed_values
-from ledger.projections.names import Name, NodeIndex, list_peer_names
+from ledger.projections.names import Name, NodeIndex
 from ledger.projections.outcomes import FieldWriteRow, Outcome
 from ledger.projections.page import Transaction
 from ledger.retries import MIN_REPEATS
@@ -27,20 +27,12 @@ _LastWrites = Mapping[tuple[str, str], FieldWriteRow]
 """The last confirmed write, by node id and field."""
 
 
-class _NamedOutcome(NamedTuple):
-    """An outcome with the name of its object, and those of its peers by relationship."""
-
-    outcome: Outcome
-    name: Name
-    peer_names: dict[str, list[Name]]
-
-
 class _NodeWrite(NamedTuple):
     """An outcome that wrote, or may have written, to a node. ``peer_ids`` has an entry for each relationship."""
 
     outcome: Outcome
     node_id: str
-    is_new_node: bool
+    was_indexed: bool
     peer_ids: dict[str, list[str | None]]
 
 
@@ -85,50 +77,42 @@ async def fold_writes(tx: Transaction, outcomes: Sequence[Outcome]) -> None:
 
 async def _record_nodes(tx: Transaction, outcomes: Sequence[Outcome]) -> list[_NodeWrite]:
     """Record the node and the name of each outcome. Return those that may have written, with their node ids."""
-    named = await asyncio.to_thread(_add_names, outcomes)
     node_ids = [outcome.node_id for outcome in outcomes if outcome.node_id]
-    index = await NodeIndex.load(tx, node_ids, _list_names_to_look_up(named))
-    writes = await asyncio.to_thread(_update_index, index, named)
+    index = await NodeIndex.load(tx, node_ids, _list_names_to_look_up(outcomes))
+    writes = await asyncio.to_thread(_update_index, index, outcomes)
     await index.save()
     return writes
 
 
-def _add_names(outcomes: Iterable[Outcome]) -> list[_NamedOutcome]:
-    named = []
-    for outcome in outcomes:
-        operation = outcome.operation
-        named.append(_NamedOutcome(outcome, Name.build(operation.kind, operation.identity), list_peer_names(operation)))
-    return named
-
-
-def _list_names_to_look_up(named: Iterable[_NamedOutcome]) -> list[Name]:
+def _list_names_to_look_up(outcomes: Iterable[Outcome]) -> list[Name]:
     names = []
-    for outcome, name, peer_names in named:
+    for outcome in outcomes:
         if outcome.node_id is None:
-            names.append(name)
-        for peers in peer_names.values():
+            names.append(outcome.name)
+        for peers in outcome.peer_names.values():
             names += peers
     return names
 
 
-def _update_index(index: NodeIndex, named: Iterable[_NamedOutcome]) -> list[_NodeWrite]:
+def _update_index(index: NodeIndex, outcomes: Iterable[Outcome]) -> list[_NodeWrite]:
     """Look up the node and the peers of each outcome, and then add what it did to the index."""
     writes = []
-    for outcome, name, peer_names in named:
+    for outcome in outcomes:
+        name, peer_names = outcome.name, outcome.peer_names
         # A create is an upsert, so an unconfirmed one may have written to the node that has its name.
         node_id = outcome.node_id or index.find_current_holder(name)
         if node_id is None:
             continue
-        is_new_node = node_id not in index
+        was_indexed = node_id in index
         if outcome.may_have_written:
             peer_ids = {field: [index.find_last_holder(peer) for peer in peers] for field, peers in peer_names.items()}
-            writes.append(_NodeWrite(outcome, node_id, is_new_node, peer_ids))
+            writes.append(_NodeWrite(outcome, node_id, was_indexed, peer_ids))
 
         if outcome.is_applied:
             index.set_display_name(node_id, name, outcome.position)
-            if is_new_node and outcome.operation.action == "create":
+            if not was_indexed and outcome.operation.action == "create":
                 index.mark_created(node_id, outcome.position)
-        elif is_new_node:
+        elif not was_indexed:
             index.add_lookup_name(node_id, name, outcome.position)
     return writes
 
@@ -162,7 +146,7 @@ def _is_step_of_update(outcome: Outcome) -> bool:
 async def _read_last_writes(tx: Transaction, writes: Iterable[_NodeWrite]) -> _LastWrites:
     node_ids, fields = [], []  # The query reads them as pairs.
     for write in writes:
-        if not write.is_new_node:
+        if write.was_indexed:  # Any other node has no rows yet.
             for field in write.outcome.operation.field_values:
                 node_ids.append(write.node_id)
                 fields.append(field)
@@ -189,9 +173,9 @@ def _build_node_rows(write: _NodeWrite, run: _Run, last_writes: _LastWrites) -> 
     for field, value in operation.field_values.items():
         last = last_writes.get((write.node_id, field))
         has_differed = field in observation.differing
-        only_names_object = is_partial_update and field in operation.identity and not has_differed
-        is_null_in_payload = value is None and field not in write.peer_ids
-        if only_names_object or (is_null_in_payload and _is_unsent_null(outcome, field, last)):
+        if is_partial_update and field in operation.identity and not has_differed:
+            continue  # It only names the object.
+        if value is None and field not in write.peer_ids and _is_unsent_null(outcome, field, last):
             continue
 
         new = canonical_json_text(value)

@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 from ledger.events.catalog import OperationApplied
 from ledger.plan.model import PlannedOperation
 from ledger.projections.branches import MergeReplay
+from ledger.projections.names import Name, list_peer_names
 from ledger.projections.page import LoadedEvent
 from ledger.projections.plan_lines import parse_operation
 
@@ -57,6 +58,7 @@ class Outcome:
         position: The position of its event or, if that is in the log of a merged branch, of the merge.
         branch_position: The position of its event in the log of a merged branch, or 0.
         checksum: The checksum of its plan.
+        name, peer_names: The name of its object, and those of the peers in each relationship that it writes.
         coverage: The operation's coverage line. A step has none, and neither has a plan from another tool.
         is_applied: Whether the destination confirmed the write.
         may_have_written: Whether it is applied or unknown, as opposed to failed or skipped.
@@ -72,6 +74,8 @@ class Outcome:
     source: str
     checksum: str
     operation: PlannedOperation
+    name: Name
+    peer_names: dict[str, list[Name]]
     coverage: dict[str, Any] | None
     is_applied: bool
     may_have_written: bool
@@ -129,6 +133,8 @@ def parse_outcomes(binding_id: int, events: Iterable[LoadedEvent], merge: MergeR
                 source=lines.source,
                 checksum=lines.plan_checksum,
                 operation=operation,
+                name=Name.build(operation.kind, operation.identity),
+                peer_names=list_peer_names(operation),
                 coverage=lines.coverage,
                 is_applied=applied is not None,
                 may_have_written=event.kind in ("operation.applied", "operation.unknown"),

@@ -15,14 +15,7 @@ from typing import Any, NamedTuple, TypeVar
 from ledger.core.errors import TamperingError
 from ledger.projections.branches import BaseBehindError
 from ledger.projections.node_fold import fold_nodes
-from ledger.projections.page import (
-    PAGE_SIZE,
-    Cursor,
-    Transaction,
-    build_mismatch_error,
-    follow_chain,
-    read_page,
-)
+from ledger.projections.page import PAGE_SIZE, Cursor, Transaction, build_mismatch_error, follow_chain, read_page
 from ledger.projections.run_fold import fold_runs
 from ledger.store.database import Session, transaction
 

@@ -146,7 +146,6 @@ def _add_attempt(run: Run, event: StoredEvent, body: OutcomeBody) -> Changes:
 
 
 def _copy_from_event(run: Run, loaded: LoadedEvent) -> Changes:
-    """Return the fields of a run that repeat what a lifecycle event says."""
     event = loaded.event
     match loaded.body:
         case PlanCommitted(commit=commit):

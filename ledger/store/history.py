@@ -172,8 +172,11 @@ class OutcomeRow:
 
 
 @dataclass(frozen=True, slots=True)
-class OutcomeWithoutNode:
-    """An outcome without a node id, as of a failed create. ``node_id`` is the node that its name points to, if any."""
+class OutcomeByName:
+    """An outcome that has only the name of its object, as that of a failed create.
+
+    ``resolved_node_id`` is the node that had this name or got it later, if any.
+    """
 
     position: int
     object_key: bytes
@@ -183,7 +186,12 @@ class OutcomeWithoutNode:
     source: str
     recorded_at: datetime
     line: dict[str, Any]
-    node_id: str | None
+    resolved_node_id: str | None
+
+    @property
+    def node_key(self) -> str:
+        """The ``Node.key`` of its object."""
+        return self.resolved_node_id or self.object_key.hex()
 
 
 @dataclass(frozen=True, slots=True)
@@ -298,14 +306,12 @@ class HistoryQueries:
         rows = await self._session.fetch_all("merges", binding_id, None if positions is None else list(positions))
         return [RecordedMerge(**row) for row in rows]
 
-    async def list_outcomes_without_node(
+    async def list_outcomes_by_name(
         self, binding_id: int, object_keys: Sequence[bytes] | None = None
-    ) -> list[OutcomeWithoutNode]:
+    ) -> list[OutcomeByName]:
         """Return the outcomes that have no node id, for some object keys or for all, oldest first."""
-        rows = await self._session.fetch_all("outcomes_without_node", binding_id, object_keys)
-        return [
-            build_record(OutcomeWithoutNode, row, result=row["outcome"], line=json.loads(row["line"])) for row in rows
-        ]
+        rows = await self._session.fetch_all("outcomes_by_name", binding_id, object_keys)
+        return [build_record(OutcomeByName, row, line=json.loads(row["line"])) for row in rows]
 
     async def list_writes_at(self, binding_id: int, node_id: str, positions: Collection[int]) -> list[FieldWrite]:
         """Return the writes to a node at these positions, by field."""

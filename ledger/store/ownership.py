@@ -33,14 +33,6 @@ class RunOwnership(NamedTuple):
     changed: set[str]
 
 
-class FieldRename(NamedTuple):
-    """The fields of one kind that were renamed at a position. ``new_names`` has their names by the old ones."""
-
-    position: int
-    kind_id: str
-    new_names: Mapping[str, str]
-
-
 class OwnershipQueries(Projector, BindingQueries):
     """The ownership methods of ``Ledger``.
 
@@ -142,13 +134,13 @@ class OwnershipQueries(Projector, BindingQueries):
         """Return the recorded names of fields, up to a position or else up to the end of the log."""
         return await read_field_history(self._session, binding_id, position)
 
-    async def list_field_renames(self, binding_id: int, position: int) -> list[FieldRename]:
-        """Return the renames up to a position, oldest first. The records of a branch rename nothing."""
-        renames = []
+    async def read_field_renames(self, binding_id: int, position: int) -> dict[int, SchemaRecorded]:
+        """Return the records up to a position that rename fields, by position. Those of a branch rename nothing."""
+        renames = {}
         for row in await self._session.fetch_all("schema_records", binding_id, position):
             record = SchemaRecorded.model_validate_json(row["body"])
             if record.renamed and not row["is_from_branch"]:
-                renames.append(FieldRename(row["position"], record.kind_id, record.renamed))
+                renames[row["position"]] = record
         return renames
 
     async def find_nodes_by_key(self, binding_id: int, object_keys: Collection[bytes]) -> dict[bytes, list[str]]:

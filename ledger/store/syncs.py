@@ -117,6 +117,7 @@ class _NotableRuns:
         success: A run without ``--only`` that was applied or proposed, or that passed admission and asked for approval.
         waiting: A run that waits for approval.
         rejected: The latest rejected runs, newest first.
+        proposal: The open proposal.
     """
 
     latest: Run | None = None
@@ -125,6 +126,7 @@ class _NotableRuns:
     success: Run | None = None
     waiting: Run | None = None
     rejected: list[Run] = field(default_factory=list)
+    proposal: Proposal | None = None
 
 
 class SyncQueries(RunQueries, ProposalQueries):
@@ -144,14 +146,10 @@ class SyncQueries(RunQueries, ProposalQueries):
                 sources[row["binding_id"]].add(row["source"])
 
         runs = {binding_id: await self._find_notable_runs(binding_id, names) for binding_id, names in sources.items()}
-        proposals = {binding_id: await self._find_open_proposals(binding_id) for binding_id in sources}
         completed = []
         for status in statuses:
-            if status.binding_id is None:
-                completed.append(_add_state(status, last_result=None))
-            else:
-                proposal = proposals[status.binding_id].get(status.source)
-                completed.append(_add_runs(status, runs[status.binding_id][status.source], proposal))
+            own_runs = _NotableRuns() if status.binding_id is None else runs[status.binding_id][status.source]
+            completed.append(_add_runs(status, own_runs))
         return completed
 
     async def _find_notable_runs(self, binding_id: int, sources: set[str]) -> dict[str, _NotableRuns]:
@@ -163,10 +161,10 @@ class SyncQueries(RunQueries, ProposalQueries):
                 runs.rejected.append(decode_run(row["run"]))
             else:
                 setattr(runs, row["role"], decode_run(row["run"]))
+        for proposal in await self.list_proposals(binding_id):
+            if proposal.is_open and proposal.source in sources:
+                by_source[proposal.source].proposal = proposal
         return by_source
-
-    async def _find_open_proposals(self, binding_id: int) -> dict[str, Proposal]:
-        return {proposal.source: proposal for proposal in await self.list_proposals(binding_id) if proposal.is_open}
 
     async def list_schedule_names(self, target: SyncTarget) -> list[str]:
         """Return the names of the schedules of a source."""
@@ -282,12 +280,12 @@ def _parse_attempts(row: Any) -> Attempts:
     )
 
 
-def _add_runs(status: SyncStatus, runs: _NotableRuns, proposal: Proposal | None) -> SyncStatus:
+def _add_runs(status: SyncStatus, runs: _NotableRuns) -> SyncStatus:
     """Complete the status of a schedule and its last pass with what the log says about the source's runs."""
     if runs.latest is None:
         return _add_state(status, last_result=None)
 
-    facts: dict[str, Any] = {"last_run": runs.latest.run_id, "proposal": proposal}
+    facts: dict[str, Any] = {"last_run": runs.latest.run_id, "proposal": runs.proposal}
     if runs.change is not None:
         changed_at = runs.change.proposal.ended_at if runs.change.proposal else runs.change.last_outcome_at
         facts.update(last_change=changed_at, last_change_run=runs.change.run_id)

@@ -90,9 +90,10 @@ select deleted_position from ledger.node where binding_id = $1 and node_id = $2 
 order by position desc
 limit $4;
 
--- name: outcomes_without_node
+-- name: outcomes_by_name
 -- The outcomes that have no node id, for the object keys $2 or for all, with the node that each belongs to, if any.
-select o.position, o.object_key, o.action, o.outcome, o.run_id, o.source, o.recorded_at, p.line, holder.node_id
+select o.position, o.object_key, o.action, o.outcome as result, o.run_id, o.source, o.recorded_at, p.line,
+       holder.node_id as resolved_node_id
 from ledger.operation o
 join ledger.run r using (binding_id, run_id)
 cross join lateral (

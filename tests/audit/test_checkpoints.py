@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from ledger.app.audit import publish_checkpoints, verify_on_server
+from ledger.app.audit import publish_checkpoints, verify, verify_on_server
 from ledger.app.context import Context
 from ledger.app.settings import Settings
 from ledger.audit.checkpoint import (
@@ -23,7 +23,14 @@ from ledger.audit.checkpoint import (
 )
 from ledger.audit.keys import KeyFolder, load_public_key
 from ledger.audit.verify import Check, verify_binding
-from ledger.core.errors import ApplyLedgerError, ConfigurationError, ConflictError, NotFoundError, TamperingError
+from ledger.core.errors import (
+    ApplyLedgerError,
+    ConfigurationError,
+    ConflictError,
+    NotFoundError,
+    TamperingError,
+    UsageError,
+)
 from ledger.events.catalog import new_event
 from ledger.store.ledger import Ledger
 from tests.support.ledgers.recorded_runs import BINDING, make_commit, make_plan
@@ -72,8 +79,10 @@ def test_retired_key_keeps_its_name_and_public_half(keys: KeyFolder) -> None:
 
 
 def test_key_name_must_exist_and_cannot_be_a_path(keys: KeyFolder) -> None:
-    with pytest.raises(NotFoundError):
-        keys.get_key("other")
+    (keys.path / "copy.pub").write_bytes((keys.path / "audit.pub").read_bytes())
+    for name in ("other", "copy"):
+        with pytest.raises(NotFoundError):
+            keys.get_key(name)
     with pytest.raises(ConfigurationError, match="invalid"):
         keys.create("../other")
 
@@ -98,9 +107,13 @@ def test_public_key_is_given_as_text_or_file(keys: KeyFolder) -> None:
 
     with pytest.raises(ConfigurationError, match="Cannot read"):
         load_public_key(str(keys.path / "missing.pub"))
-    with pytest.raises(ConfigurationError, match="NAME:HEX") as raised:
+    with pytest.raises(ConfigurationError, match=r"audit\.key must have the form NAME:HEX") as raised:
         load_public_key(str(keys.path / "audit.key"))
     assert "PRIVATE" not in str(raised.value)
+    for text in (str(key)[:-1], (keys.path / "audit.key").read_text()):
+        with pytest.raises(ConfigurationError, match="NAME:HEX") as raised:
+            load_public_key(text)
+        assert text not in str(raised.value)
 
 
 def test_other_file_is_not_a_checkpoint(keys: KeyFolder) -> None:
@@ -173,6 +186,19 @@ async def test_tampered_log_does_not_keep_others_from_being_signed(
         await publish_checkpoints(Context(Settings(checkpoint_keys=keys.path), ledger=copy), tmp_path)
     assert list_signed_positions(tmp_path) == [1]
 
+    keys.retire(keys.get_key("audit"))  # That the other log cannot be signed must not hide the tampering.
+    with pytest.raises(TamperingError):
+        await publish_checkpoints(Context(Settings(checkpoint_keys=keys.path), ledger=copy), tmp_path)
+
+
+async def test_filter_that_leaves_out_a_checkpoint_is_not_tampering(copy: Ledger, keys: KeyFolder) -> None:
+    published = await publish(copy, keys)
+    await copy.register_binding(BINDING.model_copy(update={"branch": "other"}))
+
+    context = Context(Settings(checkpoint_keys=keys.path), ledger=copy)
+    with pytest.raises(UsageError, match="not among the bindings"):
+        await verify(context, branch="other", checkpoints=[published.path])
+
 
 async def test_empty_log_is_not_signed(copy: Ledger, keys: KeyFolder, tmp_path: Path) -> None:
     await copy.register_binding(BINDING.model_copy(update={"branch": "empty"}))
@@ -216,7 +242,7 @@ async def test_recorded_checkpoint_protects_the_log_if_the_files_are_lost(
 
 async def test_worker_publishes_after_enough_events(copy: Ledger, keys: KeyFolder, tmp_path: Path) -> None:
     [row] = await copy.list_bindings()
-    scheduler = CheckpointScheduler(keys, tmp_path, events=2)
+    scheduler = CheckpointScheduler(keys, tmp_path, every_events=2)
     for run_id in ("first", "second", "third"):
         await scheduler.publish_due(copy)
         await append_commit(copy, run_id)
@@ -227,7 +253,7 @@ async def test_worker_publishes_after_enough_events(copy: Ledger, keys: KeyFolde
 async def test_checkpoint_that_claims_a_later_position_postpones_no_other(
     copy: Ledger, keys: KeyFolder, tmp_path: Path
 ) -> None:
-    await CheckpointScheduler(keys, tmp_path, events=1).publish_due(copy)
+    await CheckpointScheduler(keys, tmp_path, every_events=1).publish_due(copy)
     await append_commit(copy, "later")
     [row] = await copy.list_bindings()
     event = await copy.get_last_checkpoint_event(row.id)
@@ -239,18 +265,18 @@ async def test_checkpoint_that_claims_a_later_position_postpones_no_other(
 
 async def test_worker_publishes_after_enough_time_unless_idle(copy: Ledger, keys: KeyFolder, tmp_path: Path) -> None:
     [row] = await copy.list_bindings()
-    await CheckpointScheduler(keys, tmp_path, seconds=86_400).publish_due(copy)
+    await CheckpointScheduler(keys, tmp_path, every_seconds=86_400).publish_due(copy)
     assert list_signed_positions(tmp_path) == []
 
     for _ in range(2):
-        await CheckpointScheduler(keys, tmp_path, seconds=0).publish_due(copy)
+        await CheckpointScheduler(keys, tmp_path, every_seconds=0).publish_due(copy)
     assert list_signed_positions(tmp_path) == [row.head_position]
 
 
 async def test_worker_reports_a_failure_until_it_recovers(
     copy: Ledger, keys: KeyFolder, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    scheduler = CheckpointScheduler(keys, tmp_path, events=1)
+    scheduler = CheckpointScheduler(keys, tmp_path, every_events=1)
     problems: list[str] = []
     keys.retire(keys.get_key("audit"))
 
@@ -269,4 +295,4 @@ async def test_worker_reports_a_failure_until_it_recovers(
 
 def test_worker_needs_a_key_at_startup(tmp_path: Path) -> None:
     with pytest.raises(ConfigurationError, match="no signing key"):
-        CheckpointScheduler(KeyFolder(tmp_path), tmp_path, events=1)
+        CheckpointScheduler(KeyFolder(tmp_path), tmp_path, every_events=1)

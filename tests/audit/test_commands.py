@@ -96,6 +96,12 @@ def test_auditor_verifies_a_checkpoint_and_an_export(cli: CommandLine) -> None:
     assert (foreign.returncode, "checkpoint was not checked" in foreign.stderr) == (0, True)
     assert cli.run("verify", "--export", "evidence", "--key", f"audit:{'ab' * 32}").returncode == 9
 
+    checkpoint = cli.folder / "evidence" / "checkpoint.json"
+    genuine = checkpoint.read_text()
+    checkpoint.write_text(genuine.replace('"signed_at": "2', '"signed_at": "1'))
+    assert cli.run("verify", "--export", "evidence").returncode == 9  # It names a key of this machine.
+    checkpoint.write_text(genuine)
+
     events = cli.folder / "evidence" / "events.ndjson"
     events.write_text(events.read_text().replace("summer", "winter"))
     failed = cli.run("verify", "--export", "evidence", "--key", key["key"], **offline)

@@ -110,6 +110,12 @@ def test_invalid_bound_is_usage_error() -> None:
             parse_bound(text, option="--at")
 
 
+async def test_date_without_dashes_is_not_taken_for_a_position(ledger: Ledger, row: BindingRow) -> None:
+    for resolve in (resolve_lower_bound, resolve_upper_bound):
+        with pytest.raises(UsageError, match="no position 20261129"):
+            await resolve(ledger, row, parse_bound("20261129", option="--at"))
+
+
 def test_upper_bound_includes_its_whole_second() -> None:
     second = datetime(2026, 11, 30, 15, 16, 33, tzinfo=UTC)
     assert parse_bound("2026-11-30T15:16:33", option="--from") == second
