@@ -100,7 +100,9 @@ class ChangeList:
         if category:
             wanted = {"create", "update", "delete"} if category == "write" else {category}
             resources = [resource for resource in resources if wanted & _get_categories(resource)]
-        if words := text.casefold().split():
+        # Values are searched as JSON, in which quotes and backslashes are escaped.
+        words = [word.replace("\\", "\\\\").replace('"', '\\"') for word in text.casefold().split()]
+        if words:
             resources = [resource for resource in resources if _contains_words(resource, words)]
         return resources
 

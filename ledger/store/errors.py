@@ -186,6 +186,10 @@ def translate_errors(action: str) -> Iterator[None]:
         raise _translate_server_error(exc, action) from exc
     except TimeoutError as exc:
         raise LedgerUnavailableError(f"Could not {action}: the connection timed out.", next_action=_RETRY) from exc
+    except asyncpg.ClientConfigurationError as exc:
+        raise LedgerSetupError(
+            f"Could not {action}: the DSN is invalid ({exc}).", next_action="correct its parameters"
+        ) from exc
     except DRIVER_ERRORS as exc:
         message = f"Could not {action}: the server is unreachable ({exc})."
         raise LedgerUnavailableError(message, next_action=_RETRY) from exc

@@ -15,6 +15,8 @@ from ledger.core.errors import MAX_LISTED_FINDINGS, ConfigurationError
 from producers.errors import SourceUnreadableError
 from producers.sources.context import SourceSettings, build_setting_error
 
+csv.field_size_limit(16 * 1024**2)  # The default of 128 KiB is too small for a cell with a device's configuration.
+
 
 class FileSource:
     """A directory of files. Setting: ``directory``, absolute or relative to the configuration file."""

@@ -245,7 +245,7 @@ class NautobotSource(LoggedSource):
     def _read_rows(self, endpoint: str, filters: Mapping[str, Any]) -> Iterator[Row]:
         """Yield rows with their peers nested as deeply as the mapping reads them."""
         paths = self._context.find_paths(endpoint) or set()
-        params: dict[str, Any] = {"include": sorted(self._OPT_IN_FIELDS & {path[0] for path in paths})}
+        params: dict[str, Any] = {}
         # Nautobot rejects parameters that its version does not know.
         version = self._fetch_major_version(endpoint)
         if version >= 2:
@@ -256,6 +256,9 @@ class NautobotSource(LoggedSource):
         # The user's own parameters win, except for the order, on which paging depends.
         configured = self._client.get_configured_params(self._build_path(endpoint))
         params = {name: value for name, value in params.items() if name == "sort" or name not in configured}
+        # The mapping's fields are requested in addition to those that the user includes.
+        mapped_opt_ins = self._OPT_IN_FIELDS & {path[0] for path in paths}
+        params["include"] = sorted(mapped_opt_ins.union(configured.get_list("include")))
         return read_by_offset(self._open_endpoint(endpoint, {**params, **filters}))
 
     def _fetch_major_version(self, endpoint: str) -> int:

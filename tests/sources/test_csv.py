@@ -87,6 +87,13 @@ def test_malformed_file_is_refused(tmp_path: Path, content: bytes, message: str)
         CsvSource(settings={"directory": "."}, base_directory=tmp_path).count("rows")
 
 
+def test_cell_can_hold_a_whole_device_configuration(tmp_path: Path) -> None:
+    text = "interface eth0\n" * 20_000
+    (tmp_path / "rows.csv").write_text(f'config\n"{text}"\n')
+    [row] = CsvSource(settings={"directory": "."}, base_directory=tmp_path).rows("rows")
+    assert row["config"] == text
+
+
 def test_empty_nested_object_is_an_empty_cell_at_any_depth(tmp_path: Path) -> None:
     (tmp_path / "hosts.csv").write_text("name,rack.name,rack.site.id\nsw1,r1,\nsw2,,\n")
     rows = CsvSource(settings={"directory": "."}, base_directory=tmp_path).rows("hosts")

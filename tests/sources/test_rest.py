@@ -123,6 +123,12 @@ def test_nautobot_query_fits_mapping_and_version(server: RestServer, version: st
     assert dict(server.requests[1].url.params) == {"limit": "500", "offset": "0", "include": "config_context", **params}
 
 
+def test_nautobot_includes_mapped_fields_beside_those_of_the_user(server: RestServer) -> None:
+    mapping = entry("Kind", "dcim.devices", [], mapped("ntp", "config_context.ntp"))
+    list(read(server, "nautobot", mapping, params={"include": "computed_fields"}))
+    assert server.requests[1].url.params.get_list("include") == ["computed_fields", "config_context"]
+
+
 @pytest.mark.parametrize(
     "bodies",
     [

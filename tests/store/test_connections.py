@@ -95,6 +95,7 @@ async def test_connection_errors_are_plain_and_hide_the_password(dsns: dict[str,
     failures = {
         "mysql://me:hunter2@host/db": ConfigurationError,
         "postgresql://me:hunter2/x@host/db": ConfigurationError,
+        "postgresql://me:hunter2@host/db?sslmode=bogus": ConfigurationError,
         "postgresql://me:hunter2@/db?host=/nowhere": LedgerUnavailableError,
         dsns["writer"].replace(PASSWORD, "hunter2"): LedgerPermissionError,
     }
