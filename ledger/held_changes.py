@@ -153,20 +153,20 @@ def list_held_changes(approval: Approval, artifact: PlanArtifact) -> list[HeldCh
 
 
 def split_rejections(rejected: Sequence[HeldChange]) -> tuple[list[HeldChange], list[HeldChange]]:
-    """Return the rejected changes that later plans must not repeat, and the *rebindings*, which forbid nothing.
+    """Return the rejected changes that later plans must not repeat, and the doubted renames, which forbid nothing.
 
     To reject a doubted rename is to say that its row must be matched by key. The writes that waited only for such a
-    rename may then well be right, so they count as rebindings too. A rejected delete is always forbidden.
+    rename may then well be right, so they are listed with it. A rejected delete is always forbidden.
     """
     runs_with_doubted_renames = {change.approval.run_id for change in rejected if change.is_doubted_rename}
-    forbidden, rebindings = [], []
+    forbidden, doubted_renames = [], []
     for change in rejected:
         may_have_waited_for_rename = change.hold is None and change.approval.run_id in runs_with_doubted_renames
         if change.is_doubted_rename or (may_have_waited_for_rename and change.operation.action != "delete"):
-            rebindings.append(change)
+            doubted_renames.append(change)
         else:
             forbidden.append(change)
-    return forbidden, rebindings
+    return forbidden, doubted_renames
 
 
 @dataclass(frozen=True, slots=True)

@@ -190,7 +190,7 @@ MUTANTS = (
     Mutant(
         "a withdrawal does not drop the hold of a dependant",
         "producers/planner/triage/decisions.py",
-        "if _is_waiting_dependant_with_hold(change)}",
+        "if _is_waiting_dependant_with_hold(item)}",
         "if False}",
         "tests/schedules/test_held_changes.py::test_hold_survives_a_failed_run_that_withdraws_what_it_needed",
     ),

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Sequence, Set
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 from ledger.held_changes import HeldChange, HeldClaim, list_standalone_claims, split_rejections
 from ledger.plan.manifest import Hold
@@ -18,8 +18,11 @@ from producers.planner.match.row_ids import find_nodes_with_distrusted_ids
 from producers.planner.request import LedgerState
 from producers.planner.triage.wanted import WantedPlan
 
-Earlier = HeldChange | HeldClaim
-"""A change of an earlier request."""
+HeldItem = HeldChange | HeldClaim
+"""A write or a claim of an earlier request."""
+
+_Fate = Literal["ended", "replaced", "kept"]
+"""An item has *ended* if the source has abandoned it or it is now safe. It is *replaced* if the held plan has it."""
 
 
 class EarlierChanges(NamedTuple):
@@ -29,33 +32,27 @@ class EarlierChanges(NamedTuple):
         waiting: The writes that wait for a decision.
         waiting_claims: The claims that wait for one, although nothing is written to their objects.
         forbidden: The rejected changes that a plan must not repeat.
-        rebindings: The rejected changes that only make a row match by key, because its id was reassigned.
+        doubted_renames: The other rejections. They forbid nothing, but make rows with reassigned ids match by key.
     """
 
     waiting: Sequence[HeldChange] = ()
     waiting_claims: Sequence[HeldClaim] = ()
     forbidden: Sequence[HeldChange] = ()
-    rebindings: Sequence[HeldChange] = ()
+    doubted_renames: Sequence[HeldChange] = ()
 
 
 class Withdrawals(NamedTuple):
-    """The earlier changes that a pass withdraws.
+    """The earlier changes that each plan withdraws, and the waiting run that the held plan only repeats, if any."""
 
-    Attributes:
-        by_first_plan: Those that have *ended*: the source has abandoned them, or they are now safe.
-        by_held_plan: Those that the held plan *replaces* by asking again, and ended ones that these may need.
-        duplicate_of: A waiting run, if the held plan only repeats changes that wait. It then withdraws nothing.
-    """
-
-    by_first_plan: Sequence[Earlier] = ()
-    by_held_plan: Sequence[Earlier] = ()
+    by_safe_plan: Sequence[HeldItem] = ()
+    by_held_plan: Sequence[HeldItem] = ()
     duplicate_of: str | None = None
 
 
 def collect_earlier_changes(ledger: LedgerState) -> EarlierChanges:
     """Return all waiting and rejected changes of the source."""
-    forbidden, rebindings = split_rejections(ledger.rejected)
-    return EarlierChanges(ledger.waiting, ledger.waiting_claims, forbidden, rebindings)
+    forbidden, doubted_renames = split_rejections(ledger.rejected)
+    return EarlierChanges(ledger.waiting, ledger.waiting_claims, forbidden, doubted_renames)
 
 
 # Changes that the source asks for again
@@ -91,73 +88,69 @@ def find_lasting_holds(
     return holds
 
 
-# Withdrawals
+# Withdrawals. To withdraw a waiting change closes its request. The changes that do not need it wait as a new run.
 
 
 def find_withdrawals(wanted: WantedPlan, earlier: EarlierChanges, safe: PlanContent, held: PlanContent) -> Withdrawals:
-    """Return what a pass with these two plans withdraws. A wanted change that is in neither stays as it is."""
-    safe_targets = safe.targets
-    ended, replaced = _find_ended_and_replaced(wanted, earlier, safe_targets, held.targets)
-    ended += _list_ended_rebindings(wanted, earlier.rebindings, safe_targets)
+    """Return what a pass withdraws: its safe plan the items that have ended, and its held plan those it replaces."""
+    safe_targets, held_targets = safe.targets, held.targets
+    by_fate: dict[_Fate, list[HeldItem]] = defaultdict(list)
+    for change in [*earlier.waiting, *earlier.forbidden]:
+        by_fate[_judge_write(wanted, change, safe_targets, held_targets)].append(change)
+    for claim in earlier.waiting_claims:
+        if wanted.could_plan_claim(claim):  # Otherwise it is kept, because the source may still want it.
+            by_fate["replaced" if claim.target in held_targets else "ended"].append(claim)
+    ended = by_fate["ended"] + _list_ended_renames(wanted, earlier.doubted_renames, safe_targets)
 
-    if duplicate_of := _find_duplicate(wanted, earlier, held, ended):  # The runs that it repeats keep its holds.
-        return Withdrawals(by_first_plan=ended, duplicate_of=duplicate_of)
+    if duplicate_of := _find_duplicate(wanted, earlier, held, ended):  # It replaces nothing, so no hold can be lost.
+        return Withdrawals(by_safe_plan=ended, duplicate_of=duplicate_of)
+    return _withdraw_without_losing_holds(ended, by_fate["replaced"])
 
-    # Suppose that a run waits with changes a and b, and b needs a. Now a has become safe, but b is still held. If the
-    # safe plan withdrew a, that would withdraw b too. If the pass then failed before it commits the held plan, the hold
-    # on b would be forgotten. Only the held plan therefore withdraws from such a run.
-    fragile_runs = {change.approval.run_id for change in replaced if _is_waiting_dependant_with_hold(change)}
+
+def _judge_write(wanted: WantedPlan, change: HeldChange, safe_targets: Set[str], held_targets: Set[str]) -> _Fate:
+    repeat = wanted.find_repeat(change)
+    if repeat is None:
+        return "ended" if wanted.is_abandoned_if_absent(change) else "kept"
+    if repeat.target in safe_targets:
+        return "ended"
+    return "replaced" if repeat.target in held_targets else "kept"  # It is wanted, but this pass leaves it out.
+
+
+def _withdraw_without_losing_holds(ended: list[HeldItem], replaced: list[HeldItem]) -> Withdrawals:
+    """Leave a whole run to the held plan, if the safe plan could withdraw what a change with a hold needs.
+
+    Suppose that a run waits with a device and its interface, and only the device has become safe. To withdraw it also
+    withdraws the interface, whose hold would be forgotten if the pass failed before it commits the held plan.
+    """
+    runs_at_risk = {item.approval.run_id for item in replaced if _is_waiting_dependant_with_hold(item)}
     return Withdrawals(
-        by_first_plan=[change for change in ended if change.approval.run_id not in fragile_runs],
-        by_held_plan=replaced + [change for change in ended if change.approval.run_id in fragile_runs],
+        by_safe_plan=[item for item in ended if item.approval.run_id not in runs_at_risk],
+        by_held_plan=replaced + [item for item in ended if item.approval.run_id in runs_at_risk],
     )
 
 
-def _is_waiting_dependant_with_hold(change: Earlier) -> bool:
-    return isinstance(change, HeldChange) and not change.is_rejected and change.is_dependant and change.hold is not None
+def _is_waiting_dependant_with_hold(item: HeldItem) -> bool:
+    return isinstance(item, HeldChange) and not item.is_rejected and item.is_dependant and item.hold is not None
 
 
-def _find_ended_and_replaced(
-    wanted: WantedPlan, earlier: EarlierChanges, safe_targets: Set[str], held_targets: Set[str]
-) -> tuple[list[Earlier], list[Earlier]]:
-    ended: list[Earlier] = []
-    replaced: list[Earlier] = []
-    for change in [*earlier.waiting, *earlier.forbidden]:
-        repeat = wanted.find_repeat(change)
-        if repeat is None:
-            if wanted.is_abandoned_if_absent(change):
-                ended.append(change)
-        elif repeat.target in safe_targets:
-            ended.append(change)
-        elif repeat.target in held_targets:
-            replaced.append(change)
-    for claim in earlier.waiting_claims:
-        if not wanted.could_plan_claim(claim):  # Then no change to its object stands in for it.
-            continue
-        if claim.target in held_targets:
-            replaced.append(claim)
-        else:
-            ended.append(claim)
-    return ended, replaced
+def _list_ended_renames(wanted: WantedPlan, renames: Sequence[HeldChange], safe_targets: Set[str]) -> list[HeldChange]:
+    """Return the doubted renames whose rejection no longer has to keep a wrong row id from leading to their nodes.
 
-
-def _list_ended_rebindings(
-    wanted: WantedPlan, rebindings: Sequence[HeldChange], safe_targets: Set[str]
-) -> list[HeldChange]:
-    """Return the rebindings that are no longer needed to keep a wrong row id from leading to their nodes.
-
-    Suppose that node sw1 is on record with the id 17, and a person has rejected its rename to sw9. That must last while
-    another row has the id 17. It must also last while sw1 is about to change, even to get its new id, because that run
-    may fail. If neither is the case, the id misleads no row.
+    Suppose that node sw1 is on record with the id 17, and a person has rejected its rename to sw9. That id is then
+    *distrusted* until sw1 has a new one.
     """
-    if not rebindings:
+    if not renames:
         return []
     changing = wanted.content.targets
-    held_or_left_out = changing - safe_targets
-    at_risk = find_nodes_with_distrusted_ids(wanted.context) & (changing | _find_nodes_reached_by_other_rows(wanted))
-    still_needed = at_risk | held_or_left_out
-    unneeded = [change for change in rebindings if change.target not in still_needed]
-    return [change for change in unneeded if wanted.is_abandoned_if_absent(change)]
+    distrusted = find_nodes_with_distrusted_ids(wanted.context)
+    reached_by_other_rows = _find_nodes_reached_by_other_rows(wanted)
+
+    def must_last(target: str) -> bool:
+        if target in distrusted:  # Another row has the id 17, or the run that gives sw1 its new id may yet fail.
+            return target in reached_by_other_rows or target in changing
+        return target in changing and target not in safe_targets  # A change to sw1 is held or left out.
+
+    return [change for change in renames if not must_last(change.target) and wanted.is_abandoned_if_absent(change)]
 
 
 def _find_nodes_reached_by_other_rows(wanted: WantedPlan) -> set[str]:
@@ -171,19 +164,15 @@ def _find_nodes_reached_by_other_rows(wanted: WantedPlan) -> set[str]:
 
 
 def _find_duplicate(
-    wanted: WantedPlan, earlier: EarlierChanges, held: PlanContent, ended: Iterable[Earlier]
+    wanted: WantedPlan, earlier: EarlierChanges, held: PlanContent, ended: Iterable[HeldItem]
 ) -> str | None:
     """Return the newest run with changes of the held plan, if all of them already wait exactly as they are."""
     claims = {claim.node: claim for claim in list_standalone_claims(held)}
-    unchanged: list[Earlier] = []
-    for change in earlier.waiting:
-        repeat = wanted.find_repeat(change)
-        if repeat is not None and repeat.fingerprint == change.fingerprint:
-            unchanged.append(change)
-    unchanged += [waiting for waiting in earlier.waiting_claims if waiting.claim == claims.get(waiting.target)]
-
     targets = {operation.target for operation in held.operations} | claims.keys()
-    closed_runs = {change.approval.run_id for change in ended}  # To withdraw one change closes its whole request.
+    unchanged: list[HeldItem] = [change for change in earlier.waiting if _is_repeated_exactly(wanted, change)]
+    unchanged += [item for item in earlier.waiting_claims if item.claim == claims.get(item.target)]
+    closed_runs = {item.approval.run_id for item in ended}
+
     requests_by_target = {}
     for item in unchanged:
         if item.target in targets and item.approval.is_untried and item.approval.run_id not in closed_runs:
@@ -193,7 +182,12 @@ def _find_duplicate(
     return max(requests_by_target.values(), key=lambda approval: approval.requested_position).run_id
 
 
-def group_by_run(changes: Iterable[Earlier]) -> dict[str, list[str]]:
+def _is_repeated_exactly(wanted: WantedPlan, change: HeldChange) -> bool:
+    repeat = wanted.find_repeat(change)
+    return repeat is not None and repeat.fingerprint == change.fingerprint
+
+
+def group_by_run(changes: Iterable[HeldItem]) -> dict[str, list[str]]:
     """Return the sorted targets of some changes by run id, which is the form of ``withdraws`` in a manifest."""
     targets: dict[str, list[str]] = defaultdict(list)
     for change in changes:

@@ -14,7 +14,7 @@ from ledger.plan.manifest import Hold, HoldCause
 from ledger.plan.split import PlanContent, find_dependants, split_plan
 from ledger.proposals import Backlog
 from producers.planner.request import LedgerState
-from producers.planner.triage.decisions import Earlier, EarlierChanges, find_withdrawals
+from producers.planner.triage.decisions import EarlierChanges, HeldItem, find_withdrawals
 from producers.planner.triage.fingerprints import select_fingerprints
 from producers.planner.triage.proposals import QueueReport
 from producers.planner.triage.wanted import WantedPlan
@@ -50,7 +50,7 @@ class PlanPart:
     content: PlanContent
     holds: Sequence[Hold] = ()
     fingerprints: Mapping[str, str] | None = None
-    withdraws: Sequence[Earlier] = ()
+    withdraws: Sequence[HeldItem] = ()
     duplicate_of: str | None = None
     backlog: Backlog = field(default_factory=Backlog)
 
@@ -72,7 +72,7 @@ def divide_changes(
     safe = PlanPart(
         safe_content,
         fingerprints=select_fingerprints(context, matches, holds=()),
-        withdraws=[*withdrawals.by_first_plan, *queue.withdrawn],
+        withdraws=[*withdrawals.by_safe_plan, *queue.withdrawn],
         backlog=queue.backlog,
     )
     if not holds:

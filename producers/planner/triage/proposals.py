@@ -56,15 +56,16 @@ class _DeferredRun(NamedTuple):
 
 
 class ProposalQueue:
-    """The open proposal and the deferred runs of a source, as far as it still asks for their changes."""
+    """The open proposal and the deferred runs of a source. A pass calls ``find_queued``, and later ``postpone``."""
 
     def __init__(self, wanted: WantedPlan, selection: Selection | None) -> None:
         self._context = wanted.context
         ledger = wanted.context.ledger
         self._is_proposing = ledger.deliver == "proposed_change"
-        # A pass with --only closes no proposal over a change that it was not asked about.
-        selected = [change for change in ledger.proposed if selection is None or selection.selects_change(change)]
-        self._outdated = [change for change in selected if wanted.is_outdated(change)]
+        proposed = ledger.proposed
+        if selection is not None:  # --only closes no proposal over a change that it was not asked about.
+            proposed = [change for change in proposed if selection.selects(change.operation.kind, change.target)]
+        self._outdated = [change for change in proposed if wanted.is_outdated(change)]
         # An outdated proposal is about to be closed, and a pass that writes directly does not wait for one.
         self._blocking_proposal = ledger.proposal if self._is_proposing and not self._outdated else None
         self._deferred = _list_deferred_runs(wanted)
@@ -84,41 +85,43 @@ class ProposalQueue:
 
     def postpone(self, content: PlanContent, targets_with_holds: Set[str]) -> QueueReport:
         """Leave out the changes that must wait for a later pass, and return the effect of the others."""
-        reasons = _postpone_contested_deletes(self._context, content)
-        if self._is_proposing:  # Of several reasons for a change, the last one is given.
-            in_held_plan = {*targets_with_holds, *find_dependants(content, targets_with_holds)}
-            reasons |= _postpone_mixed_writes(self._context, content, in_held_plan)
-            to_propose = content.written_targets - in_held_plan  # Claims need no proposal, so they do not wait.
-            if self._blocking_proposal or self._next_run_id:
-                reasons |= dict.fromkeys(to_propose, "it waits for the next proposal")
-            elif to_propose:
-                reasons |= _postpone_until_merged(content, in_held_plan)
-        ready = leave_out(content, reasons)
+        ledger = self._context.ledger
+        ready = leave_out(content, self._find_postponed(content, targets_with_holds))
+        written = ready.written_targets
 
-        ledger, written = self._context.ledger, ready.written_targets
-        # Only a pass that writes directly can still have a change to an object of a proposal that is not outdated.
-        withdrawn = self._outdated or [change for change in ledger.proposed if change.target in written]
-        backlog = Backlog(
-            proposal=None if withdrawn else ledger.proposal,
-            approved_run=self._next_run_id,
-            postponed=len(content.written_targets - written) if self._is_proposing else 0,
-        )
-        return QueueReport(ready, withdrawn, backlog, self._list_warnings(withdrawn))
+        if self._outdated:
+            withdrawn, cause = self._outdated, "the source no longer asks for"
+        else:  # Only a pass that writes directly has any of these. ``find_queued`` keeps them out of the others.
+            withdrawn, cause = [change for change in ledger.proposed if change.target in written], "it replaces"
 
-    def _list_warnings(self, withdrawn: Sequence[HeldChange]) -> list[str]:
-        proposal = self._context.ledger.proposal
         warnings = []
-        if withdrawn and proposal is not None:
-            cause = "the source no longer asks for" if self._outdated else "it replaces"
+        if withdrawn and ledger.proposal is not None:
             changes = format_count(len(withdrawn), "proposed change")
-            warnings.append(f"This plan closes {proposal.url}, because {cause} {changes}.")
+            warnings.append(f"This plan closes {ledger.proposal.url}, because {cause} {changes}.")
         for run in self._deferred:
             if run.rival is not None:
                 warnings.append(
                     f"Run {run.run_id} is approved, but deletes an object that source '{run.rival.source}' claims in "
                     f"{run.rival.url}. It waits until that proposal is merged or closed."
                 )
-        return warnings
+
+        backlog = Backlog(
+            proposal=None if withdrawn else ledger.proposal,
+            approved_run=self._next_run_id,
+            postponed=len(content.written_targets - written) if self._is_proposing else 0,
+        )
+        return QueueReport(ready, withdrawn, backlog, warnings)
+
+    def _find_postponed(self, content: PlanContent, targets_with_holds: Set[str]) -> dict[str, str]:
+        """Apply each rule to the whole plan. If several postpone a change, the last one gives the reason."""
+        reasons = _postpone_contested_deletes(self._context, content)
+        if not self._is_proposing:
+            return reasons
+        in_held_plan = {*targets_with_holds, *find_dependants(content, targets_with_holds)}
+        reasons |= _postpone_mixed_writes(self._context, content, in_held_plan)
+        if self._blocking_proposal or self._next_run_id:
+            return reasons | _postpone_until_next_proposal(content, in_held_plan)
+        return reasons | _postpone_until_merged(content, in_held_plan)
 
 
 def _list_deferred_runs(wanted: WantedPlan) -> list[_DeferredRun]:
@@ -143,7 +146,7 @@ def _find_rival(context: Context, operations: Sequence[PlannedOperation]) -> Pro
     return None
 
 
-# The rules for postponing. Each returns its reasons by target.
+# The rules for postponing. Each returns its reasons by target. Whatever is not ``in_held_plan`` is in the safe plan.
 
 
 def _postpone_contested_deletes(context: Context, content: PlanContent) -> dict[str, str]:
@@ -155,10 +158,17 @@ def _postpone_contested_deletes(context: Context, content: PlanContent) -> dict[
     return reasons
 
 
+def _postpone_until_next_proposal(content: PlanContent, in_held_plan: Set[str]) -> dict[str, str]:
+    """Postpone the writes of the safe plan. Its claims need no proposal, so they do not wait."""
+    return dict.fromkeys(content.written_targets - in_held_plan, "it waits for the next proposal")
+
+
 def _postpone_until_merged(content: PlanContent, in_held_plan: Set[str]) -> dict[str, str]:
     """Postpone the held changes that need the safe plan, because the default branch lacks that until it is merged."""
-    held_dependants = find_dependants(content, content.targets - in_held_plan)
-    return dict.fromkeys(held_dependants, "it is held, and needs a change that must be merged first")
+    if content.written_targets <= in_held_plan:  # The safe plan writes nothing, so it is not proposed.
+        return {}
+    need_safe_plan = find_dependants(content, content.targets - in_held_plan)
+    return dict.fromkeys(need_safe_plan, "it is held, and needs a change that must be merged first")
 
 
 def _postpone_mixed_writes(context: Context, content: PlanContent, in_held_plan: Set[str]) -> dict[str, str]:

@@ -11,15 +11,15 @@ from __future__ import annotations
 
 from collections.abc import Set
 from dataclasses import replace
+from functools import cached_property
 from itertools import chain
 
-from ledger.held_changes import HeldChange
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.describe import format_object
 from ledger.plan.model import collect_removed, list_deletes
 from ledger.plan.split import PlanContent, find_dependants, find_needed, skip_changes
 from producers.planner.model import ComputedPlan, Context, Matches
-from producers.planner.triage.decisions import Earlier, EarlierChanges
+from producers.planner.triage.decisions import EarlierChanges, HeldItem
 from producers.planner.triage.named_objects import find_named_objects, get_line_key
 
 
@@ -28,7 +28,6 @@ class Selection:
 
     Attributes:
         named: The objects of each term that is not a kind. There are none if it is in neither side.
-        left_waiting: The run id of each waiting change that this pass must neither withdraw nor replace, by target.
 
     Raises:
         UsageError: A term fits several unrelated objects.
@@ -47,26 +46,12 @@ class Selection:
         self._objects = list(chain.from_iterable(self.named.values()))
         self._line_keys = {key for item in self._objects for key in item.line_keys}
 
-        # Withdrawing a change also withdraws those that need it. If one of those is not selected, this pass would not
-        # ask for it again, so it leaves that whole run alone.
-        ledger = context.ledger
-        unselected = [change for change in ledger.waiting if not self.selects_change(change)]
-        self._runs_to_keep = {change.approval.run_id for change in unselected if change.is_dependant}
-        waiting: list[Earlier] = [*ledger.waiting, *ledger.waiting_claims]
-        self.left_waiting = {
-            change.target: change.approval.run_id for change in waiting if change.approval.run_id in self._runs_to_keep
-        }
-
-    def selects_change(self, change: HeldChange) -> bool:
-        """Return whether the object of an earlier change is selected."""
-        return self._selects(change.operation.kind, change.target)
+    def selects(self, kind: str, key: str) -> bool:
+        """Return whether an object is selected. ``key`` is that of its line, or the target of its change or claim."""
+        return kind in self._kinds or key in self._line_keys
 
     def _selects_line(self, line: CoverageLine) -> bool:
-        return self._selects(line.kind, get_line_key(line))
-
-    def _selects(self, kind: str, line_key: str) -> bool:
-        """Return whether an object is selected. The target of a change or a claim is also the key of its line."""
-        return kind in self._kinds or line_key in self._line_keys
+        return self.selects(line.kind, get_line_key(line))
 
     # The new plan
 
@@ -86,13 +71,16 @@ class Selection:
     def narrow_changes(self, full: PlanContent) -> PlanContent:
         """Return the selected changes with those that they need, and the lines of the other selected objects."""
         selected = {line.target for line in full.coverage if line.target and self._selects_line(line)}
-        selected.update(claim.node for claim in full.claims or () if self._selects(claim.kind, claim.node))
+        selected.update(claim.node for claim in full.claims or () if self.selects(claim.kind, claim.node))
 
         skipped = self._find_skipped(full, selected)
         content = skip_changes(full, skipped)
         included = find_needed(content, selected - skipped.keys())
         included |= self._find_following_claims(content, included)
+        return self._keep_only(content, included)
 
+    def _keep_only(self, content: PlanContent, included: Set[str]) -> PlanContent:
+        """Return a plan with the ``included`` changes, which also reports on the other selected objects."""
         coverage = [line for line in content.coverage if line.target in included or self._selects_line(line)]
         # A recorded delete is not a change, so it is never included. It stays if its line does.
         kept_ids = {line.operation_id for line in coverage}
@@ -102,30 +90,31 @@ class Selection:
 
     def _find_skipped(self, content: PlanContent, selected: Set[str]) -> dict[str, str]:
         """Return why some changes cannot be part of this pass, even if a selected change needs them, by target."""
-        reasons = self._find_unselected_removals(content, selected)
-        labels = dict(reasons)  # How the changes that need a skipped one refer to it.
-        for target in content.targets.intersection(self.left_waiting):
-            run_id = self.left_waiting[target]
+        removals = self._describe_unselected_removals(content, selected)
+        waiting = {target: self.left_waiting[target] for target in content.targets.intersection(self.left_waiting)}
+        obstacles = removals | {target: f"a change that waits in run {run_id}" for target, run_id in waiting.items()}
+
+        reasons = dict(removals)  # The description of a removal also serves as its reason.
+        for target, run_id in waiting.items():
             reasons[target] = f"it waits in run {run_id}, along with changes that are not selected"
-            labels[target] = f"a change that waits in run {run_id}"
-        for dependant, needed in find_dependants(content, labels).items():
-            reasons[dependant] = f"it needs {labels[needed]}"
+        for dependant, obstacle in find_dependants(content, obstacles).items():
+            reasons[dependant] = f"it needs {obstacles[obstacle]}"
         return reasons
 
-    def _find_unselected_removals(self, content: PlanContent, selected: Set[str]) -> dict[str, str]:
+    def _describe_unselected_removals(self, content: PlanContent, selected: Set[str]) -> dict[str, str]:
         """Describe each release and each delete that is not selected, by target. A selected delete has its cascade."""
         deletes = list_deletes(content.operations)
         cascaded = collect_removed([delete for delete in deletes if delete.target in selected])
-        labels = {}
+        descriptions = {}
         for claim in content.claims or ():
             is_selected = claim.node in selected or claim.node in cascaded
             if not is_selected and self._context.claims.is_release(claim):
-                labels[claim.node] = f"the release of {claim.kind} {claim.node}, which is not selected"
+                descriptions[claim.node] = f"the release of {claim.kind} {claim.node}, which is not selected"
         for delete in deletes:
             if delete.target not in selected:
                 name = format_object(delete.kind, delete.identity)
-                labels[delete.target] = f"the delete of {name}, which is not selected"
-        return labels
+                descriptions[delete.target] = f"the delete of {name}, which is not selected"
+        return descriptions
 
     def _find_following_claims(self, content: PlanContent, targets: Set[str]) -> set[str]:
         """Return the claims on other objects that merely record what the changes ``targets`` do to those objects.
@@ -142,19 +131,30 @@ class Selection:
 
     # Earlier requests
 
+    @cached_property
+    def _runs_to_keep(self) -> Set[str]:
+        """The waiting runs that this pass leaves alone, because an unselected change in them needs another.
+
+        To withdraw a change also withdraws those that need it, and this pass would not ask for an unselected one again.
+        """
+        dependants = [item for item in self._context.ledger.waiting if item.is_dependant]
+        return {item.approval.run_id for item in dependants if not self.selects(item.operation.kind, item.target)}
+
+    @cached_property
+    def left_waiting(self) -> dict[str, str]:
+        """The run id of each change or claim in the runs that this pass leaves alone, by target."""
+        waiting: list[HeldItem] = [*self._context.ledger.waiting, *self._context.ledger.waiting_claims]
+        return {item.target: item.approval.run_id for item in waiting if item.approval.run_id in self._runs_to_keep}
+
     def select_earlier_changes(self, narrowed: PlanContent) -> EarlierChanges:
         """Return the earlier changes that a pass with the ``narrowed`` plan may withdraw.
 
-        These are the waiting changes that are selected, or that the plan has. Only a full pass ends a rejection.
+        These are the waiting writes that it selects or has, and the claims that it selects. It ends no rejection.
         """
         ledger, targets = self._context.ledger, narrowed.targets
-        waiting = []
-        for change in ledger.waiting:
-            is_selected = change.target in targets or self.selects_change(change)
-            if is_selected and change.approval.run_id not in self._runs_to_keep:
-                waiting.append(change)
-        waiting_claims = []
-        for held in ledger.waiting_claims:
-            if self._selects(held.claim.kind, held.target) and held.approval.run_id not in self._runs_to_keep:
-                waiting_claims.append(held)
-        return EarlierChanges(waiting, waiting_claims)
+        writes = [item for item in ledger.waiting if item.approval.run_id not in self._runs_to_keep]
+        claims = [item for item in ledger.waiting_claims if item.approval.run_id not in self._runs_to_keep]
+        return EarlierChanges(
+            [item for item in writes if item.target in targets or self.selects(item.operation.kind, item.target)],
+            [item for item in claims if self.selects(item.claim.kind, item.target)],
+        )
