@@ -10,7 +10,7 @@ another. Every ``PeerPointer`` here has the current one.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence, Set
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from typing import Any, NamedTuple
 
 from ledger.core.schema import TEMPLATE_FIELD, DestinationSchema
@@ -31,30 +31,35 @@ async def read_changes(
     planned = [PlannedOperation.model_validate_json(line) async for line in lines]
     attempted = [item for item in planned if item.operation_id in run.applied or item.operation_id in run.in_doubt]
     writes = [operation for operation in attempted if not operation.cascade]
-    updates = await _read_update_lines(run)
+    update_lines = await _read_update_lines(run)
+    lookup = NodeLookup(reader, schema)
 
-    removed = await _find_removed_objects(run, history, attempted, NodeLookup(reader, schema))
+    removed = await _find_removed_objects(run, history, attempted, lookup)
     changes = RunChanges(removed=removed, identities={node: item.identity for node, item in removed.items()})
 
-    known_ids = await _read_known_ids(run, history, writes, updates, NodeLookup(reader, schema), schema)
-    lookup = NodeLookup(reader, schema, lambda kind, identity: known_ids.get(object_key(kind, identity)))
-    await lookup.resolve(link.value for item in writes for link in item.relationships or ())  # In few requests.
-    collector = _WriteCollector(changes, run, history, lookup, schema)
+    known_ids = await _read_known_ids(run, history, writes, update_lines, lookup, schema)
+    peer_lookup = NodeLookup(reader, schema, lambda kind, identity: known_ids.get(object_key(kind, identity)))
+    await peer_lookup.resolve(link.value for item in writes for link in item.relationships or ())  # In few requests.
+    collector = _WriteCollector(changes, run, history, peer_lookup, schema)
     for operation in writes:
-        await collector.add_write(operation, updates.get(operation.target))
+        await collector.add_write(operation, update_lines.get(operation.target))
 
-    _drop_links_of_removed_objects(changes, history, planned, updates)
+    # A delete drops the references to an object even if the run stopped before their holder's own delete or update.
+    # So look at the whole plan, and not only at the attempted operations.
+    removed_by_id = {node.id: node for node in removed}
+    changes.dropped_as_written.update(_iter_links_of_updates(history, update_lines, removed_by_id))
+    _add_dropped_links(changes, _iter_links_of_deletes(history, planned), removed_by_id.keys())
     return changes
 
 
 async def _read_update_lines(run: StoredRun) -> dict[str, CoverageLine]:
     """Return what the plan observed about the objects that it updates, by their recorded id."""
-    updates = {}
+    lines = {}
     async for text in run.ledger.iter_coverage_lines(run.manifest.plan_checksum):
         line = CoverageLine.model_validate_json(text)
         if line.destination_id and line.action == "update":
-            updates[line.destination_id] = line
-    return updates
+            lines[line.destination_id] = line
+    return lines
 
 
 # Deletes
@@ -67,42 +72,43 @@ async def _find_removed_objects(
     for operation in attempted:
         if not operation.cascade:
             continue
+        # This needs the recorded id: an object that a revert has created again was still deleted by the run.
         if operation.operation_id in run.in_doubt and await lookup.read([(operation.kind, operation.target, ())]):
             continue  # The object is still there.
         removed |= {history.get_current_node(item.kind, item.id): item for item in operation.cascade}
     return removed
 
 
-def _drop_links_of_removed_objects(
-    changes: RunChanges,
-    history: OwnershipHistory,
-    planned: Sequence[PlannedOperation],
-    updates: Mapping[str, CoverageLine],
-) -> None:
-    """Record every observed link to or from a removed object as dropped, apart from the link to its template.
+def _iter_links_of_updates(
+    history: OwnershipHistory, update_lines: Mapping[str, CoverageLine], removed: Mapping[str, PeerPointer]
+) -> Iterator[Link]:
+    """Yield the links to removed objects that the plan observed on the objects that it updates."""
+    for recorded_id, line in update_lines.items():
+        for name, recorded_peer_ids in line.peer_ids.items():
+            for peer_id in removed.keys() & map(history.get_current_id, recorded_peer_ids):
+                yield Link(history.get_current_node(line.kind, recorded_id), name, removed[peer_id])
 
-    A delete drops the references to an object even if the run stopped before their holder's own delete or update.
-    This therefore looks at the whole plan, and not only at the attempted operations.
-    """
-    removed = {node.id: node for node in changes.removed}
-    dropped = set(changes.dropped_as_written)
-    for recorded_id, line in updates.items():
-        for name, peer_ids in line.peer_ids.items():
-            for peer_id in removed.keys() & map(history.get_current_id, peer_ids):
-                dropped.add(Link(history.get_current_node(line.kind, recorded_id), name, removed[peer_id]))
 
-    template_ends: set[tuple[str, str]] = set()  # The ids of a template and of a removed object made from it.
+def _iter_links_of_deletes(history: OwnershipHistory, planned: Sequence[PlannedOperation]) -> Iterator[Link]:
+    """Yield all links that the plan observed on the objects that it deletes."""
     for item in collect_removed(planned).values():
-        for link in iter_links(item):
-            holder = history.get_current_node(link.holder.kind, link.holder.id)
-            peer = history.get_current_node(link.peer.kind, link.peer.id)
-            if holder.id in removed and link.field == TEMPLATE_FIELD:
-                text = "the link to its template would make Infrahub copy the template again"
-                changes.notes.append(Note(holder, text))
-                template_ends.add((peer.id, holder.id))
-            elif holder.id in removed or peer.id in removed:
-                dropped.add(Link(holder, link.field, peer))
-    changes.dropped_as_written = {link for link in dropped if (link.holder.id, link.peer.id) not in template_ends}
+        for holder, name, peer in iter_links(item):
+            current_holder = history.get_current_node(holder.kind, holder.id)
+            yield Link(current_holder, name, history.get_current_node(peer.kind, peer.id))
+
+
+def _add_dropped_links(changes: RunChanges, links: Iterable[Link], removed_ids: Set[str]) -> None:
+    """Record the links to or from a removed object as dropped, apart from the link to its template, at either end."""
+    made_from: set[tuple[str, str]] = set()  # The ids of a removed object and of its template.
+    for link in links:
+        if link.holder.id in removed_ids and link.field == TEMPLATE_FIELD:
+            text = "the link to its template would make Infrahub copy the template again"
+            changes.notes.append(Note(link.holder, text))
+            made_from.add((link.holder.id, link.peer.id))
+        elif link.holder.id in removed_ids or link.peer.id in removed_ids:
+            changes.dropped_as_written.add(link)
+    held_by_templates = {link for link in changes.dropped_as_written if (link.peer.id, link.holder.id) in made_from}
+    changes.dropped_as_written -= held_by_templates
 
 
 # Writes
@@ -112,15 +118,15 @@ async def _read_known_ids(
     run: StoredRun,
     history: OwnershipHistory,
     writes: Sequence[PlannedOperation],
-    updates: Mapping[str, CoverageLine],
+    update_lines: Mapping[str, CoverageLine],
     lookup: NodeLookup,
     schema: DestinationSchema,
 ) -> dict[bytes, str]:
     """Return the current id of the node that a key meant to the run, by object key, where the ledger knows it."""
     # The peers that the run linked to, if they still exist.
     linked: dict[bytes, PeerPointer] = {}
-    for write in await run.ledger.list_written_links(run.binding_id, run.manifest.run_id):
-        for peer, recorded_id in zip(list_peers(write.new), write.peer_ids or (), strict=True):
+    for row in await run.ledger.list_written_links(run.binding_id, run.manifest.run_id):
+        for peer, recorded_id in zip(list_peers(row.new), row.peer_ids or (), strict=True):
             if recorded_id:
                 key = object_key(peer["peer_kind"], peer["identity"])
                 linked[key] = history.get_current_node(peer["peer_kind"], recorded_id)
@@ -129,7 +135,7 @@ async def _read_known_ids(
     known_ids = {key: peer.id for key, peer in linked.items() if peer.id in existing}
 
     # The objects that the plan updates, or that the run has created. These take precedence.
-    for recorded_id, line in updates.items():
+    for recorded_id, line in update_lines.items():
         known_ids[object_key(line.kind, line.identity)] = history.get_current_id(recorded_id)
     for operation in writes:
         if written_id := _get_recorded_id(run, operation):
@@ -145,7 +151,7 @@ def _get_recorded_id(run: StoredRun, operation: PlannedOperation) -> str | None:
     return operation.destination_id or run.applied.get(operation.target)
 
 
-class _FieldWrite(NamedTuple):
+class _WrittenField(NamedTuple):
     """A value that an operation sent, and the one that it replaced, with the recorded ids of that one's peers."""
 
     name: str
@@ -154,17 +160,17 @@ class _FieldWrite(NamedTuple):
     previous_peer_ids: Sequence[str] = ()
 
 
-def _list_updated_fields(operation: PlannedOperation, line: CoverageLine) -> list[_FieldWrite]:
+def _list_updated_fields(operation: PlannedOperation, line: CoverageLine) -> list[_WrittenField]:
     """Return the fields of an update that did not have their value already."""
-    writes = []
+    fields = []
     for name, value in operation.field_values.items():
         if name not in line.differences:
             continue
         if name in line.inherited:  # It had a default, or the value or peers of a profile, but nothing of its own.
-            writes.append(_FieldWrite(name, value))
+            fields.append(_WrittenField(name, value))
         else:
-            writes.append(_FieldWrite(name, value, line.differences[name].observed, line.peer_ids.get(name, ())))
-    return writes
+            fields.append(_WrittenField(name, value, line.differences[name].observed, line.peer_ids.get(name, ())))
+    return fields
 
 
 class _WriteCollector:
@@ -197,21 +203,21 @@ class _WriteCollector:
             self._changes.created.add(node)
 
         if line is not None:
-            writes = _list_updated_fields(operation, line)
+            fields = _list_updated_fields(operation, line)
         elif node in self._changes.created:
-            writes = [_FieldWrite(name, value) for name, value in operation.field_values.items()]
+            fields = [_WrittenField(name, value) for name, value in operation.field_values.items()]
         else:
             self._changes.notes.append(Note(node, "the plan did not record its previous values"))
             return
 
         kind = self._schema.node(node.kind)
-        for write in writes:
-            if kind is None or not is_readable(kind, write.name):
-                self._changes.notes.append(Note(node, f"{write.name} is no longer in the schema"))
-            elif write.name in kind.attributes:
-                self._add_value(node, write, kind.attributes[write.name].default)
-            elif write.name not in (operation.payload or ()):  # A relationship in the payload is null, and is not sent.
-                await self._add_links(node, write)
+        for field in fields:
+            if kind is None or not is_readable(kind, field.name):
+                self._changes.notes.append(Note(node, f"{field.name} is no longer in the schema"))
+            elif field.name in kind.attributes:
+                self._add_value(node, field, kind.attributes[field.name].default)
+            elif field.name not in (operation.payload or ()):  # A relationship in the payload is null, and is not sent.
+                await self._add_links(node, field)
 
     async def _find_create_in_doubt(self, operation: PlannedOperation) -> str | None:
         """Return the id of the node that a create has made, or None if it had no effect."""
@@ -221,30 +227,30 @@ class _WriteCollector:
             [found] = await self._lookup.find([(operation.kind, operation.identity)])
         if len(found) != 1:
             return None
-        # A later run may have created the object instead.
         await self._history.fetch(found)
-        return None if self._history.get(PeerPointer(operation.kind, found[0])).created_by else found[0]
+        is_from_another_run = bool(self._history.get(PeerPointer(operation.kind, found[0])).created_by)
+        return None if is_from_another_run else found[0]
 
-    def _add_value(self, node: PeerPointer, write: _FieldWrite, default: Any) -> None:
+    def _add_value(self, node: PeerPointer, field: _WrittenField, default: Any) -> None:
         # Only a plan with partial updates records whether a value was the object's own or its default.
-        is_default = not self._run.manifest.partial_updates and write.previous == default
+        is_default = not self._run.manifest.partial_updates and field.previous == default
         values = self._changes.values.setdefault(node, {})
-        earlier_steps = values[write.name].written if write.name in values else ()
-        values[write.name] = ChangedValue(None if is_default else write.previous, (*earlier_steps, write.value))
+        earlier_steps = values[field.name].written if field.name in values else ()
+        values[field.name] = ChangedValue(None if is_default else field.previous, (*earlier_steps, field.value))
 
-    async def _add_links(self, node: PeerPointer, write: _FieldWrite) -> None:
-        old_peers, new_peers = list_peers(write.previous), list_peers(write.value)
-        old_ids = [self._history.get_current_id(recorded_id) for recorded_id in write.previous_peer_ids]
+    async def _add_links(self, node: PeerPointer, field: _WrittenField) -> None:
+        old_peers, new_peers = list_peers(field.previous), list_peers(field.value)
+        old_ids = [self._history.get_current_id(recorded_id) for recorded_id in field.previous_peer_ids]
         if not old_ids:
             old_ids = await self._find_peer_ids(old_peers)
         new_ids = await self._find_peer_ids(new_peers)
         if len(old_ids) < len(old_peers) or len(new_ids) < len(new_peers):
-            self._changes.notes.append(Note(node, f"a peer in {write.name} has been renamed or deleted"))
+            self._changes.notes.append(Note(node, f"a peer in {field.name} has been renamed or deleted"))
 
         for peer in await self._build_pointers(set(new_ids) - set(old_ids), new_peers):
-            self._changes.added_as_written.add(Link(node, write.name, peer))
+            self._changes.added_as_written.add(Link(node, field.name, peer))
         for peer in await self._build_pointers(set(old_ids) - set(new_ids), old_peers):
-            self._changes.dropped_as_written.add(Link(node, write.name, peer))
+            self._changes.dropped_as_written.add(Link(node, field.name, peer))
 
     async def _find_peer_ids(self, peers: Sequence[Mapping[str, Any]]) -> list[str]:
         """Return the current id of the node that each key meant. Peers that cannot be found are left out.
@@ -255,7 +261,8 @@ class _WriteCollector:
         await self._lookup.resolve(peers)
         peer_ids = []
         for peer in peers:
-            if node_id := self._lookup.get_peer_ids(peer).pop():
+            [node_id] = self._lookup.get_peer_ids(peer)
+            if node_id:
                 peer_ids.append(node_id)
                 continue
             key = object_key(peer["peer_kind"], peer["identity"])

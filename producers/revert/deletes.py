@@ -61,11 +61,15 @@ def inspect_created_objects(
     kept_reasons = {}
     for item in graph.objects.values():
         own_templates = [template for template in templates if template.kind == TEMPLATE_PREFIX + item.kind]
-        edits = _find_edits(context, item, own_templates) if item.id in nodes else []
-        all_edits += edits
-        if item.id not in nodes and not _is_unchanged_copy(context, item, own_templates, graph):
+        if item.id in nodes:
+            edits = _find_edits(context, item, own_templates)
+        elif _is_unchanged_copy(context, item, own_templates, graph):
+            edits = []
+        else:
             kept_reasons[item.id] = _NOT_CREATED
-        elif others := claims.list_other_users(item.id):
+            continue
+        all_edits += edits
+        if others := claims.list_other_users(item.id):
             kept_reasons[item.id] = f"is claimed by {' and '.join(others)}"
         elif edits:
             kept_reasons[item.id] = f"has changed since the run ({', '.join(edit.detail.field for edit in edits)})"
@@ -81,33 +85,33 @@ def find_blocked_deletes(context: RevertContext, created: CreatedObjects) -> dic
     return {created.nodes[node_id]: reason for node_id, reason in blocked.items()}
 
 
-def find_last_deletes(created: CreatedObjects, node_ids: Set[str], objects: Sequence[DeclaredObject]) -> set[str]:
-    """Return those of some deletes that must wait for the writes of ``objects``.
+def find_last_deletes(created: CreatedObjects, deletable: Set[str], writes: Sequence[DeclaredObject]) -> set[str]:
+    """Return the ids of the deletable objects whose deletes would be blocked before the revert's ``writes``.
 
     The others go first, because a restored object may need their key or their place at a peer.
     """
     graph = created.graph.copy()
     # A delete empties the references to its object. That is a visible intermediate state, even if a write then fills
     # them again, so accept it only if some write may need the key of a deleted object.
-    if any(_sets_key(graph.schema, item) for item in objects):
-        graph.remove_links(_list_rewritten_references(graph, node_ids, objects))
-    _, still_needed = schedule_deletes(graph, node_ids, created.explain_kept)
-    return set(still_needed)
+    if any(_sets_key(graph.schema, write) for write in writes):
+        graph.remove_links(_list_rewritten_references(graph, deletable, writes))
+    _, blocked = schedule_deletes(graph, deletable, created.explain_kept)
+    return set(blocked)
 
 
-def _sets_key(schema: DestinationSchema, item: DeclaredObject) -> bool:
+def _sets_key(schema: DestinationSchema, write: DeclaredObject) -> bool:
     """Return whether a write has a part of its object's key or of a uniqueness constraint."""
-    kind = schema.kinds[item.kind]
+    kind = schema.kinds[write.kind]
     key_fields = {path.field for key in (kind.human_friendly_id, *kind.uniqueness_constraints) for path in key}
-    return not key_fields.isdisjoint([*item.values, *item.peers])
+    return not key_fields.isdisjoint([*write.values, *write.peers])
 
 
-def _list_rewritten_references(graph: DeleteGraph, node_ids: Set[str], objects: Sequence[DeclaredObject]) -> list[Link]:
-    """Return the references to some nodes that a delete may empty, because ``objects`` replace them afterwards."""
-    written_fields = {(item.id, name) for item in objects for name in item.peers}
-    cascades = {node_id: set(graph.get_cascade(node_id)) for node_id in node_ids}
+def _list_rewritten_references(graph: DeleteGraph, deletable: Set[str], writes: Sequence[DeclaredObject]) -> list[Link]:
+    """Return the references to deletable objects that a delete may empty, because a write replaces them afterwards."""
+    written_fields = {(write.id, name) for write in writes for name in write.peers}
+    cascades = {node_id: set(graph.get_cascade(node_id)) for node_id in deletable}
     references = []
-    for link in graph.find_references(node_ids):
+    for link in graph.find_references(deletable):
         is_rewritten = (link.holder.id, link.field) in written_fields
         deletes_holder = link.holder.id in cascades[link.peer.id]  # Then the holder must move away first.
         if is_rewritten and graph.get_relationship(link).optional and not deletes_holder:
@@ -121,33 +125,34 @@ def _list_rewritten_references(graph: DeleteGraph, node_ids: Set[str], objects: 
 def _find_edits(context: RevertContext, item: RemovedObject, templates: Sequence[RemovedObject]) -> list[Conflict]:
     """Return the fields of an object that differ from how the run created it, in order of name."""
     node = PeerPointer(item.kind, item.id)
-    edits = {name: item.values[name] for name in _list_added_values(context, item, templates)}
+    edited = {name: item.values[name] for name in _list_added_values(context, item, templates)}  # With present values.
     for name in context.changes.get_values(node):
         if context.is_edited(node, name):
-            edits[name] = context.nodes[item.id].values[name]
-    edits |= dict.fromkeys(item.secrets, "set")  # No run writes a password.
+            edited[name] = context.nodes[item.id].values[name]
+    edited |= dict.fromkeys(item.secrets, "set")  # No run writes a password.
 
-    current = set(iter_links(item))
-    changed_links = [*_list_gained_links(context, node, current), *_list_lost_links(context, node, current)]
+    links = set(iter_links(item))
+    changed_links = [*_list_gained_links(context, node, links), *_list_lost_links(context, node, links)]
     for name in {link.field for link in changed_links if link.is_dependency(context.schema)}:
-        edits[name] = context.describe_peers(node, name, [link.peer for link in current if link.field == name])
-    return [build_conflict(node, name, wanted=None, current=edits[name]) for name in sorted(edits)]
+        edited[name] = context.describe_peers(node, name, [link.peer for link in links if link.field == name])
+    return [build_conflict(node, name, wanted=None, current=edited[name]) for name in sorted(edited)]
 
 
 def _list_added_values(context: RevertContext, item: RemovedObject, templates: Sequence[RemovedObject]) -> list[str]:
     """Return the attributes of a new object that neither the run wrote nor Infrahub filled in."""
     kind = context.schema.kinds[item.kind]
-    unwritten = item.values.keys() - context.changes.get_values(PeerPointer(item.kind, item.id)).keys()
+    written = context.changes.get_values(PeerPointer(item.kind, item.id))
     # Infrahub copies the defaults of a template as if they were values.
-    defaults = {name: attribute.default for name, attribute in kind.attributes.items()}
-    filled = defaults | kind.derive_values(item.values)
-    added = [name for name in unwritten if item.values[name] != filled[name]]
+    filled = {name: attribute.default for name, attribute in kind.attributes.items()} | kind.derive_values(item.values)
+    added = [name for name, value in item.values.items() if name not in written and value != filled[name]]
     # A component does not record its template, so take the one that explains most.
-    candidates = [added]
-    for template in templates:
-        differing = [name for name in added if item.values[name] != template.values.get(name)]
-        candidates.append([name for name in differing if name + POOL_SUFFIX not in template.links])
-    return min(candidates, key=len)
+    unexplained = [[name for name in added if not _is_from_template(item, name, template)] for template in templates]
+    return min(unexplained, key=len, default=added)
+
+
+def _is_from_template(item: RemovedObject, name: str, template: RemovedObject) -> bool:
+    """Return whether a template has an object's value for an attribute, or a pool that allocates it."""
+    return item.values[name] == template.values.get(name) or name + POOL_SUFFIX in template.links
 
 
 def _list_gained_links(context: RevertContext, node: PeerPointer, current: set[Link]) -> list[Link]:
@@ -164,19 +169,21 @@ def _list_lost_links(context: RevertContext, node: PeerPointer, current: set[Lin
     for relationship in context.links.get_relationships(node):
         for link in relationship.links - current:
             # An earlier revert that stopped before its deletes has cleared the peer's reference. That is no edit.
-            other_ends = list_ends(context.schema, [link]) - {link}
-            is_peers_reference = any(end.is_dependency(context.schema) for end in other_ends)
-            if link.peer.id in context.nodes and not is_peers_reference:
+            if link.peer.id in context.nodes and not _is_reference_at_other_end(context.schema, link):
                 lost.append(link)
     return lost
+
+
+def _is_reference_at_other_end(schema: DestinationSchema, link: Link) -> bool:
+    return any(end.is_dependency(schema) for end in list_ends(schema, [link]) - {link})
 
 
 def _is_unchanged_copy(
     context: RevertContext, item: RemovedObject, templates: Sequence[RemovedObject], graph: DeleteGraph
 ) -> bool:
     """Return whether Infrahub made a member of the graph from a template, and nobody has claimed or edited it."""
-    is_claimed = item.id in context.history.now.objects
-    if not templates or is_claimed or _list_added_values(context, item, templates):
+    has_ownership = item.id in context.history.now.objects
+    if not templates or has_ownership or _list_added_values(context, item, templates):
         return False
     copied_ids: set[str] = set()
     for template in templates:

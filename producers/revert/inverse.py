@@ -3,9 +3,7 @@
 Suppose that a run changed the description of sw1 from "a" to "b", and moved it from the site lon to ams. If somebody
 has since set the description to "c", the revert moves sw1 back to lon, and reports the description as a conflict.
 
-A *claimant* is another source whose claim keeps the revert from changing a field. A link is *frozen* if the revert must
-leave it as it is now, at both of its ends. It is *peerless* if its peer is gone, and is not created again. ``model``
-defines the other terms for links.
+A *claimant* is another source whose claim keeps the revert from changing a field. ``model`` has the terms for links.
 """
 
 from __future__ import annotations
@@ -35,8 +33,7 @@ class Inverse:
 def compute_inverse(context: RevertContext, undeletable: Iterable[PeerPointer]) -> Inverse:
     """Return the writes that undo a run. ``undeletable`` has the objects that it created and that must stay."""
     inverse = Inverse()
-    _restore_deleted_objects(context, inverse)
-    recreated = set(inverse.objects)
+    recreated = _recreate_deleted_objects(context, inverse)
     _restore_values(context, inverse)
     _restore_links(context, inverse, recreated, undeletable)
     return inverse
@@ -45,16 +42,19 @@ def compute_inverse(context: RevertContext, undeletable: Iterable[PeerPointer]) 
 # Attributes
 
 
-def _restore_deleted_objects(context: RevertContext, inverse: Inverse) -> None:
+def _recreate_deleted_objects(context: RevertContext, inverse: Inverse) -> set[PeerPointer]:
+    recreated = set()
     for node, item in context.changes.removed.items():
         kind = context.schema.node(node.kind)
         if kind is None:
             inverse.notes.append(Note(node, "its kind is no longer in the schema"))
         elif node.id not in context.nodes:  # Otherwise an earlier revert has created it again.
+            recreated.add(node)
             inverse.declare(node).values = {name: item.values[name] for name in item.values if is_readable(kind, name)}
             inverse.notes += [Note(node, f"the password {name} was not stored") for name in item.secrets]
             unknown_fields = [name for name in (*item.values, *item.links) if not is_readable(kind, name)]
             inverse.notes += [Note(node, f"{name} is no longer in the schema") for name in unknown_fields]
+    return recreated
 
 
 def _restore_values(context: RevertContext, inverse: Inverse) -> None:
@@ -81,37 +81,18 @@ def _restore_links(
     context: RevertContext, inverse: Inverse, recreated: Set[PeerPointer], undeletable: Iterable[PeerPointer]
 ) -> None:
     relationships = _list_relationships(context, recreated)
-
-    # First freeze the links that cannot be undone for a reason of their own.
-    frozen = list_ends(context.schema, _list_references_of_undeletable(context, undeletable))
+    merge = _LinkMerge(context, inverse)
+    for node in undeletable:
+        merge.freeze_references_of(node)
     for relationship in relationships:
-        dropped = relationship.dropped
-        peerless = {link for link in dropped if link.peer.id not in context.nodes and link.peer not in recreated}
-        if peerless:
-            text = f"a previous peer in {relationship.field} has been deleted since the run"
-            inverse.notes.append(Note(relationship.holder, text))
-        if relationship.is_single and context.get_peers(relationship) != relationship.previous_peers:
-            links, conflict = _check_replacement(context, relationship, peerless)
-        else:  # A list, or a single end that has its previous peer again.
-            links, conflict = _check_each_link(context, relationship, peerless)
-        frozen |= list_ends(context.schema, links)
-        if conflict is not None:
-            inverse.conflicts.append(conflict)
-
-    # A single end cannot be undone in part: if an address must stay with port b, it cannot return to port a. That may
-    # freeze a part of a's single end in turn, so repeat until none is left.
-    while partly_frozen := _list_partly_frozen_singles(relationships, frozen):
-        for relationship in partly_frozen:
-            frozen |= list_ends(context.schema, relationship.links)
-            inverse.conflicts.append(_build_link_conflict(context, relationship))
-
-    # Undo the rest. Only references are written, because Infrahub changes the other end by itself.
+        merge.freeze_links_to_deleted_peers(relationship, recreated)
+        if _needs_previous_peer(context, relationship):
+            merge.freeze_edited_or_claimed_single(relationship)
+        else:
+            merge.freeze_claimed_links(relationship)
+    merge.freeze_rest_of_singles(relationships)
     for relationship in relationships:
-        if not any(link.is_dependency(context.schema) for link in relationship.links):
-            continue
-        peers = _undo(context, relationship, relationship.links - frozen)
-        if peers != context.get_peers(relationship):
-            inverse.declare(relationship.holder).peers[relationship.field] = tuple(sorted(peer.id for peer in peers))
+        merge.undo_unfrozen_links(relationship)
 
 
 def _list_relationships(context: RevertContext, recreated: Set[PeerPointer]) -> list[ChangedRelationship]:
@@ -124,45 +105,80 @@ def _list_relationships(context: RevertContext, recreated: Set[PeerPointer]) -> 
     return relationships
 
 
-def _list_references_of_undeletable(context: RevertContext, nodes: Iterable[PeerPointer]) -> set[Link]:
-    """Return the references that the run wrote on some created objects. An object that must stay keeps them."""
-    references: set[Link] = set()
-    for node in nodes:
-        for relationship in context.links.get_relationships(node):
-            written = relationship.added & context.changes.added_as_written
-            references.update(link for link in written if link.is_dependency(context.schema))
-    return references
+class _LinkMerge:
+    """Undoes the changes to links, apart from the *frozen* ones. These stay as they are now, at both of their ends."""
+
+    def __init__(self, context: RevertContext, inverse: Inverse) -> None:
+        self._context = context
+        self._inverse = inverse
+        self._frozen: set[Link] = set()
+
+    def freeze_references_of(self, undeletable: PeerPointer) -> None:
+        """Let a created object that must stay keep the references that the run wrote on it."""
+        for relationship in self._context.links.get_relationships(undeletable):
+            written = relationship.added & self._context.changes.added_as_written
+            self._freeze(link for link in written if link.is_dependency(self._context.schema))
+
+    def freeze_links_to_deleted_peers(self, relationship: ChangedRelationship, recreated: Set[PeerPointer]) -> None:
+        """Give up the previous peers that are gone. A single end then keeps the peer that it has now."""
+        nodes = self._context.nodes
+        lost = [link for link in relationship.dropped if link.peer.id not in nodes and link.peer not in recreated]
+        if lost:
+            self._freeze(relationship.links if _needs_previous_peer(self._context, relationship) else lost)
+            text = f"a previous peer in {relationship.field} has been deleted since the run"
+            self._inverse.notes.append(Note(relationship.holder, text))
+
+    def freeze_edited_or_claimed_single(self, relationship: ChangedRelationship) -> None:
+        """Treat the peer of a single end like the value of an attribute."""
+        context = self._context
+        previous_id = min((peer.id for peer in relationship.previous_peers), default=None)
+        link_claimant = min(_find_link_claimants(context, relationship).values(), default=None)
+        claimant = link_claimant or context.history.find_claimant(relationship.holder, relationship.field, previous_id)
+        left_by_run = {link.peer for link in relationship.added if link.peer.id in context.nodes}
+        if claimant or context.get_peers(relationship) != left_by_run:
+            self._freeze_as_conflict(relationship, relationship.links, claimant)
+
+    def freeze_claimed_links(self, relationship: ChangedRelationship) -> None:
+        """Keep the added links that another source claims. Peers that others have added do not matter."""
+        if claimants := _find_link_claimants(self._context, relationship):
+            self._freeze_as_conflict(relationship, claimants.keys(), min(claimants.values()))
+
+    def freeze_rest_of_singles(self, relationships: Sequence[ChangedRelationship]) -> None:
+        """Undo no single end in part: if an address must stay with port b, it cannot return to port a."""
+        # That may freeze a part of a's single end in turn, so repeat until none is left.
+        while singles := [item for item in relationships if item.is_single and self._is_partly_frozen(item)]:
+            for relationship in singles:
+                self._freeze_as_conflict(relationship, relationship.links, claimant=None)
+
+    def undo_unfrozen_links(self, relationship: ChangedRelationship) -> None:
+        """Write a relationship if it is a reference. Infrahub changes the other end by itself."""
+        if not any(link.is_dependency(self._context.schema) for link in relationship.links):
+            return
+        peers = _undo(self._context, relationship, relationship.links - self._frozen)
+        if peers != self._context.get_peers(relationship):
+            peer_ids = tuple(sorted(peer.id for peer in peers))
+            self._inverse.declare(relationship.holder).peers[relationship.field] = peer_ids
+
+    def _freeze(self, links: Iterable[Link]) -> None:
+        self._frozen |= list_ends(self._context.schema, links)
+
+    def _freeze_as_conflict(self, relationship: ChangedRelationship, links: Set[Link], claimant: str | None) -> None:
+        self._freeze(links)
+        self._inverse.conflicts.append(_build_link_conflict(self._context, relationship, claimant))
+
+    def _is_partly_frozen(self, relationship: ChangedRelationship) -> bool:
+        links = relationship.links
+        return 0 < len(links & self._frozen) < len(links)
 
 
-def _check_each_link(
-    context: RevertContext, relationship: ChangedRelationship, peerless: set[Link]
-) -> tuple[set[Link], Conflict | None]:
-    """Return the links to freeze, and the conflict if one is claimed. Peers that others have added do not matter."""
-    claimants = _find_link_claimants(context, relationship)
-    if not claimants:
-        return peerless, None
-    return peerless | claimants.keys(), _build_link_conflict(context, relationship, min(claimants.values()))
-
-
-def _check_replacement(
-    context: RevertContext, relationship: ChangedRelationship, peerless: set[Link]
-) -> tuple[set[Link], Conflict | None]:
-    """Return all links of a single end or none to freeze, and its conflict. Its peer is like an attribute's value."""
-    previous_id = min((peer.id for peer in relationship.previous_peers), default=None)
-    link_claimant = min(_find_link_claimants(context, relationship).values(), default=None)
-    claimant = link_claimant or context.history.find_claimant(relationship.holder, relationship.field, previous_id)
-    left_by_run = {link.peer for link in relationship.added if link.peer.id in context.nodes}
-    if claimant or context.get_peers(relationship) != left_by_run:
-        return relationship.links, _build_link_conflict(context, relationship, claimant)
-    if peerless:
-        return relationship.links, None
-    return set(), None
+def _needs_previous_peer(context: RevertContext, relationship: ChangedRelationship) -> bool:
+    """Return whether a relationship is a single end that is not back to how the run found it."""
+    return relationship.is_single and context.get_peers(relationship) != relationship.previous_peers
 
 
 def _find_link_claimants(context: RevertContext, relationship: ChangedRelationship) -> dict[Link, str]:
     """Return a claimant for each link that the run added, that still exists, and that has one at either end."""
     current = context.get_peers(relationship)
-    is_replacement = bool(relationship.dropped)
     claimants = {}
     for link in relationship.added:
         if link.peer not in current:
@@ -170,9 +186,9 @@ def _find_link_claimants(context: RevertContext, relationship: ChangedRelationsh
         sources: set[str] = set()
         for node, name, peer in link.list_ends(context.schema):
             owned = context.history.get(node)
-            # Whether the peer of an owned field may be replaced depends on its owner, not on who else claims it. Such a
-            # field is a single end, and ``_check_replacement`` asks for its owner when that end has its turn.
-            if is_replacement and name in owned.owners:
+            # Only a single end has an owner. If the link has replaced another, that owner alone decides whether it may
+            # be changed back, and ``freeze_edited_or_claimed_single`` asks for it.
+            if relationship.dropped and name in owned.owners:
                 continue
             sources.update(owned.list_linking_sources(name, peer.id))
         sources.discard(context.history.source)
@@ -181,21 +197,13 @@ def _find_link_claimants(context: RevertContext, relationship: ChangedRelationsh
     return claimants
 
 
-def _list_partly_frozen_singles(
-    relationships: Sequence[ChangedRelationship], frozen: set[Link]
-) -> list[ChangedRelationship]:
-    return [item for item in relationships if item.is_single and item.links & frozen and item.links - frozen]
-
-
 def _undo(context: RevertContext, relationship: ChangedRelationship, links: set[Link]) -> set[PeerPointer]:
     """Return the peers that a relationship has once the changes to some of its links are undone."""
     untouched = context.get_peers(relationship) - {link.peer for link in links}
     return untouched | {link.peer for link in links & relationship.dropped}
 
 
-def _build_link_conflict(
-    context: RevertContext, relationship: ChangedRelationship, claimant: str | None = None
-) -> Conflict:
+def _build_link_conflict(context: RevertContext, relationship: ChangedRelationship, claimant: str | None) -> Conflict:
     holder, name = relationship.holder, relationship.field
     peers = relationship.previous_peers if relationship.is_single else _undo(context, relationship, relationship.links)
     wanted = context.describe_peers(holder, name, peers)

@@ -2,7 +2,7 @@
 
 A link has two *ends*, such as a device's ``site`` and that site's ``devices``, and a ``Link`` is one of them. Its
 *holder* is the object that has the field. An end is a *reference* if its holder depends on the peer, as the device does
-on the site, and it is *single* if its cardinality is one.
+on the site (``Link.is_dependency``), and it is *single* if its cardinality is one.
 
 All node ids are current: an object that an earlier revert has created again has its new id.
 """
