@@ -205,8 +205,8 @@ class WriteCompiler:
             return False
         return self.graph.get(object_id, NAMESPACE_FIELD) in ((), self.graph.default_namespace)
 
-    def _set_fields(self, object_id: str, fields: Fields, *, override: bool = True) -> None:
-        self.graph.update(object_id, fields, override=override)
+    def _set_fields(self, object_id: str, fields: Fields, *, overrides_peers: bool = True) -> None:
+        self.graph.update(object_id, fields, overrides_peers=overrides_peers)
         if TEMPLATE_FIELD in fields:
             self.copies.watch(object_id)
 
@@ -218,7 +218,7 @@ class WriteCompiler:
             problem = f"it has the values of {self.graph.describe(object_id)}, and its {name} is needed for matching"
             raise CompileError(problem, "move the peer to an earlier operation")
         # What a later entry has declared at the other end of the link wins.
-        self._set_fields(object_id, {name: peers}, override=False)
+        self._set_fields(object_id, {name: peers}, overrides_peers=False)
 
 
 def _order_entries(operation: Operation, schema: DestinationSchema) -> Sequence[Entry]:

@@ -31,9 +31,8 @@ _Index = dict[tuple[Hashable, ...], dict[str, None]]
 class Graph:
     """The destination's ``nodes``, overlaid with the objects that the document has ``declared`` so far.
 
-    Both are known by id. A field's value is the declared one, or else the implied one, or else the node's. An implied
-    value is one that Infrahub will have although the plan does not write it: the other end of a declared link, or a
-    read-only field of a new object.
+    Both are known by id. A field has its declared value, or else the one that Infrahub will have although the plan does
+    not write it: the *implied* other end of a declared link, a read-only value of a new object, or the node's value.
     """
 
     def __init__(self, mapping: CompiledMapping, destination: DestinationSide) -> None:
@@ -44,9 +43,10 @@ class Graph:
         self.declared: dict[str, DeclaredObject] = {}
         self.default_namespace = () if namespace is None else (namespace.id,)  # As the value of a relationship.
         self._observed_fields = {name: set(mapped.fields) for name, mapped in mapping.kinds.items()}
-        # By object id and field. An end of cardinality one can have several peers here, oldest first. It shows only
-        # the latest, but the plan keeps the other links until the document drops them.
-        self._implied: dict[tuple[str, str], Any] = {}
+        self._read_only_values: dict[tuple[str, str], Any] = {}  # By the id of a new object, and attribute.
+        # By object id and relationship, unless that is declared. An end of cardinality one can have several peers here,
+        # oldest first. It shows only the latest, but the plan keeps the other links until the document drops them.
+        self._implied_peers: dict[tuple[str, str], tuple[str, ...]] = {}
         # By kind and field names. An index is built by its first search, and kept up to date from then on.
         self._indexes: dict[str, dict[tuple[str, ...], _Index]] = defaultdict(dict)
         self._ids_by_kind: dict[str, list[str]] = defaultdict(list)
@@ -59,19 +59,28 @@ class Graph:
 
     def get(self, object_id: str, name: str) -> Any:
         """Return the value of an attribute, or the ids of the peers of a relationship."""
+        kind = self.get_kind(object_id)
+        if name in kind.attributes:
+            return self._get_value(object_id, name)
+        peer_ids = self._list_linked(object_id, name)
+        shows_only_latest = (object_id, name) in self._implied_peers and kind.relationships[name].cardinality == "one"
+        return peer_ids[-1:] if shows_only_latest else peer_ids
+
+    def _get_value(self, object_id: str, name: str) -> Any:
+        declared = self.declared.get(object_id)
+        if declared and name in declared.values:
+            return declared.values[name]
+        node = self.nodes.get(object_id)
+        return node.values.get(name) if node else self._read_only_values.get((object_id, name))
+
+    def _list_linked(self, object_id: str, name: str) -> tuple[str, ...]:
+        """Return the peers of a relationship, including those that a later link has displaced."""
         declared = self.declared.get(object_id)
         if declared and name in declared.peers:
             return declared.peers[name]
-        if declared and name in declared.values:
-            return declared.values[name]
-        kind = self.get_kind(object_id)
-        if (object_id, name) in self._implied:
-            implied = self._implied[object_id, name]
-            is_single = name in kind.relationships and kind.relationships[name].cardinality == "one"
-            return implied[-1:] if is_single else implied
+        if (object_id, name) in self._implied_peers:
+            return self._implied_peers[object_id, name]
         node = self.nodes.get(object_id)
-        if name in kind.attributes:
-            return node.values.get(name) if node else None
         if node is None:
             return ()
         return tuple(pointer.id for pointer in node.get_pointers(name) if pointer.id in self.nodes)
@@ -98,7 +107,7 @@ class Graph:
         names = tuple(sorted(fields))
         found: list[str] = []
         for kind in kinds:
-            key = tuple(encode(self.schema.kinds[kind], name, fields[name]) for name in names)
+            key = tuple(to_comparable(self.schema.kinds[kind], name, fields[name]) for name in names)
             found += self._get_index(kind, names).get(key, ())
         return found
 
@@ -127,31 +136,27 @@ class Graph:
         """Add a declared object. A new one gets the ``read_only`` values, which are matched but not written."""
         self.declared[item.id] = item
         if item.id not in self.nodes:
-            self._implied |= {(item.id, name): value for name, value in read_only.items()}
+            self._read_only_values |= {(item.id, name): value for name, value in read_only.items()}
             self._ids_by_kind[item.kind].append(item.id)
             for names, index in self._indexes[item.kind].items():
                 index.setdefault(self._build_key(item.id, names), {})[item.id] = None
 
-    def update(self, object_id: str, fields: Fields, *, override: bool = True) -> None:
+    def update(self, object_id: str, fields: Fields, *, overrides_peers: bool = True) -> None:
         """Declare fields of an object, which :meth:`add` must have added, and update the other ends of its links.
 
-        With ``override``, a link also replaces what was declared about it at its other end.
+        If a peer has declared its end too, that changes only with ``overrides_peers``.
         """
         relationships = self.get_kind(object_id).relationships
         old_peers = {name: self._list_linked(object_id, name) for name in fields if name in relationships}
         self._declare(object_id, fields)
         for name, before in old_peers.items():
+            link = relationships[name]
             after = set(fields[name])
             for peer in after.symmetric_difference(before):
-                self._update_reverse(object_id, relationships[name], peer, is_linked=peer in after, override=override)
-
-    def _list_linked(self, object_id: str, name: str) -> tuple[str, ...]:
-        """Return the peers of a relationship, including those that a later link has displaced."""
-        peer_ids: tuple[str, ...] = self._implied.get((object_id, name)) or self.get(object_id, name)
-        return peer_ids
+                self._update_reverse(object_id, link, peer, is_linked=peer in after, overrides_peer=overrides_peers)
 
     def _update_reverse(
-        self, object_id: str, link: Relationship, peer: str, *, is_linked: bool, override: bool
+        self, object_id: str, link: Relationship, peer: str, *, is_linked: bool, overrides_peer: bool
     ) -> None:
         """Add an object to the peer's end of a link, or remove it from there."""
         peer_kind = self.get_kind(peer).kind
@@ -162,13 +167,14 @@ class Graph:
         if is_linked:
             ids.append(object_id)
 
-        if peer not in self.declared or reverse.name not in self.declared[peer].peers:
+        is_declared = peer in self.declared and reverse.name in self.declared[peer].peers
+        if not is_declared:
             with self._reindexing(peer):
-                self._implied[peer, reverse.name] = tuple(ids)
+                self._implied_peers[peer, reverse.name] = tuple(ids)
             return
         # Two declared peers at an end that takes one are a contradiction. Leave it for the planner to report.
         is_contradiction = len(ids) > 1 and reverse.cardinality == "one"
-        if override and not is_contradiction:
+        if overrides_peer and not is_contradiction:
             self._declare(peer, {reverse.name: tuple(ids)})
 
     def _declare(self, object_id: str, fields: Fields) -> None:
@@ -180,7 +186,7 @@ class Graph:
                     item.values[name] = value
                 else:
                     item.peers[name] = value
-                    self._implied.pop((object_id, name), None)
+                    self._implied_peers.pop((object_id, name), None)
 
     @contextmanager
     def _reindexing(self, object_id: str) -> Iterator[None]:
@@ -204,7 +210,7 @@ class Graph:
 
     def _build_key(self, object_id: str, names: Iterable[str]) -> tuple[Hashable, ...]:
         kind = self.get_kind(object_id)
-        return tuple([encode(kind, name, self.get(object_id, name)) for name in names])
+        return tuple([to_comparable(kind, name, self.get(object_id, name)) for name in names])
 
     def _parse_friendly_id(
         self, kind: Kind, key: Sequence[KeyPath], parts: Sequence[str]
@@ -237,7 +243,7 @@ class Graph:
         return values
 
 
-def encode(kind: Kind, name: str, value: Any) -> Hashable:
+def to_comparable(kind: Kind, name: str, value: Any) -> Hashable:
     """Return the comparable form of a field. Null equals an absent value or a default, and peers are a set."""
     attribute = kind.attributes.get(name)
     if attribute is None:
@@ -249,7 +255,7 @@ def encode(kind: Kind, name: str, value: Any) -> Hashable:
 
 
 def _parse_text(kind: Kind, name: str, text: str) -> str:
-    """Normalise a part of a friendly id. A number or boolean stays text, because :func:`encode` makes it text too."""
+    """Normalise a part of a friendly id. A number or boolean stays text, as :func:`to_comparable` makes it text."""
     attribute = kind.attributes.get(name)
     if attribute is None:
         return text

@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from ledger.core.schema import Kind
-from producers.documents.graph import Fields, Graph, encode
+from producers.documents.graph import Fields, Graph, to_comparable
 from producers.documents.model import Entry, Operation
 from producers.documents.resolver import CompileError, Resolver, require_unambiguous
 from producers.planner.extract.mapping import NAMESPACE_FIELD, has_namespace
@@ -129,7 +129,7 @@ def _explain_mismatch(graph: Graph, unmatched: UnmatchedEntry, holder: str, key:
     if operation.action == "create":
         return "a create never matches an object", "use upsert"
     for name, wanted in scope.items():
-        if encode(kind, name, graph.get(holder, name)) != encode(kind, name, wanted):
+        if to_comparable(kind, name, graph.get(holder, name)) != to_comparable(kind, name, wanted):
             return f"its {name} puts it outside the scope", "widen the scope"
     advice = f"set matchOn to [{', '.join(key)}]"
     if match_key := operation.get_match_key(kind):

@@ -12,7 +12,7 @@ from collections.abc import Iterable
 
 from ledger.core.schema import PROFILES_FIELD, Kind
 from ledger.plan.model import RemovedObject
-from producers.documents.graph import Fields, Graph, encode
+from producers.documents.graph import Fields, Graph, to_comparable
 from producers.documents.model import Operation, find_default_key
 from producers.documents.resolver import Resolver
 
@@ -75,8 +75,8 @@ class ScopedDeletes:
             elif name not in member.values and PROFILES_FIELD in member.links:  # A cascade has only own values.
                 return f"may be outside the scope, because a profile can give it another {name}"
             else:
-                value = encode(kind, name, member.values.get(name))
-                is_outside = value is not None and value != encode(kind, name, wanted)
+                value = to_comparable(kind, name, member.values.get(name))
+                is_outside = value is not None and value != to_comparable(kind, name, wanted)
             if is_outside:
                 return f"is outside the scope, because it has another {name}"
         return None

@@ -18,7 +18,7 @@ import re
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass
-from graphlib import TopologicalSorter
+from graphlib import CycleError, TopologicalSorter
 from typing import Any, NamedTuple
 
 from ledger.core.schema import PROFILES_FIELD, TEMPLATE_FIELD, DestinationSchema, Kind, Relationship
@@ -26,6 +26,7 @@ from ledger.infrahub.errors import IncompleteExtractionError
 from ledger.infrahub.nodes import FieldSelection, ObservedObject, PeerPointer
 from ledger.infrahub.reader import InfrahubReader
 from producers.documents.model import find_default_key
+from producers.errors import InvalidRowError
 
 _SERVER_KIND = re.compile(r"(?!CoreStandardGroup$)(Core|Internal)[A-Z]")
 """The kinds that belong to Infrahub itself. Standard groups are the user's data."""
@@ -46,6 +47,7 @@ async def take_snapshot(reader: InfrahubReader, kinds: Collection[str] = ()) -> 
 
     Raises:
         IncompleteExtractionError: Objects were created or deleted during the read.
+        InvalidRowError: The keys of some objects refer to each other.
     """
     schema = await reader.schema()
     wanted = kinds or [name for name in schema.kinds if schema.node(name) and not _SERVER_KIND.match(name)]
@@ -56,7 +58,7 @@ async def take_snapshot(reader: InfrahubReader, kinds: Collection[str] = ()) -> 
     entries = _collect_entries(tables, keys)
     names = _name_entries(tables, entries)
     lines = sorted((names[node_id], _render(tables, names, entry)) for node_id, entry in entries.items())
-    one_line_per_name = dict(lines)  # Objects with the same name cannot be told apart.
+    one_line_per_name = dict(lines)  # Objects with the same name cannot be told apart, which is listed as a loss.
     return Snapshot("".join(one_line_per_name.values()), tuple(_list_losses(tables, names.values())))
 
 
@@ -64,7 +66,7 @@ async def take_snapshot(reader: InfrahubReader, kinds: Collection[str] = ()) -> 
 
 
 class _Table(NamedTuple):
-    """The objects of one kind by node id, and the ``fields`` that their entries can have."""
+    """The objects of one kind by node id, and the ``fields`` that a document can give them."""
 
     kind: Kind
     is_chosen: bool
@@ -73,26 +75,21 @@ class _Table(NamedTuple):
 
 
 _Tables = Mapping[str, _Table]
-"""By kind."""
+"""By kind. Every peer in the fields or the human-friendly id of an object has a table too."""
 
 
 async def _read_tables(reader: InfrahubReader, schema: DestinationSchema, chosen: Set[str]) -> _Tables:
     """Read the chosen kinds and, of every kind that they lead to, as much as is needed to refer to its objects."""
-    # The attributes that human-friendly ids take from peers, as in site__name__value.
-    paths = (path for kind in schema.kinds.values() for path in kind.human_friendly_id)
-    peer_attributes = {path.attribute for path in paths if path.relationship and path.attribute}
-
     tables = {}
     pending = set(chosen)
     while pending:
         kind = schema.kinds[pending.pop()]
         is_chosen = kind.kind in chosen
+        # An object of another kind only has to be matched, for which its key is enough.
         key = find_default_key(kind)
-        needs_only_key = bool(key) and not is_chosen
-        fields = key if needs_only_key else _list_fields(schema, kind)
+        fields = _list_fields(schema, kind) if is_chosen or not key else key
         needed = {*fields, *(path.field for path in kind.human_friendly_id)}
-        selection = _select_fields(kind, needed, peer_attributes)
-        nodes = {node.id: node async for node in reader.read(kind.kind, selection)}
+        nodes = {node.id: node async for node in reader.read(kind.kind, _select_fields(schema, kind, needed))}
         tables[kind.kind] = _Table(kind, is_chosen, fields, nodes)
         pending |= _list_peer_kinds(nodes.values(), needed) - tables.keys()
     return tables
@@ -128,8 +125,10 @@ def _rank(kind: Kind, end: Relationship) -> tuple[bool, ...]:
     return is_writable, is_required, is_recognised_by_peers, end.cardinality == "one", end.kind == "Attribute"
 
 
-def _select_fields(kind: Kind, needed: Set[str], peer_attributes: Set[str]) -> FieldSelection:
-    wanted = needed | peer_attributes
+def _select_fields(schema: DestinationSchema, kind: Kind, needed: Set[str]) -> FieldSelection:
+    """Add the template, and the attributes that human-friendly ids take from peers, as in ``site__name__value``."""
+    paths = (path for other in schema.kinds.values() for path in other.human_friendly_id)
+    wanted = needed | {path.attribute for path in paths if path.relationship and path.attribute}
     attributes = [name for name, item in kind.attributes.items() if name in wanted and not item.is_secret]
     links = [link for name, link in kind.relationships.items() if name in needed or name == TEMPLATE_FIELD]
     return FieldSelection(
@@ -170,14 +169,9 @@ def _choose_keys(tables: _Tables) -> dict[str, Sequence[str]]:
 
     They are the key of its kind. If that does not identify the object, its peers are added, and then its attributes.
     """
-    # The kinds that the keys of each kind refer to. A peer in a key must come earlier in the document, so these must
-    # not form a cycle. The keys of one kind therefore limit those of the next, and the order of kinds is fixed.
-    key_peers = {}
-    for name, table in tables.items():
-        key_peers[name] = _list_peer_kinds(table.nodes.values(), find_default_key(table.kind))
-
+    key_graph = _KeyGraph(tables)
     keys: dict[str, Sequence[str]] = {}
-    for name, table in sorted(tables.items()):
+    for _, table in sorted(tables.items()):  # The keys of one kind limit those of the next, so the order is fixed.
         default_key = find_default_key(table.kind)
         identified = _find_identified(table, default_key)
         keys.update(dict.fromkeys(identified, default_key))
@@ -186,9 +180,7 @@ def _choose_keys(tables: _Tables) -> dict[str, Sequence[str]]:
             continue
 
         others = [field for field in table.fields if field not in (*default_key, PROFILES_FIELD)]
-        links = [field for field in others if _can_join_key(table, field, key_peers)]
-        key_peers[name] |= _list_peer_kinds(table.nodes.values(), links)
-        with_peers = [*default_key, *links]
+        with_peers = [*default_key, *key_graph.add_links(table, others)]
         with_attributes = [*with_peers, *(field for field in others if field in table.kind.attributes)]
         identified_by_peers = _find_identified(table, with_peers)
         for node_id in ambiguous:
@@ -215,26 +207,47 @@ def _encode_key(node: ObservedObject, key: Sequence[str]) -> str:
     return json.dumps(values, sort_keys=True)
 
 
-def _can_join_key(table: _Table, field: str, key_peers: Mapping[str, Set[str]]) -> bool:
-    """Return whether a field has peers, and no chain of keys leads from their kinds back to the table's."""
-    reached = _list_peer_kinds(table.nodes.values(), [field])
-    pending = list(reached)
-    while pending:
-        further = key_peers[pending.pop()] - reached
-        reached.update(further)
-        pending += further
-    return bool(reached) and table.kind.kind not in reached
+class _KeyGraph:
+    """The kinds that the keys of each kind refer to. A peer in a key must come earlier in the document."""
+
+    def __init__(self, tables: _Tables) -> None:
+        self._peer_kinds: dict[str, set[str]] = {}
+        for name, table in tables.items():
+            self._peer_kinds[name] = _list_peer_kinds(table.nodes.values(), find_default_key(table.kind))
+
+    def add_links(self, table: _Table, fields: Iterable[str]) -> list[str]:
+        """Add to a kind's keys those of some fields that have peers and close no cycle, and return them."""
+        added = []
+        for field in fields:
+            peer_kinds = _list_peer_kinds(table.nodes.values(), [field])
+            if peer_kinds and table.kind.kind not in self._list_reachable(peer_kinds):
+                self._peer_kinds[table.kind.kind] |= peer_kinds
+                added.append(field)
+        return added
+
+    def _list_reachable(self, kinds: Set[str]) -> set[str]:
+        reached = set(kinds)
+        pending = list(kinds)
+        while pending:
+            further = self._peer_kinds[pending.pop()] - reached
+            reached |= further
+            pending += further
+        return reached
 
 
 # Entries
 
 
 class _Entry(NamedTuple):
-    """An object that gets a line in the document, with the fields of its ``matchOn`` and its further ``fields``."""
+    """An object that gets a line in the document. ``key`` has the fields of its ``matchOn``."""
 
+    table: _Table
     node: ObservedObject
     key: Sequence[str]
-    fields: Sequence[str]
+
+    def list_fields(self) -> set[str]:
+        """Return all fields of the line."""
+        return {*self.key, *self.table.fields} if self.table.is_chosen else set(self.key)
 
 
 def _collect_entries(tables: _Tables, keys: Mapping[str, Sequence[str]]) -> dict[str, _Entry]:
@@ -249,10 +262,9 @@ def _collect_entries(tables: _Tables, keys: Mapping[str, Sequence[str]]) -> dict
         node = pending.pop()
         if node.id in entries:
             continue
-        table = tables[node.kind]
-        entry = _Entry(node, keys[node.id], table.fields if table.is_chosen else ())
+        entry = _Entry(tables[node.kind], node, keys[node.id])
         entries[node.id] = entry
-        for pointer in _iter_peers(node, {*entry.key, *entry.fields}):
+        for pointer in _iter_peers(node, entry.list_fields()):
             peer = _get_node(tables, pointer)
             if not tables[peer.kind].is_chosen and not _find_friendly_id(tables, peer):
                 pending.append(peer)
@@ -299,8 +311,17 @@ def _name_entries(tables: _Tables, entries: Mapping[str, _Entry]) -> dict[str, _
     for node_id, entry in entries.items():
         key_entries[node_id] = [peer.id for peer in _iter_peers(entry.node, entry.key) if peer.id in entries]
 
+    try:
+        order = list(TopologicalSorter(key_entries).static_order())
+    except CycleError as exc:  # The keys that the schema defines can form one.
+        cycle = " and ".join(sorted({f"{entries[node_id].node.kind} {node_id}" for node_id in exc.args[1]}))
+        raise InvalidRowError(
+            f"No document can describe {cycle}, because the links in the keys form a cycle.",
+            next_action="change one of those links, or use --kind to leave out these kinds and those that link to them",
+        ) from exc
+
     names: dict[str, _Name] = {}
-    for node_id in TopologicalSorter(key_entries).static_order():
+    for node_id in order:
         entry = entries[node_id]
         key_values = [_render_field(tables, names, entry, field) for field in entry.key]
         names[node_id] = _build_name(entry, key_values, sorted(names[peer_id] for peer_id in key_entries[node_id]))
@@ -321,7 +342,7 @@ def _build_name(entry: _Entry, key_values: list[Any], peers: Sequence[_Name]) ->
 
 
 def _render(tables: _Tables, names: Mapping[str, _Name], entry: _Entry) -> str:
-    body = {field: _render_field(tables, names, entry, field) for field in (*entry.key, *entry.fields)}
+    body = {field: _render_field(tables, names, entry, field) for field in entry.list_fields()}
     value = {names[entry.node.id].client_id: body}
     operation = {"@type": "upsert", "object": entry.node.kind, "matchOn": entry.key or "*", "value": value}
     return json.dumps(operation, sort_keys=True, separators=(",", ":"), ensure_ascii=False) + "\n"

@@ -15,6 +15,7 @@ from producers.documents.parser import parse_document
 from producers.documents.planning import make_document_plan
 from producers.documents.reader import DocumentFile
 from producers.documents.snapshot import Snapshot, take_snapshot
+from producers.errors import InvalidRowError
 from producers.planner.request import LedgerState, PlanOptions, PlanRequest
 from producers.planner.result import Plan
 from scripts.paths import ROOT
@@ -54,6 +55,10 @@ def server() -> Iterator[RunningSandbox]:
     schema = json.loads((ROOT / "examples/data/schema-api.json").read_bytes())
     attributes = [attribute("user"), attribute("secret", "Password")]
     schema["nodes"].append(kind("Login", attributes, [relationship("next", "LabLogin", "next", direction="outbound")]))
+    owner = relationship("owner", "LabParty", "owner", direction="outbound", optional=False)
+    team = kind("Team", [attribute("name")], [owner], constraints=[["owner", "name__value"]], generics=["LabParty"])
+    schema["nodes"] += [team, kind("Person", [attribute("name")], generics=["LabParty"])]
+    schema["generics"].append({**kind("Party", []), "used_by": ["LabPerson", "LabTeam"]})
     with RunningSandbox(schema, token="snapshot-token") as running:
         yield running
 
@@ -139,6 +144,16 @@ async def test_snapshot_lists_what_it_cannot_restore(pipeline: Pipeline) -> None
     assert result.not_restorable[1].startswith("1 of the 2 indistinguishable objects #LabLogin-twin-")
     await sync(copy, result.text)
     assert (await snapshot(copy, "LabLogin")).text == result.text
+
+
+async def test_snapshot_names_objects_whose_keys_form_a_cycle(pipeline: Pipeline) -> None:
+    first = pipeline.add("LabTeam", name="a", owner=pipeline.add("LabPerson", name="founder"))
+    second = pipeline.add("LabTeam", name="b", owner=first)
+    pipeline.sandbox.store.update(first, {"owner": second}, branch=pipeline.branch)
+    with pytest.raises(InvalidRowError, match="form a cycle") as caught:
+        await snapshot(pipeline, "LabTeam")
+    assert first in caught.value.message
+    assert second in caught.value.message
 
 
 @pytest.mark.slow
