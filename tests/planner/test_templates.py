@@ -12,6 +12,7 @@ import pytest
 from ledger.events.catalog import ApprovalRules
 from ledger.plan import read_saved_plan
 from ledger.plan.coverage import compare_coverage
+from producers.errors import PlanningError
 from producers.planner.result import Plan
 from tests.support.harness.cli import TOKEN, CommandLine
 from tests.support.harness.documents import DocumentLab, Operation, reconcile, upsert
@@ -193,6 +194,15 @@ async def test_document_whose_template_links_to_its_object_is_refused(lab: Docum
     change = {"@type": "update", "object": "TemplateLabHost", "id": "t", "value": {"gateway": "#h"}}
     (message,) = await lab.refuse(HOST, change)
     assert "must be created after a change to its template" in message
+
+
+async def test_circular_create_that_was_overlooked_stops_planning(
+    lab: DocumentLab, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("producers.documents.planning.find_circular_creates", lambda *_: {})
+    change = {"@type": "update", "object": "TemplateLabHost", "id": "t", "value": {"gateway": "#h"}}
+    with pytest.raises(PlanningError, match="must be created after a change to its template"):
+        await lab.compile(HOST, change)
 
 
 async def test_document_whose_template_delete_waits_for_its_object_is_refused(lab: DocumentLab) -> None:

@@ -15,8 +15,8 @@ that writes the field, and the graph is sorted once more.
 A key cannot be deferred. If a and b swap their names, ``steps`` adds a *temporary rename* of a before anything is
 sorted. That releases a's old name for b, which is the *key taker*.
 
-A *draft* is a planned create or update. A *recorded* delete is only a note in the plan, unlike an *executed* one.
-No function here changes the graph that it is given.
+A *draft* is a planned create or update. A *recorded* delete is only a note in the plan. An *executed* one is in the
+graph only if a write waits for it, and otherwise follows everything else. No function changes a graph that it is given.
 """
 
 from __future__ import annotations
@@ -74,9 +74,9 @@ def order_operations(
     ``delete_plan`` has the executed deletes, which must include every one that the ``drafts`` wait for.
     """
     writes = _WriteGraphBuilder(context, matches, drafts, dependencies, delete_plan).build()
-    unsplit = _merge(writes, _build_recorded_deletes(drafts, recorded), _build_awaited_deletes(writes, delete_plan))
-    positions = _find_positions(unsplit, context.mapping.order)
-    graph, deferred_by_order = _apply_kind_order(unsplit, positions)
+    merged = _merge(writes, _build_recorded_deletes(drafts, recorded), _build_awaited_deletes(writes, delete_plan))
+    positions = _find_positions(merged, context.mapping.order)
+    graph, deferred_by_order = _apply_kind_order(merged, positions)
 
     result = assign_tiers(graph.edges, deferred_by_order)
     if result.deferred and not result.cycles:
@@ -131,28 +131,36 @@ class _WriteGraphBuilder:
             vertex, key_taker = rename.operation.operation_id, rename.key_taker.operation_id
             operations[vertex] = rename.operation
             edges[vertex] = self._list_temporary_rename_edges(rename)
-            edges[rename.draft.operation_id].append(Edge(vertex))
+            edges[rename.draft.operation_id].append(Edge(vertex))  # The final name follows the temporary one.
             edges[key_taker] = [self._redirect_key_edge(edge, rename) for edge in edges[key_taker]]
         return _OperationGraph(operations, edges)
 
     def _list_edges(self, draft: Draft) -> list[Edge]:
         """Return an edge to each operation that a draft must follow, and a soft one to each that it should follow."""
-        awaited = list(self._dependencies.awaited_writes.get(draft, ()))
+        awaited = list(self._dependencies.awaited_writes.get(draft, ()))  # They release what the draft takes.
+        if self._renamed:  # Most plans rename nothing, so save the search.
+            awaited += self._list_peer_renames(draft)
         soft_edges = []
-        for name, pointers in draft.links.items():
-            written_peers = [self._drafts[pointer.id] for pointer in pointers if pointer.id in self._drafts]
-            for peer in written_peers:
-                if peer.node is None:
-                    awaited.append(AwaitedWrite(name, peer))
-                else:
-                    # An existing peer can be linked at any time. Updating it first only makes the plan easier to read.
-                    soft_edges.append(Edge(peer.operation_id, name, soft=True))
-            if self._renamed:  # Most plans rename nothing, so save the search.
-                awaited += [AwaitedWrite(name, peer) for peer in self._iter_renamed(draft.desired.peers[name])]
+        for name, peer in self._iter_written_peers(draft):
+            if peer.node is None:  # A new peer must be created first.
+                awaited.append(AwaitedWrite(name, peer))
+            else:  # An existing one can be linked at any time. Updating it first only makes the plan easier to read.
+                soft_edges.append(Edge(peer.operation_id, name, soft=True))
+
         waiting_fields = {write.field for write in awaited}
         deferrable = {name for name in waiting_fields if can_defer(self._context, self._dependencies, draft, name)}
         write_edges = [Edge(earlier.operation_id, name, deferrable=name in deferrable) for name, earlier in awaited]
         return [*write_edges, *self._list_delete_edges(draft), *soft_edges]
+
+    def _iter_written_peers(self, draft: Draft) -> Iterator[tuple[str, Draft]]:
+        for name, peers in draft.links.items():
+            for peer in peers:
+                if peer.id in self._drafts:
+                    yield name, self._drafts[peer.id]
+
+    def _list_peer_renames(self, draft: Draft) -> list[AwaitedWrite]:
+        peers = draft.desired.peers
+        return [AwaitedWrite(name, rename) for name in draft.links for rename in self._iter_renamed(peers[name])]
 
     def _list_delete_edges(self, draft: Draft) -> list[Edge]:
         awaited = self._dependencies.awaited_deletes.get(draft, {})
@@ -200,7 +208,7 @@ def _build_recorded_deletes(drafts: Sequence[Draft], recorded: Sequence[Recorded
     vertices = {delete.node.id: delete.operation.operation_id for delete in recorded}
     edges: Graph = {vertex: [] for vertex in vertices.values()}
     updates = [(draft.node, draft.operation) for draft in drafts if draft.node is not None]
-    for referrer, operation in [*updates, *recorded]:
+    for referrer, operation in [*updates, *recorded]:  # A recorded delete is such a pair too.
         for name, peer in referrer.iter_links():
             if peer.id in vertices and peer.id != referrer.id:
                 edges[vertices[peer.id]].append(Edge(operation.operation_id, name, soft=True))
@@ -262,16 +270,13 @@ def _add_steps(
     A main operation has the id of its draft, and so replaces it. ``tiers`` ignore the edges of the deferred fields.
     """
     operations = dict(unsplit.operations)
-    edges: Graph = {}
-    for vertex, old_edges in unsplit.edges.items():  # A draft is split only once, so nothing more can be deferred.
-        edges[vertex] = [replace(edge, deferrable=False) if edge.deferrable else edge for edge in old_edges]
+    edges = {vertex: _forbid_deferring(old) for vertex, old in unsplit.edges.items()}  # A draft is split only once.
+    null_edges = _find_edges_between_nulls(unsplit.edges, tiers, splits)
     for split in splits:
         main, step = split.main.operation_id, split.step.operation_id
         operations[main], operations[step] = split.main, split.step
         edges[step] = [Edge(main), *(edge for edge in edges[main] if edge.field in split.deferred)]
-        edges[main] = [edge for edge in edges[main] if edge.field not in split.deferred]
-    for vertex, edge in _iter_edges_between_nulls(unsplit.edges, tiers, splits):
-        edges[vertex].append(edge)
+        edges[main] = [edge for edge in edges[main] if edge.field not in split.deferred] + null_edges[main]
 
     # A delete that waits for a draft must wait for its step too, if the old links stay until then.
     steps = {split.main.operation_id: split.step.operation_id for split in splits if split.keeps_old_links}
@@ -280,27 +285,29 @@ def _add_steps(
     return _OperationGraph(operations, edges)
 
 
-def _iter_edges_between_nulls(
-    unsplit: Graph, tiers: Mapping[str, int], splits: Sequence[Split]
-) -> Iterator[tuple[str, Edge]]:
-    """Yield the edges that let only one object at a time have a unique attribute set to null, as two nulls collide.
+def _forbid_deferring(edges: Sequence[Edge]) -> list[Edge]:
+    return [replace(edge, deferrable=False) if edge.deferrable else edge for edge in edges]
 
-    If a and b swap their serial numbers, and so do c and d, then c may become null only after the step of a has given
-    a its new number.
+
+def _find_edges_between_nulls(unsplit: Graph, tiers: Mapping[str, int], splits: Sequence[Split]) -> Graph:
+    """Return the edges by which the main operations take turns at setting a unique attribute to null.
+
+    Two nulls collide. If a and b swap their serial numbers, and so do c and d, then c may become null only after the
+    step of a has given a its new number.
     """
 
     # The draft with the least to wait for goes first. One that starts too early keeps the null while it waits, perhaps
     # for an object that needs the null itself. Sorting makes such a cycle rare. One that remains is reported.
     def rank(split: Split) -> tuple[int, str]:
         vertex = split.main.operation_id
-        return max(tiers.get(edge.target, 0) for edge in unsplit[vertex]), vertex
+        return max((tiers.get(edge.target, 0) for edge in unsplit[vertex]), default=0), vertex
 
+    edges: Graph = {}
     last_steps: dict[UniqueValue, str] = {}  # For each null, the step that ends the latest turn.
     for split in sorted(splits, key=rank):
-        for null in split.null_values:
-            if null in last_steps:
-                yield split.main.operation_id, Edge(last_steps[null])
-            last_steps[null] = split.step.operation_id
+        edges[split.main.operation_id] = [Edge(last_steps[null]) for null in split.null_values if null in last_steps]
+        last_steps.update(dict.fromkeys(split.null_values, split.step.operation_id))
+    return edges
 
 
 # The result

@@ -19,14 +19,14 @@ into deletes. It can be called again when more rows have been skipped, which can
 
 from __future__ import annotations
 
-from collections.abc import Set
+from collections.abc import Sequence, Set
 from dataclasses import dataclass
 
 from ledger.infrahub.cascades import DeleteGraph, Link
 from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.manifest import Hold
 from producers.planner.diff import Diff, is_removable
-from producers.planner.model import Context, ReadCascades
+from producers.planner.model import Context, Draft, ReadCascades
 from producers.planner.order.deletes import DeletePlan, plan_deletes
 from producers.planner.order.dependencies import find_dependencies
 from producers.planner.problems import Problems
@@ -41,15 +41,15 @@ class Prune:
 
     Attributes:
         graph: The candidates with their cascades and links, as they were read.
-        candidates: The nodes to delete, unless something blocks that.
         dropped: All nodes that the source has dropped. A cascade may include one that is not a candidate itself.
-        displaced: The replaced nodes whose key a renamed row takes.
+        replaced: The nodes that must make room for a write, with the dropped nodes that must go along with them.
+        candidates: The replaced nodes and, with ``--prune``, the dropped ones that are not protected as adopted.
     """
 
     graph: DeleteGraph
-    candidates: Set[str] = frozenset()
     dropped: Set[str] = frozenset()
-    displaced: Set[str] = frozenset()
+    replaced: Set[str] = frozenset()
+    candidates: Set[str] = frozenset()
 
 
 def prepare_prune(context: Context, diff: Diff, problems: Problems) -> Prune:
@@ -76,7 +76,7 @@ def prepare_prune(context: Context, diff: Diff, problems: Problems) -> Prune:
     if not candidates:
         return nothing
     graph = _read_graph(context, read_cascades, candidates)
-    return Prune(graph, candidates, dropped, displaced=replaced & diff.matches.displaced)
+    return Prune(graph, dropped, replaced, candidates)
 
 
 def plan_prune(context: Context, diff: Diff, prune: Prune, problems: Problems) -> DeletePlan:
@@ -92,12 +92,13 @@ def plan_prune(context: Context, diff: Diff, prune: Prune, problems: Problems) -
         is_mapped = node is not None and node.kind in context.mapping.kinds
         if node_id in skipped or (is_mapped and node_id not in prune.dropped):
             return "may still be in the source"
-        if _is_protected_as_adopted(context, node_id) and node_id not in prune.candidates:
+        if _is_protected_as_adopted(context, node_id) and node_id not in prune.replaced:
             return "was adopted (see --prune-adopted)"
         return None
 
-    # A node that a skipped row may describe stays. A displaced one is tried even then, to be reported as blocked.
-    roots = (prune.candidates - skipped) | prune.displaced
+    # A node that a skipped row may describe stays, and needs no mention unless it is displaced. That one remains a
+    # root, so that ``explain_kept`` blocks its delete and the plan says why the rename is left out.
+    roots = (prune.candidates - skipped) | (prune.replaced & diff.matches.displaced)
     return plan_deletes(context, prune.graph, roots, explain_kept, diff.list_planned_drafts(problems))
 
 
@@ -118,20 +119,24 @@ def _is_protected_as_adopted(context: Context, node_id: str) -> bool:
 def _find_replaced(
     context: Context, read_cascades: ReadCascades, diff: Diff, dropped: Set[str], problems: Problems
 ) -> set[str]:
-    """Return the nodes that must make room for a write, with the dropped nodes that must go along with them."""
     drafts = diff.list_planned_drafts(problems)
-    displaced: set[str] = set()  # Matching has marked the nodes for all renames. Only the planned renames count here.
-    for draft in drafts:
-        namesakes = context.destination.find(draft.row.ref)
-        displaced.update(node.id for node in namesakes if node.id in diff.matches.displaced)
-
-    dropped_in_the_way = displaced.intersection(dropped)
-    if dropped and drafts:
-        # Suppose that all dropped nodes go, and see which of them a write waits for. Errors are reported later.
-        dependencies = find_dependencies(context, diff, dropped, Problems())
-        for draft in drafts:
-            dropped_in_the_way.update(node.id for node in dependencies.awaited_deletes.get(draft, ()))
+    displaced = _find_displaced_by(context, diff, drafts)
+    dropped_in_the_way = displaced.intersection(dropped) | _find_awaited_by(context, diff, drafts, dropped)
     return displaced | _include_attached(context, read_cascades, dropped_in_the_way, dropped)
+
+
+def _find_displaced_by(context: Context, diff: Diff, drafts: Sequence[Draft]) -> set[str]:
+    """Return the nodes whose keys some drafts take. ``matches.displaced`` also has those of skipped renames."""
+    namesakes = (node.id for draft in drafts for node in context.destination.find(draft.row.ref))
+    return {node_id for node_id in namesakes if node_id in diff.matches.displaced}
+
+
+def _find_awaited_by(context: Context, diff: Diff, drafts: Sequence[Draft], dropped: Set[str]) -> set[str]:
+    """Return the dropped nodes for whose deletes some drafts would wait, if all dropped nodes were deleted."""
+    if not dropped or not drafts:
+        return set()
+    dependencies = find_dependencies(context, diff, dropped, Problems())  # Its errors are found again later.
+    return {node.id for draft in drafts for node in dependencies.awaited_deletes.get(draft, ())}
 
 
 def _include_attached(context: Context, read_cascades: ReadCascades, node_ids: Set[str], dropped: Set[str]) -> set[str]:
@@ -157,7 +162,7 @@ def _read_graph(context: Context, read_cascades: ReadCascades, node_ids: Set[str
     nodes = context.destination.nodes
     graph = read_cascades([PeerPointer(nodes[node_id].kind, node_id) for node_id in node_ids])
     for link in graph.find_references(graph.objects):
-        if _is_mapped_only_on_peer(context, graph, link) and _is_made_by_this_source(context, link):
+        if _is_mapped_only_on_peer(context, graph, link) and _may_be_made_by_this_source(context, link):
             graph.remove_links([link])
     return graph
 
@@ -177,7 +182,7 @@ def _is_mapped(context: Context, kind: str, name: str) -> bool:
     return mapped is not None and name in mapped.fields
 
 
-def _is_made_by_this_source(context: Context, link: Link) -> bool:
+def _may_be_made_by_this_source(context: Context, link: Link) -> bool:
     """Return whether this source alone claims a link or, if none does, whether it has probably claimed it before."""
     sources: set[str] = set()  # Those that claim the link, on either end.
     for holder, name, peer in link.list_ends(context.schema):

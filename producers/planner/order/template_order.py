@@ -7,7 +7,8 @@ creates sw1 from that template, sw1 must therefore come after that change, or it
 change itself needs sw1, as when the template links to it. Such a create is *circular*, which is an error of its row:
 a sync skips that row, and a document is refused. A revert never creates an object from a template.
 
-A change is named by its *target*: the node id or, for a new object, the operation id of its create.
+A change is named by its *target*: the node id or, for a new object, the operation id of its create. In a *template
+need*, the ``dependant`` is a create, and the ``needed`` change is one to its template.
 """
 
 from __future__ import annotations
@@ -18,11 +19,14 @@ from dataclasses import replace
 
 from ledger.plan.model import PlannedOperation
 from ledger.plan.split import PlanContent, find_reachable
-from producers.errors import InvalidRowError
+from producers.errors import InvalidRowError, PlanningError
 from producers.planner.model import ComputedPlan, Context, Draft, Matches, Need, ObjectId, shift_tiers
 from producers.planner.order.graph import Ordering
 from producers.planner.order.needs import group_needs
 from producers.planner.templates import TemplateTree, get_template_id, list_parent_fields, list_templated_creates
+
+_CIRCULAR = "must be created after a change to its template, but that change needs it."
+_ADVICE = "leave out the link that leads from that change to this object, and add it in a later plan"
 
 
 def find_circular_creates(
@@ -34,13 +38,10 @@ def find_circular_creates(
     if not unmet:
         return {}
     needs = group_needs(PlanContent(ordering.operations), [*ordering.needs, *template_needs])
-    needed_by_change = {change: find_reachable(needs, [change]) for change in {need.needed for need in unmet}}
-    circular = {create for create, change in unmet if create in needed_by_change[change]}
+    prerequisites = {change: find_reachable(needs, [change]) for change in {need.needed for need in unmet}}
+    circular = {need.dependant for need in unmet if need.dependant in prerequisites[need.needed]}
     return {
-        draft: InvalidRowError(
-            f"{draft.row.label} must be created after a change to its template, but that change needs it.",
-            next_action="leave out the link that leads from that change to this object, and add it in a later plan",
-        )
+        draft: InvalidRowError(f"{draft.row.label} {_CIRCULAR}", next_action=_ADVICE)
         for draft in drafts
         if draft.operation.target in circular
     }
@@ -49,16 +50,20 @@ def find_circular_creates(
 def order_after_templates(context: Context, computed: ComputedPlan) -> ComputedPlan:
     """Return a plan in which each create from a template needs and follows all changes to that template.
 
-    This takes the finished plan, because a document's deletes are planned apart from its writes. The plan must have no
-    circular create.
+    This takes the finished plan, because a document's deletes are planned apart from its writes. A circular create,
+    which the caller should have left out, raises ``PlanningError``.
     """
     template_needs = _list_template_needs(context, computed.matches, computed.drafts, computed.operations)
     plan = replace(computed, needs=[*computed.needs, *template_needs]) if template_needs else computed
     # Suppose that sw1 is created from template A and sw2 from B, and that the change to B links to sw1. The first round
-    # moves sw1 behind the change to A, but takes the change to B along, so sw2 needs a second round. A need that is met
-    # stays met, and each round meets at least one more, because none of them is circular.
-    while delays := _compute_delays(plan.operations, template_needs):
+    # moves sw1 behind the change to A, but takes the change to B along, so sw2 needs a second round.
+    delays = _compute_delays(plan.operations, template_needs)
+    while delays:
         plan = shift_tiers(plan, max(delays.values()), _find_moved_changes(context, plan, delays.keys()))
+        remaining = _compute_delays(plan.operations, template_needs)
+        if len(remaining) >= len(delays):  # A need that is met stays met, so only a circular create stops the progress.
+            raise PlanningError(f"An object {_CIRCULAR}", next_action=_ADVICE)
+        delays = remaining
     return plan
 
 
@@ -118,9 +123,14 @@ def _find_moved_changes(context: Context, plan: ComputedPlan, unmet: Collection[
         for target in targets:
             dependants[target].append(dependant)
 
-    # The executed deletes at the end of the plan stay last, unless they change a template or precede such a change.
+    early_creates = {need.dependant for need in unmet}
+    # The deletes at the end must move too in order to stay last, except those that have to precede an early create.
+    before_creates = find_reachable(needs, {need.needed for need in unmet})
+    return find_reachable(dependants, early_creates | (_find_trailing_deletes(context, plan) - before_creates))
+
+
+def _find_trailing_deletes(context: Context, plan: ComputedPlan) -> set[str]:
+    """Return the executed deletes that follow all writes, without those of templates."""
     last_write = max(operation.tier for operation in plan.operations if operation.action != "delete")
-    last_deletes = [item for item in plan.operations if item.is_executed_delete and item.tier > last_write]
-    awaited = find_reachable(needs, {need.needed for need in unmet})
-    moved_deletes = {item.target for item in last_deletes if not context.schema.is_template(item.kind)} - awaited
-    return find_reachable(dependants, moved_deletes.union(need.dependant for need in unmet))
+    deletes = [item for item in plan.operations if item.is_executed_delete and item.tier > last_write]
+    return {delete.target for delete in deletes if not context.schema.is_template(delete.kind)}
