@@ -372,8 +372,8 @@ MUTANTS = (
     Mutant(
         "a peer set keeps the peers of other sources",
         "producers/planner/ownership/kept_links.py",
-        "if is_claimed or is_left_to_peer",
-        "if is_left_to_peer",
+        "if peer.id in listed_by_others or",
+        "if False or",
         "tests/ownership/test_conflicts.py::test_owner_keeps_its_field_and_tags_are_merged",
     ),
     Mutant(
@@ -386,8 +386,8 @@ MUTANTS = (
     Mutant(
         "a list with a bad link keeps the peer that it may have meant",
         "producers/planner/ownership/kept_links.py",
-        "may_be_meant = has_bad_link and",
-        "may_be_meant = False and",
+        "return has_bad_link and",
+        "return False and",
         "tests/ownership/test_problems.py::test_existing_links_stay_with_their_claims",
     ),
     Mutant(
@@ -414,7 +414,7 @@ MUTANTS = (
     Mutant(
         "a claim waits for its operation",
         "ledger/projections/progress.py",
-        "if progress.blocks_claims and not progress.is_written:",
+        "if not progress.is_written and (progress.has_remaining_write or progress.has_delete):",
         "if False:",
         "tests/projections/test_ownership.py::test_claim_waits_for_its_operation",
     ),

@@ -64,11 +64,12 @@ async def check_ownership(
     # A large plan takes seconds to judge, which on the event loop would delay the renewal of the lease.
     rules = await asyncio.to_thread(_Rules, source, artifact, destination.schema, effects, ownership, history)
     violations = await asyncio.to_thread(rules.check_fields)
-    object_findings, notes = await asyncio.to_thread(rules.check_objects)
     findings = await _report_violations(ledger, violations, effects, SecretFields(destination.schema))
-    findings += object_findings
+    findings += await asyncio.to_thread(rules.check_deletes)
+    creates = await asyncio.to_thread(rules.check_existing_creates)
+    findings += creates.findings
     findings += await check_renamed_peers(ledger, binding_id, destination, artifact, source, history)
-    return OwnershipResult(findings, notes)
+    return OwnershipResult(findings, creates.notes)
 
 
 def _collect_nodes(effects: PlanEffects, artifact: PlanArtifact) -> set[str]:
@@ -124,24 +125,29 @@ class _Rules:
         self._history = history
         self._precedence = ownership.precedence
         self._get_ownership = lru_cache(_CACHED_OBJECTS)(ownership.objects.get)  # Each lookup parses a document.
-        self._written: dict[NodeField, Any] = effects.values | dict(self._iter_written_single_ends())
+        self._new_values: dict[NodeField, Any] = effects.values | dict(self._iter_written_single_ends())
         """The new value of each attribute and single end that the plan sets."""
 
     def check_fields(self) -> list[_Violation]:
         """Check the fields that the plan claims or writes, and the links that it removes."""
-        refused_claims, forced = self._check_claims()
-        refused_writes = [item for item in self._check_writes(forced) if item.field not in refused_claims]
+        refused_claims, granted = self._check_claims()
+        refused_writes = [item for item in self._check_writes(granted) if item.field not in refused_claims]
         return [*refused_claims.values(), *refused_writes, *self._check_removed_links()]
 
-    def check_objects(self) -> tuple[list[Finding], dict[str, str]]:
-        """Check the deletes and the creates. Also return a note for each create whose object a source knows."""
-        findings, notes = [], {}
+    def check_deletes(self) -> list[Finding]:
+        """Refuse the delete of each object on which another source has a claim."""
+        findings = []
         for node, item in self._effects.removed.items():
             state = self._get_ownership(node)
             rivals = set() if state is None else state.claims.keys() - {self._source}
             if rivals:
                 name = format_object(item.kind, item.identity, secrets=SecretFields(self._schema))
                 findings.append(_report_delete(name, min(rivals)))
+        return findings
+
+    def check_existing_creates(self) -> OwnershipResult:
+        """Note each create whose object a source knows, and refuse it if Infrahub would."""
+        findings, notes = [], {}
         for operation_id, node in self._effects.existing.items():
             state = self._get_ownership(node)
             if state is None or operation_id in self._history.in_doubt:  # The create may have made the node itself.
@@ -152,7 +158,7 @@ class _Rules:
             if self._schema.kinds[kind].keyed_by_constraint_alone:  # Infrahub cannot upsert it.
                 name = format_object(kind, identity, secrets=SecretFields(self._schema))
                 findings.append(_report_create(name, operation_id, origin))
-        return findings, notes
+        return OwnershipResult(findings, notes)
 
     def _iter_written_single_ends(self) -> Iterator[tuple[NodeField, str]]:
         """Yield each single end that a new link sets, on either of its nodes, with the peer that it gets."""
@@ -178,28 +184,28 @@ class _Rules:
     # Claims
 
     def _check_claims(self) -> tuple[dict[NodeField, _Violation], set[NodeField]]:
-        """Return the claimed fields that are refused, and those that the plan rightly forces."""
+        """Return the disputed fields that are refused, and those that the plan asks to force and is granted."""
         refused: dict[NodeField, _Violation] = {}
-        forced: set[NodeField] = set()
+        granted: set[NodeField] = set()
         for change in self._artifact.claims or ():
             node = self._effects.get_node(change.node)
             state = self._get_ownership(node)
             if state is None:
                 continue
-            for name, value in self._find_values_to_review(change, node, state).items():
-                claimed = NodeField(node, name)
-                violation = _build_violation(claimed, state, state.owners[name], value)
-                reviewed = change.contested.get(name)
+            for name, value in self._find_disputed_values(change, node, state).items():
+                claimed, owner, reviewed = NodeField(node, name), state.owners[name], change.contested.get(name)
                 if state.get_owned_value(name) != reviewed:
-                    refused[claimed] = violation._replace(reviewed=reviewed)
-                elif name in change.forced and self._may_force(violation):
-                    forced.add(claimed)
-                elif name in change.forced:
-                    refused[claimed] = violation
-        return refused, forced
+                    refused[claimed] = _build_violation(claimed, state, owner, value, reviewed)
+                elif name not in change.forced:
+                    continue  # A claim may disagree with the owner. Writing its value is another matter.
+                elif self._may_force(claimed, state):
+                    granted.add(claimed)
+                else:
+                    refused[claimed] = _build_violation(claimed, state, owner, value)
+        return refused, granted
 
-    def _find_values_to_review(self, change: ClaimChange, node: str, state: ObjectOwnership) -> dict[str, Any]:
-        """Return the claimed values, by field, that differ from those of another owner or are forced on one."""
+    def _find_disputed_values(self, change: ClaimChange, node: str, state: ObjectOwnership) -> dict[str, Any]:
+        """Return the claimed values, by field, that differ from those of a rival or are forced on one."""
         if change.claim is None:
             return {}
         # A claim names a new peer by its create, but that node may exist by now.
@@ -207,28 +213,27 @@ class _Rules:
         claim = change.claim.model_copy(update={"links": links})
         if self._history.started and not change.forced and state.claims.get(self._source) == claim:
             return {}  # An earlier attempt of this run has put it in force.
-        conflicts = state.find_contested(self._source, claim)
-        values = {}
-        for name in claim.fields:
-            owner = state.owners.get(name)
-            if owner is None or owner == self._source:
-                continue
-            is_written = NodeField(node, name) in self._written
-            if is_written and self._precedence.outranks(self._source, owner, state.kind, name):
-                continue  # The plan wins the field, whatever its value is now.
-            if name in conflicts or name in change.forced:
-                values[name] = claim.get(name)
-        return values
+        conflicts_now = state.find_contested(self._source, claim)
+        disputed = [name for name in claim.fields if name in conflicts_now or name in change.forced]
+        return {name: claim.get(name) for name in disputed if self._has_rival(NodeField(node, name), state)}
 
-    def _may_force(self, violation: _Violation) -> bool:
-        """Return whether the review shows a conflict as forced, and precedence does not favour the owner."""
-        node, name = violation.field
-        if self._precedence.outranks(violation.rival, self._source, violation.kind, name):
+    def _has_rival(self, claimed: NodeField, state: ObjectOwnership) -> bool:
+        """Return whether another source owns a field, unless the plan overwrites it by precedence."""
+        owner = state.owners.get(claimed.name)
+        if owner is None or owner == self._source:
             return False
-        shown_on = self._shown_as_forced.get((name, violation.rival), set())
-        if violation.is_link:  # It can be shown on the line of its other end, which does not have this node's id.
+        has_precedence = self._precedence.outranks(self._source, owner, state.kind, claimed.name)
+        return not (has_precedence and claimed in self._new_values)
+
+    def _may_force(self, claimed: NodeField, state: ObjectOwnership) -> bool:
+        """Return whether the review shows a conflict as forced, and precedence does not favour the owner."""
+        owner = state.owners[claimed.name]
+        if self._precedence.outranks(owner, self._source, state.kind, claimed.name):
+            return False
+        shown_on = self._shown_as_forced.get((claimed.name, owner), set())
+        if claimed.name in state.claims[owner].links:  # A link can be shown on the line of its other end instead.
             return bool(shown_on)
-        return node in shown_on
+        return claimed.node in shown_on
 
     @cached_property
     def _shown_as_forced(self) -> dict[tuple[str, str], set[str | None]]:
@@ -242,13 +247,14 @@ class _Rules:
 
     # Writes
 
-    def _check_writes(self, forced: Container[NodeField]) -> Iterator[_Violation]:
-        for written, value in self._written.items():
+    def _check_writes(self, granted: Container[NodeField]) -> Iterator[_Violation]:
+        """Check each new value against the field's owner. Force counts only where it is ``granted``."""
+        for written, value in self._new_values.items():
             state = self._get_ownership(written.node)
             if state is None:
                 continue
             name = written.name
-            if state.decide_write(self._source, name, value, self._precedence, force=written in forced).may_write:
+            if state.decide_write(self._source, name, value, self._precedence, force=written in granted).may_write:
                 continue
             if value is not None and self._is_same_value(state.kind, name, value, state.get_value(name)):
                 continue
@@ -276,13 +282,12 @@ class _Rules:
 
     def _find_rival_of_removal(self, ends: Sequence[_LinkEnd]) -> str | None:
         """Return another source whose claim forbids the removal of the link with these ends."""
-        replaced = [end for end in ends if end.field in self._written]  # The single ends that get another peer.
+        replaced = [end for end in ends if end.field in self._new_values]  # The single ends that get another peer.
         if any(self._has_owner(end.field) for end in replaced):
             return None  # ``_check_writes`` judges the new peer against that owner.
-        for other in self._list_linking_sources(ends):
-            # A plan from another tool claims a link in the list that it writes, and leaves the single end unowned.
-            prevails = any(self._precedence.outranks(self._source, other, end.kind, end.field.name) for end in replaced)
-            if other != self._source and not prevails:
+        # A plan from another tool claims a link in the list that it writes, and leaves the single end unowned.
+        for other in self._list_other_linking_sources(ends):
+            if not any(self._precedence.outranks(self._source, other, end.kind, end.field.name) for end in replaced):
                 return other
         return None
 
@@ -290,18 +295,20 @@ class _Rules:
         state = self._get_ownership(written.node)
         return state is not None and written.name in state.owners
 
-    def _list_linking_sources(self, ends: Sequence[_LinkEnd]) -> list[str]:
+    def _list_other_linking_sources(self, ends: Sequence[_LinkEnd]) -> list[str]:
         sources = []
         for end in ends:
             state = self._get_ownership(end.field.node)
             if state is not None:
                 sources += state.list_linking_sources(end.field.name, end.peer)
-        return sources
+        return [source for source in sources if source != self._source]
 
 
-def _build_violation(owned: NodeField, state: ObjectOwnership, rival: str, ours: Any) -> _Violation:
+def _build_violation(
+    owned: NodeField, state: ObjectOwnership, rival: str, ours: Any, reviewed: OwnedValue | None = None
+) -> _Violation:
     claim = state.claims[rival]
-    return _Violation(owned, state.kind, owned.name in claim.links, rival, theirs=claim.get(owned.name), ours=ours)
+    return _Violation(owned, state.kind, owned.name in claim.links, rival, claim.get(owned.name), ours, reviewed)
 
 
 # Messages

@@ -39,10 +39,10 @@ class TargetProgress(NamedTuple):
         kind: The kind of that node.
         is_created: One of those operations is a create.
         is_just_written: One of them was applied in the attempt that has just ended.
-        remaining_fields: The fields that the creates and updates which are not applied yet will change.
+        has_remaining_write: A create or an update is not applied yet.
+        remaining_fields: The fields that those remaining operations will change.
         updates_links: An update sets a relationship, applied or not. That can change the peer's end too.
-        blocks_claims: A create or an update remains, or the plan deletes the object. It then keeps its claims for as
-            long as it exists, although the plan releases it.
+        has_delete: The plan deletes the object, whether or not that is applied yet.
         is_removed: Its delete has been applied, which ends its whole ownership.
     """
 
@@ -50,9 +50,10 @@ class TargetProgress(NamedTuple):
     kind: str = ""
     is_created: bool = False
     is_just_written: bool = False
+    has_remaining_write: bool = False
     remaining_fields: frozenset[str] = frozenset()
     updates_links: bool = False
-    blocks_claims: bool = False
+    has_delete: bool = False
     is_removed: bool = False
 
     @property
@@ -169,7 +170,7 @@ async def _read_targets(
 
 
 def _add_delete(before: TargetProgress, *, is_applied: bool) -> TargetProgress:
-    return before._replace(blocks_claims=True, is_removed=before.is_removed or is_applied)
+    return before._replace(has_delete=True, is_removed=before.is_removed or is_applied)
 
 
 def _add_write(
@@ -182,7 +183,7 @@ def _add_write(
     if node_id is None:
         attributes = (operation.payload or {}).keys() - operation.identity.keys()
         remaining_fields = before.remaining_fields | attributes | relationships
-        return before._replace(blocks_claims=True, remaining_fields=remaining_fields, updates_links=updates_links)
+        return before._replace(has_remaining_write=True, remaining_fields=remaining_fields, updates_links=updates_links)
     return before._replace(
         written_node_id=node_id,
         kind=operation.kind,
@@ -195,24 +196,51 @@ def _add_write(
 # What becomes of a claim
 
 
+class ClaimInForce(NamedTuple):
+    """The claim that a source has now, or None if it has none, and the fields that it takes by force."""
+
+    claim: Claim | None
+    forced: list[str]
+
+
 def is_due(run: RunProgress, change: ClaimChange) -> bool:
-    """Return whether a claim, or a further part of it, takes effect at the end of this attempt."""
+    """Return whether a claim is recorded at the end of this attempt, for its own object or for one of its peers."""
     progress = run.get(change.node)
-    if progress.blocks_claims and not progress.is_written:
-        return False
-    peers = change.claim.list_peers() if change.claim else []
-    return _is_all_new(run, change.node) or any(_has_ended_wait(run, peer) for peer in peers)
+    if not progress.is_written and (progress.has_remaining_write or progress.has_delete):
+        return False  # An object that is to be deleted keeps its claims while it exists, although the plan releases it.
+    if _is_due_for_object(run, change.node):
+        return True
+    return change.claim is not None and any(_is_due_for_peer(run, peer) for peer in change.claim.list_peers())
 
 
-def build_claim(run: RunProgress, change: ClaimChange, previous: Claim) -> tuple[Claim | None, list[str]]:
-    """Return the part of a due claim that is in force, with node ids, and the fields that it takes by force.
+def _is_due_for_object(run: RunProgress, target: str) -> bool:
+    return run.is_first_attempt or run.get(target).is_just_written
 
-    A field that is still waiting stays as it is in the source's ``previous`` claim. The claim is None if the source is
-    left without one, because it releases the object or because all that it claims is waiting.
+
+def _is_due_for_peer(run: RunProgress, peer: str) -> bool:
+    """Return whether this attempt has written a peer for which a link may have waited (:func:`_is_link_waiting`)."""
+    other_end = run.get(peer)
+    return other_end.is_just_written and (is_operation_id(peer) or other_end.updates_links)
+
+
+def _is_link_waiting(run: RunProgress, target: str, peer: str) -> bool:
+    """Return whether the peer of a link is not created yet, or may still write the link from its end.
+
+    For example, an interface claims its device, but the plan writes that link in an update of the device's interfaces.
+    :func:`_is_due_for_peer` must cover each reason to wait, or the link would never be claimed.
     """
+    if not run.get_node_id(peer):
+        return True
+    other_end = run.get(peer)
+    may_write_link = other_end.updates_links and (other_end.has_remaining_write or other_end.has_delete)
+    return may_write_link and not run.get(target).is_written
+
+
+def build_claim(run: RunProgress, change: ClaimChange, previous: Claim) -> ClaimInForce:
+    """Return a due claim with node ids. A field that is still waiting stays as it is in the ``previous`` claim."""
     target, planned = change.node, change.claim
-    if planned is None:
-        return None, []
+    if planned is None:  # The source releases the object.
+        return ClaimInForce(None, [])
 
     waiting_links = {name for name, peer in planned.links.items() if _is_link_waiting(run, target, peer)}
     waiting = waiting_links | run.get(target).remaining_fields
@@ -225,39 +253,14 @@ def build_claim(run: RunProgress, change: ClaimChange, previous: Claim) -> tuple
         links=_keep_previous(links, previous.links, waiting),
         peers=_keep_previous(_resolve_peers(run, planned), previous.peers, waiting),
     )
-    if waiting and claim == Claim():
-        return None, []
+    if waiting and claim == Claim():  # All that it claims is waiting.
+        return ClaimInForce(None, [])
 
     forced = [name for name in change.forced if name not in waiting]
-    if _is_all_new(run, target):
-        return claim, forced
-    new_links = [name for name, peer in planned.links.items() if _has_ended_wait(run, peer)]
-    return claim, [name for name in forced if name in new_links]
-
-
-def _is_all_new(run: RunProgress, target: str) -> bool:
-    """Return whether a due claim counts in full, and not only for the links whose wait has ended.
-
-    If not, an earlier attempt has put the rest in force, and another source may have taken those fields since.
-    """
-    return run.is_first_attempt or run.get(target).is_just_written
-
-
-def _is_link_waiting(run: RunProgress, target: str, peer: str) -> bool:
-    """Return whether the peer of a link is not created yet, or may still write the link from its end.
-
-    For example, an interface claims its device, but the plan writes that link in an update of the device's interfaces.
-    """
-    if not run.get_node_id(peer):
-        return True
-    other_end = run.get(peer)
-    return other_end.updates_links and other_end.blocks_claims and not run.get(target).is_written
-
-
-def _has_ended_wait(run: RunProgress, peer: str) -> bool:
-    """Return whether this attempt has written a peer for which links wait in one of those two ways."""
-    other_end = run.get(peer)
-    return other_end.is_just_written and (is_operation_id(peer) or other_end.updates_links)
+    if forced and not _is_due_for_object(run, target):
+        # Force only the links that waited. An earlier attempt forced the rest, which others may have taken back since.
+        forced = [name for name in forced if name in planned.links and _is_due_for_peer(run, planned.links[name])]
+    return ClaimInForce(claim, forced)
 
 
 def _resolve_identity(run: RunProgress, target: str, claim: Claim) -> dict[str, Any] | None:

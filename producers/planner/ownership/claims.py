@@ -9,7 +9,7 @@ can add to the claim on its peer: a site that lists device sw1 claims the ``site
 A problem is no evidence that the source has dropped something, so two things are claimed again:
 
 * If a row has a bad link in a field, the links that stay in that field (:func:`_list_staying_peers`).
-* If the plan leaves out a change to a node, all that its row has claimed so far (:func:`_add_claims_of_untouched`).
+* If the plan leaves out a change to a node, all that its row has claimed so far (:func:`_carry_over`).
   Such a node is called *untouched*.
 """
 
@@ -48,30 +48,36 @@ def build_claim_changes(
             "branch. Rebase it first, or the plan may create duplicates."
         )
 
-    changes = []
-    for object_id in dict.fromkeys([*planned.list_objects(), *claims.own]):
-        if object_id in unseen:
-            continue
-        previous = claims.get_own_claim(object_id)
-        from_rows = planned.build_claim(object_id)
-        claim = _add_claims_of_untouched(context, object_id, previous, from_rows, untouched)
+    objects = dict.fromkeys([*planned.list_objects(), *claims.own])
+    seen = (object_id for object_id in objects if object_id not in unseen)
+    changes = (_build_change(context, resolution, planned, object_id, untouched) for object_id in seen)
+    return [change for change in changes if change is not None]
 
-        # A field changes its owner only when a claim is recorded, so a takeover records even an unchanged claim.
-        asserted = from_rows.fields if from_rows else []
-        forced = sorted(name for name in resolution.forced.get(object_id, ()) if name in asserted)
-        takes_over = bool(forced) or _outranks_an_owner(context, object_id, asserted)
-        if takes_over or not _is_same(claim, previous):
-            state = claims.get(object_id)
-            change = ClaimChange(
-                kind=state.kind if state else planned.get_kind(object_id),
-                node=planned.get_target(object_id),
-                claim=claim,
-                forced=forced,
-                # The writer refuses the plan if these owners or their values have changed since the review.
-                contested=state.find_contested(context.source, claim) if state else {},
-            )
-            changes.append(change)
-    return changes
+
+def _build_change(
+    context: Context, resolution: Resolution, planned: _PlannedClaims, object_id: ObjectId, untouched: Set[str]
+) -> ClaimChange | None:
+    """Return the new claim on an object, or None if there is no need to record it."""
+    previous = context.claims.get_own_claim(object_id)
+    claim = planned.build_claim(object_id)
+    asserted = claim.fields if claim else []  # Only the planned rows can take over a field.
+    if previous is not None and untouched:
+        claim = _carry_over(context, object_id, previous, claim, untouched)
+
+    # A field changes its owner only when a claim is recorded, so a takeover records even an unchanged claim.
+    forced = [name for name in resolution.forced.get(object_id, ()) if name in asserted]
+    takes_over = bool(forced) or _outranks_an_owner(context, object_id, asserted)
+    if not takes_over and _is_same(claim, previous):
+        return None
+    state = context.claims.get(object_id)
+    return ClaimChange(
+        kind=state.kind if state else planned.get_kind(object_id),
+        node=planned.get_target(object_id),
+        claim=claim,
+        forced=sorted(forced),
+        # The writer refuses the plan if these owners or their values have changed since the review.
+        contested=state.find_contested(context.source, claim) if state else {},
+    )
 
 
 def _outranks_an_owner(context: Context, object_id: ObjectId, names: Collection[str]) -> bool:
@@ -95,10 +101,10 @@ def _is_same(claim: Claim | None, other: Claim | None) -> bool:
 
 
 class _PlannedClaims:
-    """The claims of the rows that are not skipped.
+    """The claims of the rows that are not skipped, including the values that have lost a conflict.
 
-    The planner knows an object by its ``ObjectId``, and a claim by its *target*. For an existing object, both are its
-    node id. The target of a new one is the id of its create, which is in ``create_ids``.
+    Every id in here is an ``ObjectId``, which for an existing object is its node id. A finished claim names a new
+    object by the id of its create instead, so :meth:`build_claim` converts its peers with :meth:`get_target`.
     """
 
     def __init__(self, context: Context, resolution: Resolution, problems: Problems) -> None:
@@ -112,9 +118,9 @@ class _PlannedClaims:
             for item in planned
             if item.node is None
         }
-        # The targets of the claimed peers, by object and relationship.
-        self._single_peers: dict[ObjectId, dict[str, str]] = defaultdict(dict)
-        self._peer_lists: dict[ObjectId, dict[str, list[str]]] = defaultdict(dict)
+        # What becomes ``Claim.links`` and ``Claim.peers``, by object and relationship.
+        self._links: dict[ObjectId, dict[str, ObjectId]] = defaultdict(dict)
+        self._peers: dict[ObjectId, dict[str, list[ObjectId]]] = defaultdict(dict)
 
         for item in self._objects.values():
             for name in problems.get_incomplete_fields(item.record):
@@ -134,17 +140,18 @@ class _PlannedClaims:
         """
         ends = self._context.find_single_ends(item.row.kind, (item.id, name), peer)
         if not ends:
-            self._peer_lists[item.id].setdefault(name, []).append(self.get_target(peer.id))
+            self._peers[item.id].setdefault(name, []).append(peer.id)
+            return
         # A link that lost a conflict is claimed only where it lost, so that it can take over there later. Claiming its
         # other end would make this source the owner of a value that the destination lacks.
-        claimed_ends = self._lost_links.get((item.id, name, peer.id), ends.keys())
+        lost_ends = self._lost_links.get((item.id, name, peer.id))
         for (object_id, field), points_to in ends.items():
-            if (object_id, field) in claimed_ends:
-                self._single_peers[object_id][field] = self.get_target(points_to)
+            if lost_ends is None or (object_id, field) in lost_ends:
+                self._links[object_id][field] = points_to
 
     def list_objects(self) -> list[ObjectId]:
         """Return the objects of the rows, and the peers on which they claim a link. An object can be listed twice."""
-        return [*self._objects, *self._single_peers]
+        return [*self._objects, *self._links]
 
     def get_target(self, object_id: ObjectId) -> str:
         """Return the id by which claims name an object."""
@@ -157,7 +164,8 @@ class _PlannedClaims:
 
     def build_claim(self, object_id: ObjectId) -> Claim | None:
         """Return what the rows claim about an object, or None if they claim nothing."""
-        item, links = self._objects.get(object_id), self._single_peers.get(object_id, {})
+        item = self._objects.get(object_id)
+        links = {name: self.get_target(peer) for name, peer in self._links.get(object_id, {}).items()}
         if item is None:  # The object has no planned row, but another row may set a link from the other end.
             return Claim(links=links) if links else None
         rows = {}
@@ -169,7 +177,9 @@ class _PlannedClaims:
             identity=item.row.source_ref.identity,
             values={name: value for name, value in item.values.items() if value is not None},
             links=links,
-            peers={name: sorted(set(peers)) for name, peers in self._peer_lists.get(object_id, {}).items()},
+            peers={
+                name: sorted(set(map(self.get_target, ids))) for name, ids in self._peers.get(object_id, {}).items()
+            },
         )
 
 
@@ -189,7 +199,7 @@ def _list_staying_peers(context: Context, resolution: Resolution, item: DesiredO
         return []
     staying: Sequence[PeerPointer] = item.node.get_pointers(name)
     written = resolution.written[item.id].peers
-    if name in written:
+    if name in written:  # The plan replaces the field, so only the peers that it names stay.
         written_ids = set(resolution.matches.get_ids(written[name]))
         staying = [peer for peer in staying if peer.id in written_ids]
     return [peer for peer in staying if context.claims.has_own_link(item.node, name, peer)]
@@ -198,27 +208,24 @@ def _list_staying_peers(context: Context, resolution: Resolution, item: DesiredO
 # What the rows of untouched nodes have claimed so far
 
 
-def _add_claims_of_untouched(
-    context: Context, node_id: str, previous: Claim | None, from_rows: Claim | None, untouched: Set[str]
+def _carry_over(
+    context: Context, node_id: str, previous: Claim, planned: Claim | None, untouched: Set[str]
 ) -> Claim | None:
-    """Return the claim ``from_rows``, with those parts of the ``previous`` one that untouched nodes have made."""
-    if previous is None or not untouched:
-        return from_rows
-
-    # The peers of single ends are decided one by one, because the row at either end may have set them.
-    single_peers = {}
+    """Return the ``planned`` claim, with those parts of the ``previous`` one that untouched nodes have made."""
+    # Links are decided one by one, because the row at either end may have set them.
+    links = {}
     for name, peer_id in previous.links.items():
         if not untouched.isdisjoint(_list_possible_setters(context, node_id, name, peer_id)):
-            single_peers[name] = peer_id
-    if from_rows is not None:
-        single_peers.update(from_rows.links)
+            links[name] = peer_id
+    if planned is not None:
+        links.update(planned.links)
 
     # Everything else comes from the node's own row. A claim without an identity had no such row.
-    is_own_row_untouched = node_id in untouched and previous.identity is not None
-    rest = previous if is_own_row_untouched else from_rows
-    if rest is None:
-        return Claim(links=single_peers) if single_peers else None
-    return rest.model_copy(update={"links": single_peers})
+    if node_id in untouched and previous.identity is not None:
+        return previous.model_copy(update={"links": links})
+    if planned is not None:
+        return planned.model_copy(update={"links": links})
+    return Claim(links=links) if links else None
 
 
 def _list_possible_setters(context: Context, node_id: str, name: str, peer_id: str) -> list[str]:

@@ -3,18 +3,20 @@
 A write replaces a whole list of peers, so it must also name each peer that is not this source's to remove:
 
 1. Another source claims the link, as when it gives a device another tag.
-2. The row could not have listed the peer, because the mapping fills the field only with peers of other kinds.
+2. The mapping fills the field only with peers of other kinds, and the peer's own row does not remove the link.
 3. The row has a bad link in the field, which may have meant this peer.
 
-A single link needs nothing of the sort. It stays if ``conflicts`` has left the row's value out of the write.
+The write also restores a link that another source lists and the destination has lost, unless the peer's end is single.
 
-There is one exception to both. A device can be in only one site, so if this source wins it for site ``ams``, site
-``fra`` must let go of it, whoever has claimed that link.
+A single link needs nothing of the sort. It stays if ``conflicts`` has *withheld* the row's value from the write.
+
+No link stays if its peer is *moved away*. A device can be in only one site, so if this source wins it for site ``ams``,
+site ``fra`` must let go of it, whoever has claimed that link.
 """
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable
+from collections.abc import Container, Iterable, Set
 
 from ledger.infrahub.nodes import PeerPointer
 from producers.planner.extract.records import Node
@@ -23,31 +25,36 @@ from producers.planner.ownership.conflicts import LinkKey, list_writable
 from producers.planner.problems import Problems
 
 
-def _find_contested_wins(
-    context: Context, matches: Matches, planned: Iterable[DesiredObject], lost_links: Container[LinkKey]
-) -> dict[End, ObjectId]:
-    """Return the single ends that the plan sets although another source may have a say, each with its new peer.
+class _Moves:
+    """The new peers that the plan gives to single ends, as far as they can override a link of another source.
 
-    Another source can own the end of an object on which it has a claim. Without such a claim, it can still occupy the
-    far end of a one-to-one link, by pointing a third object at it. No link is kept for its sake on any other end.
+    That source can own the end of an object on which it has a claim. Without such a claim, it can still occupy the far
+    end of a one-to-one link, by pointing a third object at it. No link is kept for its sake on any other end.
     """
-    shared = context.claims.shared
-    if not shared:
-        return {}
-    wins = {}
-    for item in planned:
-        for name in list_writable(item, item.peers):
-            row_end = (item.id, name)
-            is_single = item.kind.relationships[name].cardinality == "one"
-            for peer in map(matches.get_pointer, item.peers[name]):
-                if (item.id, name, peer.id) in lost_links:
-                    continue
-                for end, points_to in context.find_single_ends(item.row.kind, row_end, peer).items():
-                    object_id, _ = end
-                    is_far_end_of_one_to_one = is_single and end != row_end
-                    if object_id in shared or is_far_end_of_one_to_one:
-                        wins[end] = points_to
-    return wins
+
+    def __init__(
+        self, context: Context, matches: Matches, planned: Iterable[DesiredObject], lost_links: Container[LinkKey]
+    ) -> None:
+        self._context = context
+        self.new_peers: dict[End, ObjectId] = {}
+        if not context.claims.shared:
+            return
+        for item in planned:
+            for name in list_writable(item, item.peers):
+                for peer in map(matches.get_pointer, item.peers[name]):
+                    if (item.id, name, peer.id) not in lost_links:
+                        self._add_link(item, name, peer)
+
+    def _add_link(self, item: DesiredObject, name: str, peer: PeerPointer) -> None:
+        ends = self._context.find_single_ends(item.row.kind, (item.id, name), peer)
+        for (object_id, field), new_peer in ends.items():
+            is_far_end_of_one_to_one = len(ends) == 2 and (object_id, field) != (item.id, name)
+            if object_id in self._context.claims.shared or is_far_end_of_one_to_one:
+                self.new_peers[object_id, field] = new_peer
+
+    def takes_away(self, peer_end: End | None, node: Node) -> bool:
+        """Return whether the single end of a node's peer, if it has one, gets another object than that node."""
+        return peer_end is not None and self.new_peers.get(peer_end, node.id) != node.id
 
 
 class LinkAdjuster:
@@ -70,25 +77,24 @@ class LinkAdjuster:
         self._matches = matches
         self._problems = problems
         planned = (item for item in claimed if not problems.is_skipped(item.record))
-        self._contested_wins = _find_contested_wins(context, matches, planned, lost_links)
+        self._moves = _Moves(context, matches, planned, lost_links)
 
     def unlink_moved_peers(self, item: DesiredObject) -> DesiredObject:
         """Clear the one-to-one links of an object whose peers this source gives to other objects.
 
-        Suppose that device a's row has no primary address, but that null was left out, because another source has a
+        Suppose that device a's row has no primary address, but that null is withheld, because another source has a
         value for the field. If device b's row wins the address, a must let go of it all the same.
         """
-        node, row = item.node, item.row
-        if node is None or not self._contested_wins:
+        node = item.node
+        if node is None or not self._moves.new_peers:
             return item
         for name, peer in node.one.items():
-            is_mapped = name in row.peers or name in row.record.null_references
-            is_left_out = is_mapped and name not in item.peers
-            gets_new_peer = (node.id, name) in self._contested_wins  # From the row at the other end.
-            if peer is None or not is_left_out or gets_new_peer:
+            is_withheld = name not in item.peers and (name in item.row.peers or name in item.record.null_references)
+            if peer is None or not is_withheld:
                 continue
-            peer_end = self._find_single_peer_end(node, name, peer)
-            if peer_end and self._is_won_away_from(node, peer_end) and item.kind.relationships[name].optional:
+            is_moved_away = self._moves.takes_away(self._find_single_peer_end(node, name, peer), node)
+            is_replaced = (node.id, name) in self._moves.new_peers  # By the row at the other end.
+            if is_moved_away and not is_replaced and item.kind.relationships[name].optional:
                 item = item.with_field(name, ())
         return item
 
@@ -106,45 +112,48 @@ class LinkAdjuster:
         return item
 
     def _list_kept_peers(self, item: DesiredObject, node: Node, name: str) -> list[PeerPointer]:
-        """Return the peers that a list lacks, and that stay for one of the three reasons at the top of this module."""
-        nodes, claims = self._context.destination.nodes, self._context.claims
+        """Return the peers that the row's list lacks, and that stay or are restored."""
+        nodes = self._context.destination.nodes
         linked = {pointer.id for pointer in node.many[name] if pointer.id in nodes}
-        listed_by_others = set(claims.get_other_peers(node.id, name))
-        unlisted = (linked | listed_by_others).difference(self._matches.get_ids(item.peers[name]))
-        has_bad_link = name in self._problems.get_incomplete_fields(item.record)
-
+        listed_by_others = set(self._context.claims.get_other_peers(node.id, name))
+        in_row = self._matches.get_ids(item.peers[name])
         kept = []
-        for peer_id in sorted(unlisted):
+        for peer_id in sorted((linked | listed_by_others).difference(in_row)):
             peer = PeerPointer(nodes[peer_id].kind, peer_id)
-            peer_end = self._find_single_peer_end(node, name, peer)
-            if peer_end and (peer_id not in linked or self._is_won_away_from(node, peer_end)):
-                continue  # Listing a peer that has left the node, or is leaving it in this plan, would pull it back.
-            is_claimed = peer_id in listed_by_others or (peer_end is not None and claims.is_held_by_others(*peer_end))
-            is_left_to_peer = self._is_left_to_peer(node, name, peer)
-            # A bad link cannot have meant a peer with a planned row, because it would have found that.
-            may_be_meant = has_bad_link and self._get_planned_row(peer) is None
-            if is_claimed or is_left_to_peer or may_be_meant:
+            if peer_id in linked:
+                is_kept = self._stays(item, node, name, peer, listed_by_others)
+            else:  # Restoring a link on a single end would pull back a peer that has left the node.
+                is_kept = self._find_single_peer_end(node, name, peer) is None
+            if is_kept:
                 kept.append(peer)
         return kept
 
-    def _is_left_to_peer(self, node: Node, name: str, peer: PeerPointer) -> bool:
-        """Return whether only the peer's own row could remove a link, and does not."""
-        mapping = self._context.mapping
-        if peer.kind in mapping.kinds[node.kind].peer_kinds[name]:  # The node's row could have listed it.
+    def _stays(self, item: DesiredObject, node: Node, name: str, peer: PeerPointer, listed_by_others: Set[str]) -> bool:
+        """Return whether an existing link stays, for one of the three reasons at the top of this module."""
+        peer_end = self._find_single_peer_end(node, name, peer)
+        if self._moves.takes_away(peer_end, node):
             return False
-        peer_row, reverse = self._get_planned_row(peer), mapping.get_reverse(node.kind, name, peer.kind)
-        if peer_row is None or reverse is None:
+        if peer.id in listed_by_others or (peer_end is not None and self._context.claims.is_held_by_others(*peer_end)):
             return True
+        is_mapped_kind = peer.kind in self._context.mapping.kinds[node.kind].peer_kinds[name]
+        if not is_mapped_kind and not self._is_removed_by_peer(node, name, peer):
+            return True
+        # A bad link cannot have meant a peer with a planned row, because it would have found that.
+        has_bad_link = name in self._problems.get_incomplete_fields(item.record)
+        return has_bad_link and self._get_planned_row(peer) is None
+
+    def _is_removed_by_peer(self, node: Node, name: str, peer: PeerPointer) -> bool:
+        """Return whether the peer's own row has a null, or only other objects, on its end of a link."""
+        peer_row, reverse = self._get_planned_row(peer), self._context.mapping.get_reverse(node.kind, name, peer.kind)
+        if peer_row is None or reverse is None:
+            return False
         if reverse.name in peer_row.peers:
-            return node.id in self._matches.get_ids(peer_row.peers[reverse.name])
-        return reverse.name not in peer_row.record.null_references
+            return node.id not in self._matches.get_ids(peer_row.peers[reverse.name])
+        return reverse.name in peer_row.record.null_references
 
     def _find_single_peer_end(self, node: Node, name: str, peer: PeerPointer) -> End | None:
         reverse = self._context.mapping.get_reverse(node.kind, name, peer.kind)
         return (peer.id, reverse.name) if reverse is not None and reverse.cardinality == "one" else None
-
-    def _is_won_away_from(self, node: Node, peer_end: End) -> bool:
-        return peer_end in self._contested_wins and self._contested_wins[peer_end] != node.id
 
     def _get_planned_row(self, peer: PeerPointer) -> Row | None:
         row = self._matches.get_row(peer.id)
