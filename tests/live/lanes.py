@@ -109,12 +109,15 @@ class Lane:
         return self._find_problems(run_id, names)
 
     async def end(self) -> None:
-        """Stop the workers and assert that several wrote, but none after being fenced."""
+        """Stop the workers and assert that none appended an event after being fenced.
+
+        One worker may have applied every turn, because either can claim the next run. Each takeover is checked by
+        ``_assert_attempts``.
+        """
         for worker in self.workers:
             await worker.end()
         epochs = [event.writer_epoch for event in await self.writer.events() if event.writer_epoch is not None]
         assert epochs == sorted(epochs), "a fenced worker appended an event"
-        assert len({id(worker) for worker in self.applied.values()}) > 1, "only one worker has ever written"
 
     def _build_tag_update(self, names: tuple[str, ...], description: str) -> PlannedOperation:
         """Build an update that replaces the site's tags."""
