@@ -100,9 +100,7 @@ class ChangeList:
         if category:
             wanted = {"create", "update", "delete"} if category == "write" else {category}
             resources = [resource for resource in resources if wanted & _get_categories(resource)]
-        # Values are searched as JSON, in which quotes and backslashes are escaped.
-        words = [word.replace("\\", "\\\\").replace('"', '\\"') for word in text.casefold().split()]
-        if words:
+        if words := text.casefold().split():
             resources = [resource for resource in resources if _contains_words(resource, words)]
         return resources
 

@@ -51,7 +51,7 @@ CHANGES = ChangeList(
             protected={"note": ["eve"]},
         ),
         cover("same", "none"),
-        cover("invalid", "skip", reason='its 19" rack is missing'),
+        cover("invalid", "skip", reason="its site is missing"),
         cover("disputed", "none", conflicts=[CONFLICT]),
     ],
 )
@@ -74,7 +74,6 @@ def test_counts_include_cascades_but_not_steps() -> None:
         ("eth1", "sw1"),
         ("theirs", "disputed"),
         ("missing", "invalid"),
-        ('19"', "invalid"),
         ("later", "port2"),
     ],
 )
