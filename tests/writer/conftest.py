@@ -15,6 +15,12 @@ from tests.writer.harness import Clock, Harness
 
 
 @pytest.fixture
+def binding(binding: DestinationBinding) -> DestinationBinding:
+    """Give the binding a server of its own. Its writer would otherwise ask about the open branches of other tests."""
+    return DestinationBinding(url=f"http://{binding.branch}.example", branch=binding.branch)
+
+
+@pytest.fixture
 async def ledger(ledger_dsns: dict[str, str]) -> AsyncIterator[Ledger]:
     async with await Ledger.open(ledger_dsns["writer"], allow_unsafe_fsync=True) as opened:
         yield opened
