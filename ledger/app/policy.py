@@ -32,7 +32,9 @@ async def predict_policy(context: Context, binding: DestinationBinding) -> Polic
         return PolicyChanged(precedence=Precedence()).model_copy(update=overrides)
 
     ledger = await context.get_ledger()
-    recorded = await ledger.read_policy(row.id if row else UNREGISTERED_ID, base.id if base else None)
+    binding_id = row.id if row else UNREGISTERED_ID
+    base_id = base.id if base else None
+    recorded = await ledger.read_policy(binding_id, base_id)
     if ledger.is_committer:  # This login can only commit, so another process is the writer.
         return recorded
     declared = recorded.model_copy(update=overrides)

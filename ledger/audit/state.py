@@ -217,8 +217,10 @@ class _StateReader:
             nodes = await self.ledger.list_nodes([self.binding_id], batch)
             yield [node for node in nodes if kind in (None, node.kind)]
 
-        unidentified = []  # The objects whose node id the ledger never learned, as after a failed create.
-        for key in {outcome.object_key for outcome in outcomes if outcome.resolved_node_id is None}:
+        # The ledger never learns the node id of some objects, as after a failed create.
+        keys_without_id = {outcome.object_key for outcome in outcomes if outcome.resolved_node_id is None}
+        unidentified = []
+        for key in keys_without_id:
             matches = await self.ledger.match_names([self.binding_id], kind, key=key, limit=_MAX_HOLDERS_OF_A_NAME)
             unidentified += [match.node for match in matches if match.node.node_id is None]
         yield unidentified

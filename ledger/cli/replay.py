@@ -167,7 +167,8 @@ def _print_changes(records: Sequence[Record]) -> None:
 def _print_objects(records: Sequence[Record], columns: Sequence[str], *, footer: str) -> None:
     _print_rows([_describe_object(record) for record in records], columns, spare=("recorded_at", "run_id"))
     # Show the positions that times, or positions past the head, were resolved to.
-    for line in sorted({f"{record['url']} [{record['branch']}]: {footer.format_map(record)}" for record in records}):
+    footers = {f"{record['url']} [{record['branch']}]: {footer.format_map(record)}" for record in records}
+    for line in sorted(footers):
         stderr.print(escape_text(line), style="dim")
 
 

@@ -275,8 +275,9 @@ def _resolve_key_matching(kind: Kind, generics: Mapping[str, Kind]) -> Kind:
 
 def _inherit_field_ids(kind: Kind, generics: Mapping[str, Kind]) -> Kind:
     """Return ``kind`` with the ids of its inherited fields, which only their generic lists."""
+    parents = [generics[name] for name in kind.inherit_from if name in generics]
     ids: dict[str, str] = {}
-    for owner in (*(generics[name] for name in kind.inherit_from if name in generics), kind):
+    for owner in (*parents, kind):
         ids.update((name, field_id) for field_id, name in owner.field_names.items())
     return replace(kind, field_names={field_id: name for name, field_id in ids.items()})
 

@@ -201,7 +201,8 @@ def _warn_about_mapping(config: SyncConfiguration) -> Iterator[str]:
     first_identifiers: dict[str, list[str]] = {}
     for index, entry in enumerate(config.schema_mapping):
         names = [field.name for field in entry.fields]
-        for name in sorted({name for name in names if names.count(name) > 1}):
+        repeated = {name for name in names if names.count(name) > 1}
+        for name in sorted(repeated):
             yield f"schema_mapping.{index} ({entry.name}) lists the field {name!r} more than once: the last one is used"
         if not entry.identifiers:
             continue

@@ -133,7 +133,8 @@ def _find_edits(context: RevertContext, item: RemovedObject, templates: Sequence
 
     links = set(iter_links(item))
     changed_links = [*_list_gained_links(context, node, links), *_list_lost_links(context, node, links)]
-    for name in {link.field for link in changed_links if link.is_dependency(context.schema)}:
+    changed_references = {link.field for link in changed_links if link.is_dependency(context.schema)}
+    for name in changed_references:
         edited[name] = context.describe_peers(node, name, [link.peer for link in links if link.field == name])
     return [build_conflict(node, name, wanted=None, current=edited[name]) for name in sorted(edited)]
 

@@ -145,9 +145,12 @@ class _LinkMerge:
 
     def freeze_rest_of_singles(self, relationships: Sequence[ChangedRelationship]) -> None:
         """Undo no single end in part: if an address must stay with port b, it cannot return to port a."""
-        # That may freeze a part of a's single end in turn, so repeat until none is left.
-        while singles := [item for item in relationships if item.is_single and self._is_partly_frozen(item)]:
-            for relationship in singles:
+        singles = [relationship for relationship in relationships if relationship.is_single]
+        while True:  # Freezing one end may freeze a part of another, so repeat until none is left.
+            partly_frozen = [relationship for relationship in singles if self._is_partly_frozen(relationship)]
+            if not partly_frozen:
+                return
+            for relationship in partly_frozen:
                 self._freeze_as_conflict(relationship, relationship.links, claimant=None)
 
     def undo_unfrozen_links(self, relationship: ChangedRelationship) -> None:

@@ -58,7 +58,8 @@ def add_omissions(
     lines: dict[str, CoverageLine] = {}  # By node id or, for a create, by operation id.
     for line in computed.coverage:
         # The line of a skipped create has neither id. It advises on a source's rows, so its notes replace it.
-        if target := line.destination_id or line.operation_id:
+        target = line.destination_id or line.operation_id
+        if target:
             lines[target] = line
     warnings = list(computed.warnings)
 

@@ -66,8 +66,9 @@ class Deriver:
         identifier = key[0].field
         entry = Entry(origin.table, kind, origin.rows, list(origin.filters), comments=[comment])
         entry.identifiers = (identifier,)
-        for attribute in (identifier, *(item.name for item in mandatory)):
-            entry.fields[attribute] = Field(attribute, name)
+        entry.fields[identifier] = Field(identifier, name)
+        for attribute in mandatory:
+            entry.fields[attribute.name] = Field(attribute.name, name)
 
         prerequisites: list[Entry] = []
         for relationship in list_writable_relationships(kind):

@@ -101,8 +101,9 @@ def list_link_changes(context: Context, draft: Draft, name: str) -> list[LinkCha
 
 def find_wanted_links(diff: Diff, changes: Iterable[LinkChange]) -> dict[End, set[ObjectId]]:
     """Return the objects that the peers' own rows give for their ends. An end that no row maps is omitted."""
+    peer_ends = {change.peer_end_id for change in changes}
     wanted = {}
-    for peer_id, name in {change.peer_end_id for change in changes}:
+    for peer_id, name in peer_ends:
         peer = diff.objects.get(peer_id)
         if peer is not None and name in peer.peers:
             wanted[peer_id, name] = set(diff.matches.get_ids(peer.peers[name]))

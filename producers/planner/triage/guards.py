@@ -114,8 +114,9 @@ def hold_similar_keys(context: Context, rows: Iterable[Row], problems: Problems)
 
 def _hold_in_kind(context: Context, kind: str, rows: Sequence[Row], problems: Problems) -> None:
     existing = [node.ref for node in context.destination.get_nodes(kind) if node.ref is not None]
+    new = [row.ref for row in rows]
     spellings: dict[str, set[ObjectRef]] = defaultdict(set)  # By the text of the key as it looks.
-    for ref in (*existing, *(row.ref for row in rows)):
+    for ref in existing + new:
         spellings[_get_visible_text(ref)].add(ref)
 
     reason = f"a new key of {kind} differs from another one only in invisible characters"
