@@ -25,7 +25,7 @@ from ledger.plan.manifest import Hold, PlanManifest
 from ledger.plan.model import PlannedOperation
 from ledger.projections.run import Run
 from ledger.review.changes import ChangeGroup
-from ledger.review.listing import CATEGORIES, Category, Change, ChangeList
+from ledger.review.listing import CATEGORIES, Category, ChangeList, ObjectChange
 from ledger.store.ledger import Ledger
 from ledger.store.runs import OperationFilter
 
@@ -63,7 +63,7 @@ class PlanReview(View):
     groups: list[ChangeGroup] = Field(description="The equal changes of all updates, the largest group first.")
     branch_agnostic: int = Field(description="The writes of a plan for a branch that take effect on all branches.")
     matches: int = Field(description="The number of changes that pass the filters.")
-    changes: list[Change]
+    changes: list[ObjectChange]
 
 
 class Reviews:
@@ -147,7 +147,7 @@ class Reviews:
         outdated = await describe_outdated_request(self._ledger, binding_id, approval)
         return review.model_copy(update={"holds": approval.request.holds, "warnings": [outdated] if outdated else []})
 
-    async def _add_outcomes(self, run: Run, changes: list[Change]) -> None:
+    async def _add_outcomes(self, run: Run, changes: list[ObjectChange]) -> None:
         ordinals = [ordinal for change in changes for ordinal in change.ordinals]
         found = await self._ledger.list_operations(run, OperationFilter(ordinals=ordinals), limit=None)
         operations = {operation.ordinal: operation for operation in found}

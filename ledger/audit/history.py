@@ -24,7 +24,7 @@ from ledger.store.history import END_OF_LOG, Action, FieldWrite, Node, Order, Ou
 from ledger.store.ledger import Ledger
 
 
-class Change(View):
+class ValueChange(View):
     """What an operation did, or tried to do, to one field."""
 
     old: Any = Field(description="The value that the plan observed.")
@@ -73,7 +73,7 @@ class HistoryEntry(View):
     approval: Signoff | None
     resumption: Signoff | None = Field(description="The last resume command before this attempt.")
     cause: Cause | None = Field(description="The deleted object, if the operation is the delete of another one.")
-    changes: dict[str, Change]
+    changes: dict[str, ValueChange]
 
 
 class History(View):
@@ -257,11 +257,11 @@ def _build_entry(
         approval=approval,
         resumption=resumption,
         cause=Cause.model_validate(row) if is_other_delete else None,
-        changes={write.field: Change.model_validate(write) for write in writes} or _list_planned_changes(row),
+        changes={write.field: ValueChange.model_validate(write) for write in writes} or _list_planned_changes(row),
     )
 
 
-def _list_planned_changes(row: OutcomeRow) -> dict[str, Change]:
+def _list_planned_changes(row: OutcomeRow) -> dict[str, ValueChange]:
     """Return what the plan wanted to write, for an outcome that left no rows in ``field_write``."""
     observed = observed_values(row.coverage)
     planned = asserted_fields(row.line or {})
@@ -269,6 +269,6 @@ def _list_planned_changes(row: OutcomeRow) -> dict[str, Change]:
         # An update also lists the fields that only name its object.
         planned = {name: value for name, value in planned.items() if name in observed}
     return {
-        name: Change(old=observed.get(name), new=value, is_old_known=name in observed)
+        name: ValueChange(old=observed.get(name), new=value, is_old_known=name in observed)
         for name, value in planned.items()
     }

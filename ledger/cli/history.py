@@ -12,7 +12,7 @@ import typer
 from ledger.app import history as queries
 from ledger.app.context import Context
 from ledger.audit.bounds import parse_bound
-from ledger.audit.history import Blame, Change, FieldBlame, History, HistoryEntry
+from ledger.audit.history import Blame, FieldBlame, History, HistoryEntry, ValueChange
 from ledger.audit.lookup import AmbiguousNameError
 from ledger.cli.invocation import call_app
 from ledger.cli.options import BranchOption, OutputOption, UrlOption
@@ -223,7 +223,7 @@ def _format_changes(entry: HistoryEntry) -> str | None:
     return ", ".join(_format_change(name, change) for name, change in entry.changes.items()) or entry.error
 
 
-def _format_change(name: str, change: Change) -> str:
+def _format_change(name: str, change: ValueChange) -> str:
     new = format_value(change.new)
     if not change.is_old_known:
         return f"{name}: {new}"

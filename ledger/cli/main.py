@@ -39,7 +39,7 @@ _EPILOG = "\b\nExit codes:\n" + "\n".join(
 """The leading ``\\b`` stops the help formatter from joining the lines."""
 
 
-class Entry(NamedTuple):
+class LazyCommand(NamedTuple):
     """A command. ``target`` is the ``module:name`` in this package of its function, or of its group of subcommands."""
 
     name: str
@@ -49,47 +49,47 @@ class Entry(NamedTuple):
 
 SECTIONS = {
     "Plan and apply": (
-        Entry("sync", "sync:sync", "Plan, ask for confirmation, and apply."),
-        Entry("plan", "plan:plan", "Compare a source with its destination and save the changes."),
-        Entry("diff", "plan:plan", "Another name for `plan`."),
-        Entry("show", "plan:show", "Review a saved plan."),
-        Entry("apply", "apply:apply", "Apply a reviewed plan and wait for the result."),
-        Entry("commit", "apply:commit", "Queue a reviewed plan without waiting."),
-        Entry("snapshot", "plan:snapshot", "Print the objects of a destination as a document."),
+        LazyCommand("sync", "sync:sync", "Plan, ask for confirmation, and apply."),
+        LazyCommand("plan", "plan:plan", "Compare a source with its destination and save the changes."),
+        LazyCommand("diff", "plan:plan", "Another name for `plan`."),
+        LazyCommand("show", "plan:show", "Review a saved plan."),
+        LazyCommand("apply", "apply:apply", "Apply a reviewed plan and wait for the result."),
+        LazyCommand("commit", "apply:commit", "Queue a reviewed plan without waiting."),
+        LazyCommand("snapshot", "plan:snapshot", "Print the objects of a destination as a document."),
     ),
     "Manage runs": (
-        Entry("runs", "runs:runs", "List runs, or show one."),
-        Entry("approve", "apply:approve", "Approve a waiting plan."),
-        Entry("reject", "apply:reject", "Reject a waiting plan."),
-        Entry("stop", "apply:stop", "Stop a run after the current operation."),
-        Entry("resume", "apply:resume", "Continue a run that stopped, failed or was refused."),
-        Entry("revert", "plan:revert", "Save the plan that undoes a run."),
-        Entry("ownership", "ownership:ownership", "Release or transfer everything that a source claims."),
+        LazyCommand("runs", "runs:runs", "List runs, or show one."),
+        LazyCommand("approve", "apply:approve", "Approve a waiting plan."),
+        LazyCommand("reject", "apply:reject", "Reject a waiting plan."),
+        LazyCommand("stop", "apply:stop", "Stop a run after the current operation."),
+        LazyCommand("resume", "apply:resume", "Continue a run that stopped, failed or was refused."),
+        LazyCommand("revert", "plan:revert", "Save the plan that undoes a run."),
+        LazyCommand("ownership", "ownership:ownership", "Release or transfer everything that a source claims."),
     ),
     "Audit": (
-        Entry("history", "history:history", "Show every recorded change to an object."),
-        Entry("blame", "history:blame", "Show which run last set each field of an object."),
-        Entry("conflicts", "ownership:conflicts", "List the fields on which sources disagree."),
-        Entry("drift", "ownership:drift", "List the values that were changed outside the ledger."),
-        Entry("replay", "replay:replay", "Read the event log, or the state at a position."),
-        Entry("verify", "audit:verify", "Check that the ledger has not been altered."),
-        Entry("checkpoint", "audit:checkpoint_commands", "Sign the state of the ledger, and manage the keys."),
-        Entry("export", "audit:export", "Export the ledger for offline verification."),
+        LazyCommand("history", "history:history", "Show every recorded change to an object."),
+        LazyCommand("blame", "history:blame", "Show which run last set each field of an object."),
+        LazyCommand("conflicts", "ownership:conflicts", "List the fields on which sources disagree."),
+        LazyCommand("drift", "ownership:drift", "List the values that were changed outside the ledger."),
+        LazyCommand("replay", "replay:replay", "Read the event log, or the state at a position."),
+        LazyCommand("verify", "audit:verify", "Check that the ledger has not been altered."),
+        LazyCommand("checkpoint", "audit:checkpoint_commands", "Sign the state of the ledger, and manage the keys."),
+        LazyCommand("export", "audit:export", "Export the ledger for offline verification."),
     ),
     "Run the service": (
-        Entry("work", "service:work", "Run scheduled syncs and apply committed plans."),
-        Entry("syncs", "schedules:syncs", "Show the state of each sync, or trigger or pause one."),
-        Entry("serve", "service:serve", "Serve the dashboard and the HTTP API."),
-        Entry("up", "service:up", "Run the database, a worker and the dashboard."),
-        Entry("down", "service:down", "Stop the embedded database."),
+        LazyCommand("work", "service:work", "Run scheduled syncs and apply committed plans."),
+        LazyCommand("syncs", "schedules:syncs", "Show the state of each sync, or trigger or pause one."),
+        LazyCommand("serve", "service:serve", "Serve the dashboard and the HTTP API."),
+        LazyCommand("up", "service:up", "Run the database, a worker and the dashboard."),
+        LazyCommand("down", "service:down", "Stop the embedded database."),
     ),
     "Set up and maintain": (
-        Entry("init", "setup:init", "Write the configuration of a sync from its source and Infrahub."),
-        Entry("doctor", "setup:doctor", "Check the destinations, the ledger and Kafka."),
-        Entry("migrate", "service:migrate", "Update the database schema."),
-        Entry("rebuild", "audit:rebuild", "Rebuild the projections from the event log."),
-        Entry("token", "service:token_commands", "Create, list and revoke API tokens."),
-        Entry("kafka", "service:kafka_commands", "Create the Kafka topics."),
+        LazyCommand("init", "setup:init", "Write the configuration of a sync from its source and Infrahub."),
+        LazyCommand("doctor", "setup:doctor", "Check the destinations, the ledger and Kafka."),
+        LazyCommand("migrate", "service:migrate", "Update the database schema."),
+        LazyCommand("rebuild", "audit:rebuild", "Rebuild the projections from the event log."),
+        LazyCommand("token", "service:token_commands", "Create, list and revoke API tokens."),
+        LazyCommand("kafka", "service:kafka_commands", "Create the Kafka topics."),
     ),
 }
 """All commands, by section of the help."""

@@ -44,7 +44,7 @@ class FieldDiff(BaseModel):
     warning: str | None = None
 
 
-class Change(BaseModel):
+class ObjectChange(BaseModel):
     """What a plan does to one object."""
 
     action: Category
@@ -104,13 +104,13 @@ class ChangeList:
             resources = [resource for resource in resources if _contains_words(resource, words)]
         return resources
 
-    def build_change(self, resource: Resource) -> Change:
+    def build_change(self, resource: Resource) -> ObjectChange:
         """Return a resource in the form in which it is displayed."""
         operations = [resource.operation, *resource.steps] if resource.operation else []
         also_sent = get_other_sent_fields(resource)
         # In a held plan, a write without a cause of its own is there because it needs another one.
         is_dependant = self._is_held and resource.target is not None and resource.hold is None
-        return Change(
+        return ObjectChange(
             action=_get_action(resource),
             kind=resource.kind,
             name=format_name(resource.identity),

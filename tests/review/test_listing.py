@@ -8,7 +8,7 @@ import pytest
 
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.model import PlannedOperation, RemovedObject
-from ledger.review.listing import Category, Change, ChangeList
+from ledger.review.listing import Category, ChangeList, ObjectChange
 from tests.support.plans.committed import changed_tag, tag
 from tests.support.plans.operations import delete, executed_delete, step
 
@@ -23,7 +23,7 @@ def removed(kind: str, name: str, *secrets: str) -> RemovedObject:
     return RemovedObject(id=name, kind=kind, identity={"name": name}, values={"u": 4}, links={}, secrets=list(secrets))
 
 
-def search(text: str = "", kind: str | None = None, category: Category | None = None) -> dict[str, Change]:
+def search(text: str = "", kind: str | None = None, category: Category | None = None) -> dict[str, ObjectChange]:
     return {
         change.identity["name"]: change for change in map(CHANGES.build_change, CHANGES.filter(text, kind, category))
     }
