@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 from pydantic import SecretStr
@@ -17,7 +17,7 @@ from ledger.app.plans import describe_outdated_request
 from ledger.app.runs import WaitOptions, wait_for_run
 from ledger.app.submit import parse_checksum, select_run_binding, validate_reason
 from ledger.app.tokens import parse_token_id
-from ledger.approvals import Approval
+from ledger.approvals import Approval, Decision
 from ledger.core.errors import ConflictError, UnavailableError, UsageError
 from ledger.core.text import shorten_text, with_close_match
 from ledger.held_changes import iter_changes
@@ -42,6 +42,7 @@ async def approve_plan(
     token: SecretStr | None = None,
     expected_checksum: str | None = None,
     target: Target = Target(),
+    confirm_lift: Callable[[Decision], bool] = lambda _: True,
 ) -> Approval:
     """Approve a waiting plan and queue its run, or lift a rejection so that the next pass proposes its changes again.
 
@@ -53,6 +54,8 @@ async def approve_plan(
             setting ``approver_token``.
         expected_checksum: The checksum of the reviewed plan. Defaults to that of the run.
         target: Selects the destination, if the run has several.
+        confirm_lift: Is given the run's rejection, which may be newer than the caller's review, and returns whether to
+            lift it. If not, the approval is refused.
 
     Raises:
         UsageError: The reason is empty or too long.
@@ -68,7 +71,8 @@ async def approve_plan(
     approval = await _get_approval(ledger, row, run_id)
     if warning := await describe_outdated_request(ledger, row.id, approval):
         context.reporter.warning(warning)
-    kind = "rejection.lifted" if approval.rejection else "plan.approved"
+    is_lift = approval.rejection is not None and confirm_lift(approval.rejection)
+    kind = "rejection.lifted" if is_lift else "plan.approved"
     checksum = _select_checksum(approval, expected_checksum)
     await ledger.decide_plan(row.id, run_id, kind, checksum, reason=reason, by=_get_decider(context, token))
     return await _get_approval(ledger, row, run_id)

@@ -404,7 +404,13 @@ class Pass:
         if not self.prompts.release(review):
             return run
         reason = self.reason or "Confirmed during sync"
-        await approve_plan(self._committer, run.run_id, reason=reason, expected_checksum=run.plan_checksum)
+        await approve_plan(
+            self._committer,
+            run.run_id,
+            reason=reason,
+            expected_checksum=run.plan_checksum,
+            confirm_lift=lambda _: False,  # Somebody may have rejected the run while the question was open.
+        )
         return await wait_for_run(self.context, run.run_id, self.wait)
 
     # The status of the sync, and the run directories

@@ -19,7 +19,7 @@ from ledger.app.dry_run import dry_run as check_plan
 from ledger.app.lookup import find_run_directory, get_replan_command, read_plan_origin
 from ledger.app.runs import WaitOptions, find_waitable_run, wait_for_run
 from ledger.app.submit import Receipt, commit_plan, resume_run, stop_run
-from ledger.approvals import Approval
+from ledger.approvals import Approval, Decision
 from ledger.cli.invocation import call_app, create_stop_event, get_settings
 from ledger.cli.options import (
     ActorOption,
@@ -30,6 +30,7 @@ from ledger.cli.options import (
     ReasonOption,
     RunArgument,
     WaitTimeoutOption,
+    ask,
     build_unused_option_error,
     with_option_groups,
 )
@@ -37,7 +38,7 @@ from ledger.cli.output import OutputFormat, print_next, print_warning, stderr, w
 from ledger.cli.runs import format_apply_command, print_advice, print_run
 from ledger.core.errors import UsageError
 from ledger.core.exit_codes import ExitCode
-from ledger.core.text import format_count
+from ledger.core.text import format_count, shorten_text
 from ledger.events.commit import FreshnessMode, Policy, PolicyChanges
 from producers.config.loader import find_configuration
 
@@ -268,7 +269,9 @@ def approve(
         raise build_unused_option_error("--wait-timeout", "with --no-wait")
 
     async def submit(app: Context) -> int:
-        approval = await approve_plan(app, run, reason=reason, expected_checksum=expected_checksum, target=target)
+        approval = await approve_plan(
+            app, run, reason=reason, expected_checksum=expected_checksum, target=target, confirm_lift=_confirm_lift
+        )
         if approval.lifted:
             write_result(approval.model_dump(mode="json"), output, stream="approval")
             stderr.print(f"The rejection of run {approval.run_id} is lifted. Nothing has been written.")
@@ -284,6 +287,11 @@ def approve(
         return ExitCode.DONE
 
     return call_app(context, submit, actor=actor, traced=True)
+
+
+def _confirm_lift(rejection: Decision) -> bool:
+    print_warning(f"This run was rejected by {shorten_text(rejection.actor)}: {shorten_text(rejection.reason)}")
+    return not sys.stdin.isatty() or ask("Lift the rejection?")
 
 
 @with_option_groups

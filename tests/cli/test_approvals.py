@@ -9,6 +9,7 @@ from tests.support.harness.cli import (
     CommandLine,
     make_tags,
     reviewed,
+    run_main,
 )
 
 PRUNE = ("--prune",)
@@ -72,6 +73,17 @@ def test_rejected_change_is_skipped_until_the_rejection_is_lifted(
     run = cli.sync(*PRUNE, code=7)["run"]["run_id"]
     cli.expect(0, "approve", run, "--reason", "CHG-1", "--no-wait", **approver)
     assert cli.sync(*PRUNE)["run"]["state"] == "applied"
+
+
+@pytest.mark.slow
+def test_approve_at_a_terminal_asks_before_it_lifts_a_rejection(
+    cli: CommandLine, waiting: str, approver: dict[str, str]
+) -> None:
+    cli.expect(0, "reject", waiting, "--reason", "in use", **approver)
+    approve = ("approve", waiting, "--reason", "CHG-1")
+    for answer, code, result in (("n", 3, "already rejected"), ("y", 0, "is lifted")):
+        done = run_main(approve, cwd=cli.folder, env=cli.environment | approver, stdin=answer, terminal=True)
+        assert (done.returncode, "in use" in done.stderr, result in done.stderr) == (code, True, True), done.stderr
 
 
 @pytest.mark.slow

@@ -39,9 +39,20 @@ async def test_approver_rejects_and_lifts_the_rejection(writable: WritableSite) 
         form = await user.form(path) | {"reason": "not today", "decision": "reject"}
         other_plan = await user.send(path, form | {"expected_checksum": "0" * 64})
         assert (other_plan.status_code, "not today" in other_plan.text) == (409, True)
-        for decision, result in (("reject", "Rejected by"), ("approve", "rejection was lifted by")):
+        for decision, result in (("reject", "Rejected by"), ("lift", "rejection was lifted by")):
+            assert f'name="decision" value="{decision}"' in (await user.get(path)).text
             assert (await user.send(path, form | {"decision": decision})).status_code == 303
             assert result in (await user.get(path)).text
+
+
+async def test_approval_from_an_outdated_page_does_not_lift_a_rejection(writable: WritableSite) -> None:
+    path = await _request_approval(writable, "run-outdated")
+    async with visitor(writable.server, Role.APPROVER) as user:
+        form = await user.form(path)
+        await user.send(path, form | {"decision": "reject", "reason": "still in service"})
+        response = await user.send(path, form | {"decision": "approve", "reason": "CHG-1"})
+        assert (response.status_code, "still in service" in response.text) == (409, True)
+        assert (await user.get(BASE + path)).json()["run"]["approval"]["state"] == "rejected"
 
 
 async def test_selection_must_fit_the_decision(writable: WritableSite) -> None:

@@ -36,7 +36,7 @@ Filters = Annotated[ReviewQuery, Query()]
 class DecisionForm(BaseModel):
     """The fields of the decision form. ``token`` is for local mode, which has no login."""
 
-    decision: Literal["approve", "reject", "reject_selected"]
+    decision: Literal["approve", "lift", "reject", "reject_selected"]
     expected_checksum: str
     reason: str = ""
     selected: list[str] = []
@@ -81,7 +81,10 @@ async def _submit_decision(
             "Some changes are selected for rejection, but this decision would cover the whole plan.",
             next_action="reject the selected changes first, or clear the selection",
         )
-    submit = approve_plan if form.decision == "approve" else partial(reject_plan, only=form.selected)
+    if form.decision in ("approve", "lift"):
+        submit = partial(approve_plan, confirm_lift=lambda _: form.decision == "lift")
+    else:
+        submit = partial(reject_plan, only=form.selected)
     return await submit(
         service.act_as(caller),
         run_id,
@@ -116,10 +119,7 @@ async def _render_review(
 
 
 def _list_offered_decisions(run: Run, caller: Caller) -> list[str]:
-    """Return the decisions for which the page has a button. The database enforces the same rules.
-
-    ``lift`` undoes a rejection. Its button submits ``approve``.
-    """
+    """Return the decisions for which the page has a button. The database enforces the same rules."""
     approval = run.approval
     if approval is None or approval.state not in ("waiting", "rejected") or not caller.has(Permission.DECIDE):
         return []
