@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import html
+
 import pytest
 
 from ledger.app.tokens import Role
 from tests.support.ledgers.audit_scenario import commit, make_covered_plan, tag
+from tests.support.ledgers.recorded_runs import make_commit, make_plan
 from tests.support.plans.committed import save
 from tests.support.web.api import BASE, Served, served
 from tests.support.web.visitors import visitor
@@ -62,6 +65,27 @@ async def test_selection_must_fit_the_decision(writable: WritableSite) -> None:
         for fields in ({"decision": "approve", "selected": tag("tag-0").target}, {"decision": "reject_selected"}):
             assert "selected" in (await user.send(path, form | fields)).text
         assert (await user.get(BASE + path)).json()["run"]["state"] == "waiting"
+
+
+async def test_failed_decision_keeps_the_filter_and_the_page(writable: WritableSite) -> None:
+    path = await _request_approval(writable, "run-filtered", changes=3)
+    url = f"{path}?text=tag&start=2"
+    async with visitor(writable.server, Role.APPROVER) as user:
+        assert f'method="post" action="{html.escape(url)}"' in (await user.get(url)).text
+        response = await user.send(url, await user.form(url) | {"reason": "no", "decision": "reject_selected"})
+    assert all(text in response.text for text in ("No change is selected", 'name="text" value="tag"', "3 to 3 of 3"))
+
+
+async def test_plan_that_was_committed_twice_leads_to_its_latest_run(writable: WritableSite) -> None:
+    ledger = writable.recording.ledger
+    first = make_commit(make_plan("run-twice"))
+    other = (await ledger.list_bindings())[1]
+    second = first.model_copy(update={"binding": other.binding, "committed_at": "2026-11-30T12:00:00.000000+00:00"})
+    await ledger.submit_commit(1, first)
+    await ledger.submit_commit(other.id, second)
+    async with visitor(writable.server, Role.OPERATOR) as user:
+        response = await user.get("/plans/netbox/run-twice")
+    assert response.headers["location"] == f"/bindings/{other.id}/runs/run-twice/review"
 
 
 async def test_local_mode_decides_only_with_an_approvers_token(writable: WritableSite) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from functools import partial
 from typing import Annotated, Literal
 
@@ -12,10 +13,11 @@ from starlette.responses import RedirectResponse, Response
 from ledger.app import revert
 from ledger.app.decisions import approve_plan, reject_plan
 from ledger.app.destinations import Target
+from ledger.app.lookup import find_run_binding
 from ledger.app.reviews import ReviewFilter
 from ledger.app.tokens import Caller, Permission, Role
 from ledger.approvals import Approval, is_same_person
-from ledger.core.errors import ApplyLedgerError, UsageError
+from ledger.core.errors import ApplyLedgerError, NotFoundError, UsageError
 from ledger.projections.run import Run
 from ledger.web.auth import CAN_DECIDE, CAN_OPERATE, CAN_READ, CSRF_CHECK, get_caller
 from ledger.web.dashboard.commands import CommitForm, render_form
@@ -57,13 +59,14 @@ async def decide(
     service: Service,
     binding_id: BindingId,
     run_id: RunId,
+    query: Filters,
     form: Annotated[DecisionForm, Form()],
 ) -> Response:
     """Decide on the plan that the review showed, and go to whatever needs attention next."""
     try:
         approval = await _submit_decision(service, get_caller(request), binding_id, run_id, form)
     except ApplyLedgerError as exc:
-        return await _render_review(service, request, binding_id, run_id, ReviewQuery(), form, exc)
+        return await _render_review(service, request, binding_id, run_id, query, form, exc)
     if approval.state == "approved":
         return RedirectResponse(build_run_url(binding_id, run_id), status_code=303)
     # The remainder is the run with the changes that were not selected.
@@ -144,10 +147,9 @@ async def list_plans(request: Request, service: Service) -> Response:
 @router.get("/plans/{source}/{run_id}")
 async def show_plan(request: Request, service: Service, source: SyncName, run_id: RunId, query: Filters) -> Response:
     """Show a saved plan with the form that commits it. Once it is committed, show the ledger's copy instead."""
-    ledger = service.ledger
-    for row in await ledger.list_bindings():
-        if await ledger.get_run_commit(row.id, run_id):
-            return RedirectResponse(build_run_url(row.id, run_id) + "/review", status_code=303)
+    with suppress(NotFoundError):
+        row = await find_run_binding(service.ledger, run_id)
+        return RedirectResponse(build_run_url(row.id, run_id) + "/review", status_code=303)
     review = await service.reviews.get_saved(source, run_id, query)
     return render_form(
         request,
