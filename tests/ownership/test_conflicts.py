@@ -208,6 +208,18 @@ async def test_review_must_show_each_forced_attribute(lab: Lab) -> None:
 
 
 @pytest.mark.slow
+async def test_request_warns_of_forced_links_that_the_review_lacks(lab: Lab) -> None:
+    await lab.sync("a", {"Host": {"x": {"place": "north"}, "y": {"place": "north"}}, "Campus": {"north": {}}})
+    await lab.sync("b", {"Campus": {"south": {}, "west": {}}})
+    lab.edit("y", place=lab.find("west").id)  # The line of west shows this conflict, but has no write to hold.
+    campuses: Inventory = {"Campus": {"south": {"hosts": ["x"]}, "west": {"hosts": ["y"]}}}
+    inventory = campuses | {"Host": {"x": {"place": "south"}}, "Tag": {"safe": {}}}
+    run = await lab.plan("b", inventory, force_conflicts=True, approval=ApprovalRules(forced_conflicts=True))
+    assert [await lab.apply(part) for part in run.parts] == [ExitCode.DONE, ExitCode.APPROVAL_MISSING]
+    assert lab.pipeline.body("approval.requested")["warnings"] == ["it forces 2 conflicts, but its review shows only 1"]
+
+
+@pytest.mark.slow
 async def test_held_plan_can_force_a_value_that_the_node_already_has(lab: Lab) -> None:
     await lab.sync("a", host(note="a"))
     lab.edit("h", note="b")
