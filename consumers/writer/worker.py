@@ -43,6 +43,7 @@ _HEARTBEAT_TTL = 5.0
 _MAX_RESTART_DELAY = 300.0
 _MAX_POSTPONE_DELAY = 60.0
 _MAX_LOGGED_FINDINGS = 3
+_STARTING = "starting"
 
 _PERMANENT_ERRORS = (ConfigurationError, IntegrityError, LedgerPermissionError)
 """Errors of a claim or of the ledger that only an operator can fix."""
@@ -132,7 +133,7 @@ class _Supervisor:
 
     def __init__(self, writer: BindingWriter, *, is_temporary: bool = False) -> None:
         self.writer = writer
-        self.problem = "" if is_temporary else "starting"
+        self.problem = "" if is_temporary else _STARTING
         self.permanent_error: ApplyLedgerError | None = None
         self._log = _log.bind(url=writer.binding.url, branch=writer.binding.branch)
         self._is_temporary = is_temporary
@@ -165,6 +166,9 @@ class _Supervisor:
 
     async def _wait_for_work(self, ledger: Ledger, listener: CommandListener, stop: asyncio.Event) -> bool:
         """Return True when the binding is free and there is something to do, or False when it is time to end."""
+        # A failure stands until the work is done. A live lease is no sign of recovery: it may be the one that the
+        # failed writer could not release, or that of another worker which fails in the same way.
+        failure = "" if self.problem == _STARTING else self.problem
         while not stop.is_set():
             notified = asyncio.Event()  # Never set. It stands in if the ledger fails before the subscription.
             try:
@@ -176,9 +180,11 @@ class _Supervisor:
                 has_work = self._must_publish_policy or bool(await ledger.list_open_commands(row.id))
                 if has_work and not row.has_live_lease:
                     return True
-                if self._is_temporary:
+                if not has_work:
+                    failure = ""
+                if self._is_temporary and not failure:
                     return False
-                self.problem = ""
+                self.problem = failure
             except LedgerUnavailableError as error:
                 self._report(error)
             await wait_for_any([stop, notified], self.writer.settings.poll_interval)

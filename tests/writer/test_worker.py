@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 from structlog.testing import capture_logs
 
+from consumers.writer.control import wait_for_any
 from consumers.writer.settings import Failpoint, WriterHooks
 from consumers.writer.worker import Worker
 from consumers.writer.writer import BindingWriter
@@ -152,6 +153,40 @@ async def test_writer_that_keeps_crashing_is_reported_and_backs_off(
         await until(lambda: len(delays) == 4)
         assert worker.problems == {harness.binding: "internal error: TypeError"}
     assert (delays, (await harness.row()).writer_epoch) == ([100, 200, 300, 300], 4)
+
+
+@pytest.mark.slow
+async def test_failure_is_reported_while_another_writer_holds_the_work(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    has_failed, is_taken, is_polling = asyncio.Event(), asyncio.Event(), asyncio.Event()
+
+    def crash(point: Failpoint) -> None:
+        if point is Failpoint.BEFORE_PLAN_STORED:
+            has_failed.set()
+            raise TypeError
+
+    async def back_off(stop: asyncio.Event, seconds: float) -> None:
+        await wait_for_any([stop, is_taken] if seconds >= 100 else [stop], 600)
+
+    async def poll(events: Sequence[asyncio.Event], _seconds: float) -> None:
+        is_polling.set()
+        await events[0].wait()
+
+    async def is_free() -> bool:
+        return (await harness.row()).lease_owner is None
+
+    monkeypatch.setattr("consumers.writer.worker.wait_unless_stopped", back_off)
+    monkeypatch.setattr("consumers.writer.worker.wait_for_any", poll)
+    harness.changes["poll_interval"] = 100.0
+    await harness.plan(tag("a"))
+    async with serving(harness, [harness.writer(harness.scripted, hooks=WriterHooks(on_failpoint=crash))]) as worker:
+        await until(has_failed.is_set)
+        await until_true(is_free)
+        async with harness.create_writer().claim():
+            is_taken.set()
+            await until(is_polling.is_set)
+            assert worker.problems == {harness.binding: "internal error: TypeError"}
 
 
 async def test_permanent_error_stops_its_writer_and_the_last_one_stops_the_worker(harness: Harness) -> None:
