@@ -105,9 +105,9 @@ MUTANTS = (
     ),
     Mutant(
         "the shortcut hides a deferred run",
-        "ledger/app/shortcut.py",
-        "if plan.backlog.approved_run and plan.backlog.proposal is None:",
-        "if False:",
+        "ledger/app/sync.py",
+        "if not await self._may_commit():\n            return replace(current, is_cut_short=True)",
+        "if not await self._may_commit():\n            return current",
         "tests/schedules/test_proposals.py::test_shortcut_does_not_hide_an_approved_run_that_is_due",
     ),
     Mutant(

@@ -112,8 +112,6 @@ class PendingShortcut:
             return
         if plan.claims_count is None or plan.full_read_due_at is None:  # It was made without ownership, or the cache.
             return
-        if plan.backlog.approved_run and plan.backlog.proposal is None:  # The next pass has to propose that run.
-            return
         saved = _SavedPass(
             revisions=self.revisions,
             destination=self.watch.revision,

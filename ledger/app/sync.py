@@ -138,8 +138,8 @@ class _Round:
     Attributes:
         runs: The run of the safe plan, and then the approved run that was resumed. Either can be missing.
         held_run: The run that has the held changes. Only the last round can have one.
-        is_cut_short: Whether a part of the plan was not committed because a person said no, the pass was interrupted,
-            or its schedule stood in the way. This ends the pass.
+        is_cut_short: Whether a part of the plan was not committed, or the approved run not resumed, because a person
+            said no, the pass was interrupted, or its schedule stood in the way. This ends the pass.
     """
 
     plan: Plan
@@ -336,8 +336,10 @@ class Pass:
         if backlog.approved_run is None or backlog.proposal is not None:
             return current
         # A safe run that is not applied has either failed, or become the open proposal.
-        if current.is_cut_short or any(run.state != "applied" for run in current.runs) or not await self._may_commit():
+        if current.is_cut_short or any(run.state != "applied" for run in current.runs):
             return current
+        if not await self._may_commit():
+            return replace(current, is_cut_short=True)
         reason = self.reason or "The earlier proposal has ended"
         async with self._recording_failure():
             receipt = await resume_run(self._committer, backlog.approved_run, reason=reason, target=self._target)
@@ -347,7 +349,7 @@ class Pass:
     # Step 4: another round
 
     def _should_plan_again(self, current: _Round, earlier: Sequence[_Round]) -> bool:
-        if not current.runs or not current.plan.is_repeatable or len(earlier) == MAX_REPLANS:
+        if current.is_cut_short or not current.runs or not current.plan.is_repeatable or len(earlier) == MAX_REPLANS:
             return False
         run = current.runs[-1]
         if run.is_pending:

@@ -320,7 +320,8 @@ async def test_shortcut_does_not_hide_an_approved_run_that_is_due(site: Installa
     stop = asyncio.Event()
     stop.set()  # These passes may not commit, like those of a schedule that is paused meanwhile.
     for _ in range(2):  # The first pass records the merge, which alone keeps the next from the shortcut.
-        await app.sync("config.yml", options, policy=policy, wait=WaitOptions(stop=stop))
+        result = await app.sync("config.yml", options, policy=policy, wait=WaitOptions(stop=stop))
+        assert (result.outcome, result.exit_code) == ("declined", ExitCode.REFUSED)
 
     result = await app.sync("config.yml", options, policy=policy)
     assert result.run is not None
