@@ -100,7 +100,8 @@ class ChangeList:
         if category:
             wanted = {"create", "update", "delete"} if category == "write" else {category}
             resources = [resource for resource in resources if wanted & _get_categories(resource)]
-        if words := text.casefold().split():
+        words = [_list_spellings(word) for word in text.casefold().split()]
+        if words:
             resources = [resource for resource in resources if _contains_words(resource, words)]
         return resources
 
@@ -149,15 +150,22 @@ def _get_review_order(resource: Resource) -> tuple[int, str, list[str | int]]:
     return first_category, resource.kind, split_numbers(format_name(resource.identity).casefold())
 
 
-def _contains_words(resource: Resource, words: Sequence[str]) -> bool:
+def _list_spellings(word: str) -> set[str]:
+    """Return what a word can look like in JSON. It may be escaped already, and its quotes may enclose a whole value."""
+    with_escaped_backslashes = word.replace("\\", "\\\\")
+    return {word, with_escaped_backslashes, with_escaped_backslashes.replace('"', '\\"')}
+
+
+def _contains_words(resource: Resource, words: Sequence[set[str]]) -> bool:
     """Search the names, fields and values. Secrets are masked first, so that a search cannot guess them (G12)."""
     parts: list[Any] = [resource.kind, mask_fields(resource.identity), resource.reason or ""]
     for change in get_field_changes(resource):
         parts += [change.field, change.mask_values()]
-    parts += [describe_conflict(resource, conflict) for conflict in resource.conflicts]
     parts += [[item.kind, mask_fields(item.values | item.identity)] for item in resource.cascade]
-    text = canonical_json_text(parts).casefold()
-    return all(word in text for word in words)
+    # The values in these descriptions are JSON already.
+    conflicts = [describe_conflict(resource, conflict) for conflict in resource.conflicts]
+    text = " ".join([canonical_json_text(parts), *conflicts]).casefold()
+    return all(any(spelling in text for spelling in spellings) for spellings in words)
 
 
 def _list_changed_fields(resource: Resource) -> list[FieldDiff]:

@@ -81,6 +81,22 @@ def test_search_finds_values_cascades_and_reasons(text: str, name: str) -> None:
     assert list(search(text)) == [name]
 
 
+@pytest.mark.parametrize(
+    ("text", "names"),
+    [
+        ('19" rack', ["rack"]),
+        (r'"19\" rack"', ["rack"]),
+        (r"CORP\ada", ["ada", "adam", "disputed"]),
+        (r'"CORP\ada"', ["ada"]),
+    ],
+)
+def test_search_finds_quotes_and_backslashes_as_typed_or_as_shown(text: str, names: list[str]) -> None:
+    operations = [tag("rack", note='19" rack'), tag("ada", note=r"CORP\ada"), tag("adam", note=r"CORP\adam")]
+    disputed = cover("disputed", "none", conflicts=[CONFLICT | {"value": r"CORP\adam"}])
+    found = ChangeList(operations, [disputed]).filter(text, None, None)
+    assert sorted(str(resource.identity["name"]) for resource in found) == names
+
+
 def test_filters_combine() -> None:
     assert len(CHANGES.filter("", None, "write")) == 4
     assert list(search(kind="Port")) == ["sw1"]
