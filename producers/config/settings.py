@@ -133,7 +133,8 @@ def resolve_binding(
         UsageError: ``branch_flag`` contradicts the file.
     """
     settings = _expand_settings(config, ("url", "branch"), environ)
-    has_address = settings.get("url") is not None or any(environ.get(variable) for variable in ADDRESS_VARIABLES)
+    is_in_file = bool(str(settings.get("url") or "").strip())
+    has_address = is_in_file or any(environ.get(variable) for variable in ADDRESS_VARIABLES)
     if default is not None and not has_address:
         url, default_branch = default.url, default.branch
     else:

@@ -26,7 +26,8 @@ def _make_config(**settings: Any) -> SyncConfiguration:
 def test_default_destination_applies_only_without_an_address() -> None:
     default = DestinationBinding(url="http://declared.example", branch="lab")
     assert resolve_binding(_make_config(), environ={}, default=default) == default
-    assert resolve_binding(_make_config(url=None), environ={}, default=default) == default
+    for blank in (None, "", " "):
+        assert resolve_binding(_make_config(url=blank), environ={}, default=default) == default
     named = resolve_binding(_make_config(url="http://file.example"), environ={}, default=default)
     assert named == DestinationBinding(url="http://file.example", branch="main")
 
