@@ -19,7 +19,7 @@ from functools import cache
 from inspect import get_annotations
 from pathlib import Path
 from typing import Any, Self, TypeVar
-from urllib.parse import urlsplit
+from urllib.parse import parse_qs, urlsplit
 
 import asyncpg
 
@@ -124,6 +124,7 @@ def validate_dsn(dsn: str) -> str:
     """
     try:
         parts = urlsplit(dsn)
+        parse_qs(parts.query, strict_parsing=True)  # Raises for a parameter without a value, as the driver would.
         is_valid = parts.scheme in {"postgresql", "postgres"} and parts.port != 0
     except ValueError:
         is_valid = False

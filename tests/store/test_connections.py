@@ -96,6 +96,7 @@ async def test_connection_errors_are_plain_and_hide_the_password(dsns: dict[str,
         "mysql://me:hunter2@host/db": ConfigurationError,
         "postgresql://me:hunter2/x@host/db": ConfigurationError,
         "postgresql://me:hunter2@host/db?sslmode=bogus": ConfigurationError,
+        "postgresql://me@host/db?password=x&hunter2": ConfigurationError,
         "postgresql://me:hunter2@/db?host=/nowhere": LedgerUnavailableError,
         dsns["writer"].replace(PASSWORD, "hunter2"): LedgerPermissionError,
     }
