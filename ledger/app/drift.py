@@ -24,8 +24,8 @@ from pydantic import Field
 from ledger.app.branches import try_noticing_endings
 from ledger.app.conflicts import NodeView, find_conflicts
 from ledger.app.context import Context
-from ledger.app.destinations import Target, read_destination, resolve_run_destination
-from ledger.app.lookup import require_kind, select_binding
+from ledger.app.destinations import Target, get_default_address, read_destination, resolve_run_destination
+from ledger.app.lookup import parse_url_option, require_kind, select_binding
 from ledger.app.settings import DestinationSettings
 from ledger.core.errors import ConfigurationError, UnavailableError
 from ledger.core.models import Position
@@ -68,18 +68,33 @@ class DriftView(NodeView):
 async def check_drift(context: Context, target: Target = Target(), *, kind: str | None = None) -> list[DriftView]:
     """Read one destination and return what differs from the values that the ledger last wrote.
 
+    The address of ``target`` defaults to ``INFRAHUB_ADDRESS``, then to the only one in the ledger.
+
     Raises:
         ConfigurationError: The destination is not declared, or has no token.
-        UsageError: The destination's schema has no such kind.
+        UsageError: No destination in the ledger matches, or several do, or its schema has no such kind.
         DestinationReadError: The destination cannot be read.
         UnavailableError: A run wrote to the destination meanwhile.
     """
     ledger = await context.get_existing_ledger()
-    await try_noticing_endings(context, target.url)
-    row = await select_binding(ledger, target.url, target.branch)
+    url = _select_url(context, target)
+    await try_noticing_endings(context, url)
+    row = await select_binding(ledger, url, target.branch)
     destination = await _find_destination(context, ledger, row, target)
     async with read_destination(context.settings, destination) as reader:
         return await find_drift(ledger, row, reader, kind)
+
+
+def _select_url(context: Context, target: Target) -> str | None:
+    """Return the address that the caller names, if any. The ledger knows an alias by its destination's URL."""
+    address = target.url or get_default_address(context.environ)
+    if address is None:
+        return None
+    url = parse_url_option(address)
+    for destination in context.settings.destination:
+        if any(alias.url == url for alias in destination.alias_bindings):
+            return destination.url
+    return url
 
 
 async def _find_destination(context: Context, ledger: Ledger, row: BindingRow, target: Target) -> DestinationSettings:

@@ -357,10 +357,11 @@ class Settings(BaseSettings):
         if declared is not None:
             return declared
         known = ", ".join(str(destination.binding) for destination in self.destination) or "none"
+        advice = f"add a [[destination]] with this url and branch to {FILE_NAME}"
+        if not self.restricts_destinations:
+            advice += ", or set INFRAHUB_ADDRESS and INFRAHUB_DEFAULT_BRANCH"
         raise ConfigurationError(
-            f"The destination {binding.normalised()} is not declared (declared: {known}).",
-            next_action=f"add a [[destination]] with this url and branch to {FILE_NAME}, or set "
-            "INFRAHUB_ADDRESS and INFRAHUB_DEFAULT_BRANCH",
+            f"The destination {binding.normalised()} is not declared (declared: {known}).", next_action=advice
         )
 
 

@@ -52,6 +52,20 @@ def test_field_that_is_changed_back_is_a_problem(cli: CommandLine) -> None:
 
 
 @pytest.mark.slow
+def test_drift_checks_the_server_that_the_environment_names(cli: CommandLine) -> None:
+    sync_as(cli, "tags", "warm")
+    alias = "http://alias.invalid"
+    cli.declare(f'aliases = ["{alias}"]')
+    drift = ("drift", "--branch", cli.branch)
+    assert "No destination in the ledger matches" in cli.expect(64, *drift, INFRAHUB_ADDRESS="http://other.invalid")
+    cli.expect(0, *drift, "--url", cli.sandbox.url, INFRAHUB_ADDRESS="http://other.invalid")
+    cli.expect(0, *drift, INFRAHUB_ADDRESS=alias)
+
+    (cli.folder / "apply-ledger.toml").write_text(f'[[destination]]\nurl = "{alias}"')
+    assert "INFRAHUB_ADDRESS" not in cli.expect(1, *drift)  # The variable declares nothing beside such a file.
+
+
+@pytest.mark.slow
 def test_transfer_and_release_change_who_may_write(cli: CommandLine) -> None:
     options = ("--branch", cli.branch, "--yes")
     sync_as(cli, "old", "a")
