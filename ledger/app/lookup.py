@@ -7,7 +7,7 @@ from collections.abc import Collection
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from ledger.core.binding import DEFAULT_BRANCH, DestinationBinding, normalise_url
+from ledger.core.binding import DestinationBinding, normalise_url
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, NotFoundError, UsageError
 from ledger.core.text import escape_text, with_close_match
 from ledger.plan.files import MANIFEST_FILE, PLAN_DIRECTORY, require_run_id, unreadable_error
@@ -119,7 +119,7 @@ def format_plan_command(origin: PlanOrigin, binding: DestinationBinding | None) 
 
 def _list_plan_arguments(origin: PlanOrigin, binding: DestinationBinding | None) -> list[str]:
     scope = [f"--only={term}" for term in origin.only]
-    if binding is not None and binding.branch != DEFAULT_BRANCH:
+    if binding is not None:  # Even for main, because INFRAHUB_DEFAULT_BRANCH may name another branch.
         scope += ["--branch", binding.branch]
     if origin.document:
         arguments = ["plan", "--document", origin.document, "--name", origin.source]

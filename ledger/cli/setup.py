@@ -72,7 +72,7 @@ def init(
         result = asyncio.run(write_scaffold(get_settings(context), options, report_progress))
     _print_report(result.scaffold.report)
     _print_made_up(result.scaffold.made_up)
-    _print_next_steps(result, config_file)
+    _print_next_steps(result, options)
 
 
 def _print_report(report: Report) -> None:
@@ -100,8 +100,11 @@ def _print_made_up(values: Mapping[str, object]) -> None:
         print_line(f"  {field}: {value}")
 
 
-def _print_next_steps(result: InitResult, config_file: Path) -> None:
-    branch = [] if result.binding.branch == DEFAULT_BRANCH else ["--branch", result.binding.branch]
+def _print_next_steps(result: InitResult, options: InitOptions) -> None:
+    config_file = options.config_file
+    # An explicit `--branch main` is repeated, because it may have overridden INFRAHUB_DEFAULT_BRANCH.
+    is_default_branch = options.branch is None and result.binding.branch == DEFAULT_BRANCH
+    branch = [] if is_default_branch else ["--branch", result.binding.branch]
     if result.extension_file is None:
         print_line(f"Created {config_file}. Review it.", "bold")
     else:

@@ -149,10 +149,11 @@ def test_manual_edit_exits_6_unless_freshness_is_turned_off(cli: CommandLine) ->
     assert cli.read(0, "resume", planned["run"], "--freshness", "none")["applied"] == 1
 
 
-def test_suggested_plan_of_a_document_has_its_destination() -> None:
-    binding = DestinationBinding(url="https://lab.example.com", branch="work")
+@pytest.mark.parametrize("branch", ["work", "main"])
+def test_suggested_plan_of_a_document_has_its_destination(branch: str) -> None:
+    binding = DestinationBinding(url="https://lab.example.com", branch=branch)
     command = format_plan_command(PlanOrigin(document="sites", source="sites"), binding)
-    assert command.endswith("--name sites --url https://lab.example.com --branch work")
+    assert command.endswith(f"--name sites --url https://lab.example.com --branch {branch}")
 
 
 def test_timeout_exits_8_and_leaves_the_run_open(cli: CommandLine, planned: dict[str, Any]) -> None:
