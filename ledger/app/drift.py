@@ -140,7 +140,7 @@ async def _require_no_write(ledger: Ledger, row: BindingRow, *, after: int) -> N
     if current.in_flight and not current.has_live_lease:
         raise UnavailableError(
             f"Cannot check for drift, because the writer of run {run_id} ended during a write to {row.binding}.",
-            next_action=f"continue the run with `apply-ledger apply {run_id}`, or leave it to `apply-ledger work`",
+            next_action=f"continue the run as `apply-ledger runs show {run_id}` suggests",
         )
     if run_id:
         raise UnavailableError(

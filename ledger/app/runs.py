@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import shlex
 import time
 from collections.abc import Sequence
 from contextlib import suppress
@@ -12,7 +13,7 @@ from pathlib import Path
 from consumers.writer.settings import WriterHooks
 from ledger.app.context import Context
 from ledger.app.destinations import Target, resolve_run_destination
-from ledger.app.lookup import find_run_binding, find_run_directory, parse_run_id
+from ledger.app.lookup import find_run_binding, find_run_directory, parse_run_id, parse_url_option
 from ledger.app.submit import Receipt, build_receipt, commit_plan, select_run_binding
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, NotFoundError, RefusalError, UnavailableError
 from ledger.events.commit import Policy
@@ -89,10 +90,10 @@ async def wait_for_run(
     result = await _load_run(context, row, run_id)
     await _update_files(context, result)
     if result.is_pending and timer is not None and loop.time() >= timer.when():
-        raise UnavailableError(
-            f"Run {run_id} did not end within {wait.timeout:g} s.",
-            next_action=f"continue it with `apply-ledger apply {run_id}`, or leave it to `apply-ledger work`",
-        )
+        advice = "leave it to `apply-ledger work`"
+        if command := format_continue_command(result, run_id, target):
+            advice = f"continue it with `{command}`, or {advice}"
+        raise UnavailableError(f"Run {run_id} did not end within {wait.timeout:g} s.", next_action=advice)
     # A worker may finish a new command before the wait begins, so ``was_pending`` alone does not tell. ``first`` is
     # None if it is unknown whether the command is a duplicate, as with Kafka, and such a command counts as new.
     is_new_command = isinstance(run, Receipt) and run.first is not False
@@ -142,6 +143,39 @@ async def list_runs(context: Context, *, limit: int | None = None) -> Sequence[R
     """Return the runs of all destinations, newest first, without the IDs of their operations."""
     ledger = await context.get_existing_ledger()
     return [_add_review_url(context, run) for run in await ledger.list_runs(limit=limit)]
+
+
+def format_run_arguments(name: str, target: Target) -> str:
+    """Return the shell arguments that name a run and its target. The URL loses any credentials (G12)."""
+    arguments = [name]
+    if target.url:
+        arguments += ["--url", parse_url_option(target.url)]
+    if target.branch:
+        arguments += ["--branch", target.branch]
+    if target.config_file:
+        arguments += ["--config-file", str(target.config_file)]
+    return shlex.join(arguments)
+
+
+def format_apply_command(name: str, checksum: str | None, policy: Policy, target: Target = Target()) -> str:
+    """Return the shell command that applies a plan with a policy. An open run accepts only that of its commit."""
+    command = f"apply-ledger apply {format_run_arguments(name, target)} --expected-checksum {checksum}"
+    for field, value in policy.model_dump(exclude_defaults=True).items():
+        option = "--" + field.replace("_", "-")
+        if field == "deliver":
+            command += " --propose"
+        elif value is True:
+            command += f" {option}"
+        else:
+            command += f" {option} {value}"
+    return command
+
+
+def format_continue_command(run: Run, name: str, target: Target) -> str | None:
+    """Return the shell command that continues an open run, or None if it might write to another destination."""
+    if run.policy.allow_destination_change:  # The commit may have named one that ``target`` does not.
+        return None
+    return format_apply_command(name, run.plan_checksum, run.policy, target)
 
 
 async def _wait_for_intake(context: Context, receipt: Receipt, *cancel: asyncio.Event) -> BindingRow:

@@ -17,7 +17,7 @@ from ledger.app.destinations import Target
 from ledger.app.dry_run import DryRunResult
 from ledger.app.dry_run import dry_run as check_plan
 from ledger.app.lookup import find_run_directory, get_replan_command, read_plan_origin
-from ledger.app.runs import WaitOptions, find_waitable_run, wait_for_run
+from ledger.app.runs import WaitOptions, find_waitable_run, format_apply_command, wait_for_run
 from ledger.app.submit import Receipt, commit_plan, resume_run, stop_run
 from ledger.approvals import Approval, Decision
 from ledger.cli.invocation import call_app, create_stop_event, get_settings
@@ -35,7 +35,7 @@ from ledger.cli.options import (
     with_option_groups,
 )
 from ledger.cli.output import OutputFormat, print_next, print_warning, stderr, write_result
-from ledger.cli.runs import format_apply_command, print_advice, print_run
+from ledger.cli.runs import print_advice, print_run
 from ledger.core.errors import UsageError
 from ledger.core.exit_codes import ExitCode
 from ledger.core.text import format_count, shorten_text
@@ -156,7 +156,7 @@ def commit(
         actor=actor,
         traced=True,
     )
-    _print_commit(receipt, run, policy, output)
+    _print_commit(receipt, run, policy, target, output)
 
 
 @with_option_groups
@@ -382,7 +382,7 @@ async def _wait_and_print(
     write_result(result.model_dump(mode="json"), output, stream="run-summary")
     if output is OutputFormat.TABLE:
         print_run(result)
-    print_advice(result, run, get_replan_command(app.settings.cache_dir, run))
+    print_advice(result, run, get_replan_command(app.settings.cache_dir, run), target)
     return result.exit_code
 
 
@@ -398,7 +398,7 @@ def _print_dry_run(result: DryRunResult, output: OutputFormat) -> None:
         stderr.print(f"It will wait for approval, because {' and '.join(result.approval_reasons)}.")
 
 
-def _print_commit(receipt: Receipt, run: str, policy: Policy, output: OutputFormat) -> None:
+def _print_commit(receipt: Receipt, run: str, policy: Policy, target: Target, output: OutputFormat) -> None:
     write_result(receipt.model_dump(mode="json"), output, stream="commit")
     if output is OutputFormat.TABLE:
         if receipt.message is not None:
@@ -407,13 +407,10 @@ def _print_commit(receipt: Receipt, run: str, policy: Policy, output: OutputForm
             state = "is committed" if receipt.first else "was already committed"
             stderr.print(f"Run {receipt.run_id} {state} (ledger position {receipt.position}).")
     is_duplicate = receipt.first is False  # It is None for a commit that was published to Kafka.
-    has_other_options = policy != Policy(allow_deletes=policy.allow_deletes)
     if receipt.served or is_duplicate:
         print_next(f"apply-ledger runs show {receipt.run_id}")
-    elif has_other_options:  # The suggested `apply` would lack them, and so ask for another policy or destination.
-        print_next("apply-ledger work")
     else:
-        print_next(format_apply_command(run, receipt.plan_checksum, deletes=policy.allow_deletes))
+        print_next(format_apply_command(run, receipt.plan_checksum, policy, target))
         stderr.print("      or leave it to `apply-ledger work`", style="dim")
 
 

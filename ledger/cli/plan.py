@@ -12,9 +12,11 @@ import typer
 from rich.console import Console
 
 from ledger.app.context import Context
+from ledger.app.destinations import Target
 from ledger.app.inputs import ConfigSource, DocumentSource, Source
 from ledger.app.lookup import require_kind
 from ledger.app.plans import Review, review_plan
+from ledger.app.runs import format_apply_command
 from ledger.cli.invocation import call_app
 from ledger.cli.options import (
     BranchOption,
@@ -36,9 +38,10 @@ from ledger.cli.output import (
     write_records,
     write_result,
 )
-from ledger.cli.runs import format_apply_command, suggest_decision
+from ledger.cli.runs import suggest_decision
 from ledger.core.errors import UsageError
 from ledger.core.exit_codes import ExitCode
+from ledger.events.commit import Policy
 from ledger.review.document import build_review_document
 from ledger.review.render import render_markdown, render_review
 from producers.config.loader import find_configuration
@@ -192,7 +195,8 @@ def plan(
     from ledger.app.planning import create_plan  # The planner is slow to import, and `show` does not need it.
 
     source = selection.to_source()
-    saved = _save_plan(context, lambda app: create_plan(app, source, flags.to_options()), output, detail=detail)
+    options = flags.to_options()
+    saved = _save_plan(context, lambda app: create_plan(app, source, options), selection.url, output, detail=detail)
     return _get_detailed_exit_code(saved) if detailed_exitcode else ExitCode.DONE
 
 
@@ -207,7 +211,7 @@ def revert(
     """Save the plan that undoes a run, except for what has changed since. The destination is only read."""
     from ledger.app.revert import plan_revert
 
-    saved = _save_plan(context, lambda app: plan_revert(app, run, target), output)
+    saved = _save_plan(context, lambda app: plan_revert(app, run, target), target.url, output)
     return _get_detailed_exit_code(saved) if detailed_exitcode else ExitCode.DONE
 
 
@@ -216,9 +220,14 @@ def _get_detailed_exit_code(saved: Plan) -> ExitCode:
 
 
 def _save_plan(
-    context: typer.Context, make: Callable[[Context], Awaitable[Plan]], output: OutputFormat, *, detail: bool = False
+    context: typer.Context,
+    make: Callable[[Context], Awaitable[Plan]],
+    url: str | None,
+    output: OutputFormat,
+    *,
+    detail: bool = False,
 ) -> Plan:
-    """Make a plan, and print it with the commands that can follow."""
+    """Make a plan, and print it with the commands that can follow. They repeat ``url``, the value of --url."""
 
     async def make_and_print(app: Context) -> Plan:
         saved = await make(app)
@@ -233,9 +242,8 @@ def _save_plan(
         if not detail:
             print_next(f"apply-ledger show {part.run} --detail")
         if part.needs_apply:
-            print_next(
-                format_apply_command(part.run, part.plan_checksum, deletes=part.deletes_count > 0 and not part.holds)
-            )
+            policy = Policy(allow_deletes=part.deletes_count > 0 and not part.holds)
+            print_next(format_apply_command(part.run, part.plan_checksum, policy, Target(url)))
     return saved
 
 
@@ -275,8 +283,8 @@ def _suggest_next_step(review: Review) -> None:
     elif review.needs_replan:
         print_next(review.replan_command)
     elif saved.claims or not saved.summary.in_sync:
-        deletes = saved.summary.deletes > 0 and not saved.manifest.holds
-        print_next(format_apply_command(review.run, saved.manifest.plan_checksum, deletes=deletes))
+        policy = Policy(allow_deletes=saved.summary.deletes > 0 and not saved.manifest.holds)
+        print_next(format_apply_command(review.run, saved.manifest.plan_checksum, policy))
 
 
 def snapshot(

@@ -10,8 +10,9 @@ from rich.text import Text
 
 from ledger.app.bindings import BindingView, list_bindings
 from ledger.app.context import Context, describe_ledger
+from ledger.app.destinations import Target
 from ledger.app.lookup import get_replan_command
-from ledger.app.runs import get_run, list_runs
+from ledger.app.runs import format_continue_command, format_run_arguments, get_run, list_runs
 from ledger.approvals import Approval
 from ledger.cli.invocation import call_app, get_settings
 from ledger.cli.options import MAX_LIMIT, OutputOption, RunArgument
@@ -219,17 +220,18 @@ def _format_omitted(total: int) -> Iterator[Text]:
         yield Text(f"  … {total - MAX_ITEMS:,} more; see --output json", style="dim")
 
 
-def print_advice(run: Run, name: str, plan_command: str) -> None:
+def print_advice(run: Run, name: str, plan_command: str, target: Target = Target()) -> None:
     """Print a run's findings and the suggested next commands to stderr.
 
     Args:
         run: The run.
         name: The name of the run in the suggested commands.
         plan_command: The command that creates a new plan from the same source.
+        target: The options with which the user has named the destination. The suggested commands repeat them.
     """
     if run.status == "deferred":
         stderr.print(f"{run.message}\nThis run stays approved. The first pass after that one has ended proposes it.")
-        print_next(f"apply-ledger resume {name}   (to propose it then without a pass)")
+        print_next(f"apply-ledger resume {_format_selection(name, target)}   (to propose it then without a pass)")
         return
     print_findings(run.findings)
     if run.truncation is not None:
@@ -238,13 +240,13 @@ def print_advice(run: Run, name: str, plan_command: str) -> None:
         stderr.print(f"This run was already applied at {format_time(run.ended_at)}; nothing was sent again.")
     if run.already_finished and run.state == "refused":
         stderr.print("This is the result of the earlier commit. Use `resume` to check the plan again.")
-    for command in suggest_commands(run, name, plan_command):
+    for command in suggest_commands(run, name, plan_command, target):
         print_next(command)
 
 
-def format_apply_command(run: str, checksum: str | None, *, deletes: bool) -> str:
-    """Return the command that applies a plan. Set ``deletes`` if the plan executes any."""
-    return f"apply-ledger apply {run} --expected-checksum {checksum}{' --allow-deletes' if deletes else ''}"
+def _format_selection(name: str, target: Target) -> str:
+    """Return the arguments for ``resume``, ``stop`` and ``approve``, which have no --config-file."""
+    return format_run_arguments(name, Target(target.url, target.branch))
 
 
 def suggest_decision(approval: Approval | None, name: str) -> str | None:
@@ -261,30 +263,32 @@ def suggest_decision(approval: Approval | None, name: str) -> str | None:
     return commands.get(approval.state)
 
 
-def suggest_commands(run: Run, name: str, plan_command: str) -> list[str]:
+def suggest_commands(run: Run, name: str, plan_command: str, target: Target = Target()) -> list[str]:
     """Return the commands that a user may want to run next, the most likely one first."""
+    selection = _format_selection(name, target)
     if run.status == "running":
-        return [f"apply-ledger runs show {name}   (to check progress; `apply-ledger stop {name}` stops it)"]
+        return [f"apply-ledger runs show {name}   (to check progress; `apply-ledger stop {selection}` stops it)"]
     if run.is_pending or run.state == "open":
         if run.served:
             return [f"apply-ledger runs show {name}"]
-        apply = format_apply_command(name, run.plan_checksum, deletes=run.policy.allow_deletes)
-        return ["apply-ledger work   (executes all queued commands)", f"{apply}   (applies the queue up to this run)"]
+        work = "apply-ledger work   (executes all queued commands)"
+        apply = format_continue_command(run, name, target)
+        return [work] if apply is None else [work, f"{apply}   (applies the queue up to this run)"]
     if run.state == "applied":
         return [f"apply-ledger replay --run {run.run_id}"]
     if run.state == "proposed":
         return [f"review and merge {run.proposal.url}"] if run.proposal and run.proposal.is_open else []
     if run.duplicate_of:
         return [f"apply-ledger runs show {run.duplicate_of}"]
-    decision = suggest_decision(run.approval, name)
+    decision = suggest_decision(run.approval, selection)
     if decision is not None:
         return [decision]
-    return _suggest_recovery(run, name, plan_command)
+    return _suggest_recovery(run, selection, plan_command)
 
 
-def _suggest_recovery(run: Run, name: str, plan_command: str) -> list[str]:
+def _suggest_recovery(run: Run, selection: str, plan_command: str) -> list[str]:
     """Suggest how to go on after a run that did not complete. Its findings name any option that overrides them."""
-    resume = f"apply-ledger resume {name} --reason TEXT"
+    resume = f"apply-ledger resume {selection} --reason TEXT"
     # The new plan's own suggestion would write to the default branch.
     delivery = "; apply it with --propose" if run.policy.deliver == "proposed_change" else ""
     if not run.is_resumable or run.needs_new_plan:

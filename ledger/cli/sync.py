@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 import typer
 
 from ledger.app.context import Context, describe_ledger
+from ledger.app.destinations import Target
 from ledger.app.lookup import get_replan_command
 from ledger.app.plans import Review
 from ledger.app.runs import WaitOptions
@@ -86,7 +87,7 @@ def sync(
         result = await run_sync(
             app, source, flags.to_options(), prompts=prompts, reason=reason, policy=policy, wait=wait
         )
-        dialogue.print_result(result)
+        dialogue.print_result(result, Target(selection.url))
         return result.exit_code
 
     return call_app(context, run, actor=actor, traced=True)
@@ -135,7 +136,7 @@ class _Dialogue:
         verb = "Propose" if self._propose and not bypasses_proposal else "Apply"
         return ask(f"{verb} these held changes to {manifest.destination_binding}?")
 
-    def print_result(self, result: SyncResult) -> None:
+    def print_result(self, result: SyncResult, target: Target) -> None:
         """Print the runs of a pass, its problems and what to do next."""
         plan, is_table = result.plan, self._output is OutputFormat.TABLE
         write_result(result.model_dump(mode="json"), self._output, stream="sync")
@@ -162,16 +163,16 @@ class _Dialogue:
             stderr.print("This plan was not applied. It is saved.")
             print_next(f"apply-ledger show {plan.run} --detail")
         elif last_run is not None and is_of_last_plan:
-            self._suggest_next_step(result, last_run)
+            self._suggest_next_step(result, last_run, target)
 
-    def _suggest_next_step(self, result: SyncResult, run: Run) -> None:
+    def _suggest_next_step(self, result: SyncResult, run: Run, target: Target) -> None:
         plan = result.plan
         if run.state == "waiting" and run.run_id not in [part.run_id for part in plan.parts]:
             stderr.print(f"Run {run.run_id} already has the held changes, so they were not committed again.")
             if run.planned > plan.parts[-1].operations_count:
                 print_warning(f"It also has other changes. Before approving it, see `apply-ledger show {run.run_id}`.")
         sync_name = plan.run_dir.parent.name
-        print_advice(run, f"{sync_name}/{run.run_id}", get_replan_command(self._settings.cache_dir, plan.run))
+        print_advice(run, f"{sync_name}/{run.run_id}", get_replan_command(self._settings.cache_dir, plan.run), target)
         if run.failure is not None and run.failure.is_about_write and plan.is_repeatable:
             stderr.print("With --continue-on-error, `sync` leaves out such a write and applies the rest.")
 

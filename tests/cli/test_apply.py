@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import re
+import shlex
 import signal
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -159,6 +161,30 @@ def test_suggested_plan_of_a_document_has_its_destination(branch: str) -> None:
 def test_timeout_exits_8_and_leaves_the_run_open(cli: CommandLine, planned: dict[str, Any]) -> None:
     assert "did not end within 0 s" in cli.expect(8, "apply", *reviewed(planned), "--wait-timeout", "0")
     assert cli.read(0, "apply", *reviewed(planned))["applied"] == 2
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("code", "command"), [(0, ["commit"]), (8, ["apply", "--wait-timeout", "0"])])
+def test_suggested_apply_repeats_the_policy_and_the_target(
+    cli: CommandLine, planned: dict[str, Any], code: int, command: list[str]
+) -> None:
+    (cli.folder / "config.yml").rename(cli.folder / "new name.yml")
+    cli.declare()
+    cli.variables["INFRAHUB_ADDRESS"] = "http://elsewhere.invalid"
+    target = ("--url", cli.sandbox.url.replace("//", "//ada:hunter2@"), "--config-file", "new name.yml")
+    output = cli.expect(code, *command, *reviewed(planned), *target, "--on-unknown", "converge", "--allow-stale")
+    assert "hunter2" not in output
+
+    lose_next_response(cli)
+    [suggested] = re.findall(r"apply-ledger (apply [^`\n]+)", output)
+    assert cli.read(0, *shlex.split(suggested))["applied"] == 2
+
+
+def test_suggested_resume_repeats_the_destination(cli: CommandLine, planned: dict[str, Any]) -> None:
+    lose_next_response(cli)
+    target = f"--url {cli.sandbox.url} --branch {cli.branch}"
+    output = cli.expect(5, "apply", *reviewed(planned), *target.split(), "--config-file", "config.yml")
+    assert f"next: apply-ledger resume {planned['run']} {target} --reason TEXT" in output
 
 
 def test_queued_run_can_be_stopped_before_it_starts(cli: CommandLine, planned: dict[str, Any]) -> None:

@@ -121,7 +121,9 @@ def test_plan_and_show_work_without_the_ledger(cli: CommandLine, monkeypatch: py
 def test_document_from_stdin_keeps_its_content_and_destination(cli: CommandLine) -> None:
     cli.variables |= {"INFRAHUB_ADDRESS": "", "INFRAHUB_DEFAULT_BRANCH": ""}
     command = ("plan", "--document", "-", "--name", "sites", "--url", cli.sandbox.url, "--branch", cli.branch)
-    planned = cli.summary(run_main((*command, "-o", "json"), cwd=cli.folder, env=cli.environment, stdin=DOCUMENT), 0)
+    planning = run_main((*command, "-o", "json"), cwd=cli.folder, env=cli.environment, stdin=DOCUMENT)
+    planned = cli.summary(planning, 0)
+    assert f"apply {planned['run']} --url {cli.sandbox.url} " in planning.stderr
     assert cli.read(0, "apply", *reviewed(planned))["applied"] == 2
     assert "no drift" in cli.expect(0, "drift", "--branch", cli.branch)
 
