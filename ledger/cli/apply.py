@@ -149,13 +149,11 @@ def commit(
 
     A script must pass --expected-checksum.
     """
-    checksum = _resolve_checksum(expected_checksum)
-    receipt = call_app(
-        context,
-        lambda app: commit_plan(app, run, expected_checksum=checksum, reason=reason, policy=policy, target=target),
-        actor=actor,
-        traced=True,
+    _require_checksum_in_scripts(expected_checksum)
+    submit = partial(
+        commit_plan, run=run, expected_checksum=expected_checksum, reason=reason, policy=policy, target=target
     )
+    receipt = call_app(context, submit, actor=actor, traced=True)
     _print_commit(receipt, run, policy, target, output)
 
 
@@ -183,8 +181,10 @@ def apply(
     A script must pass --expected-checksum with RUN. --name and --run-id work without it, as in infrahub-sync.
     """
     saved = _select_run(run, name, run_id)
-    may_omit_checksum = bool(run_id) or dry_run
-    checksum = expected_checksum if may_omit_checksum else _resolve_checksum(expected_checksum)
+    if wait_timeout is not None and dry_run:
+        raise build_unused_option_error("--wait-timeout", "with --dry-run")
+    if not run_id and not dry_run:
+        _require_checksum_in_scripts(expected_checksum)
     if name is not None and target.config_file is None:
         target = replace(target, config_file=_find_moved_configuration(context, saved, name))
 
@@ -194,10 +194,12 @@ def apply(
 
             await require_equivalent_plan(app, saved, target)
         if dry_run:
-            result = await check_plan(app, saved, policy=policy, expected_checksum=checksum, target=target)
+            result = await check_plan(app, saved, policy=policy, expected_checksum=expected_checksum, target=target)
             _print_dry_run(result, output)
             return result.exit_code
-        receipt = await commit_plan(app, saved, expected_checksum=checksum, reason=reason, policy=policy, target=target)
+        receipt = await commit_plan(
+            app, saved, expected_checksum=expected_checksum, reason=reason, policy=policy, target=target
+        )
         return await _wait_and_print(app, receipt, saved, target, wait_timeout, output)
 
     return call_app(context, submit, actor=actor, traced=True)
@@ -348,9 +350,13 @@ def _print_rejection(approval: Approval) -> None:
         print_next(f"apply-ledger runs show {approval.run_id}")
 
 
-def _resolve_checksum(checksum: str | None) -> str | None:
-    """Let only an interactive user omit the checksum. A script gets an empty one, which is rejected (G1)."""
-    return "" if checksum is None and not sys.stdin.isatty() else checksum
+def _require_checksum_in_scripts(checksum: str | None) -> None:
+    """Let only an interactive user omit the checksum (G1)."""
+    if checksum is None and not sys.stdin.isatty():
+        raise UsageError(
+            "The checksum of the reviewed plan is missing.",
+            next_action="pass --expected-checksum with the value from `apply-ledger show RUN`",
+        )
 
 
 def _select_run(run: str | None, name: str | None, run_id: str | None) -> str:

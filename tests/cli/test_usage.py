@@ -90,6 +90,8 @@ def test_every_exit_code_is_documented() -> None:
         ("apply", "--run-id ID"),
         (f"apply {RUN} --run-id {RUN}", "exactly one way"),
         (f"apply {RUN} --wait-timeout inf", "not a number of seconds"),
+        (f"apply {RUN} --dry-run --wait-timeout 1", "--wait-timeout has no effect"),
+        (f"apply {RUN} --replan", "Pass --expected-checksum"),
         (f"resume {RUN} --no-wait --wait-timeout 1", "--wait-timeout has no effect"),
         (f"stop {RUN} --reason gr\udcfc", "not valid UTF-8"),
         ("replay --state --diff 1 2", "--diff"),
@@ -102,7 +104,9 @@ def test_invalid_usage_exits_64(offline: CommandLine, command: str, message: str
     assert message in result.stderr
 
 
-@pytest.mark.parametrize("command", [("commit", RUN), ("resume", RUN), ("stop", RUN, "--reason", " "), SYNC])
+@pytest.mark.parametrize(
+    "command", [("commit", RUN, "--expected-checksum", "0"), ("resume", RUN), ("stop", RUN, "--reason", " "), SYNC]
+)
 def test_missing_reason_is_reported_first(offline: CommandLine, command: tuple[str, ...]) -> None:
     assert "A reason is required" in offline.expect(64, *command, APPLY_LEDGER_REQUIRE_REASON="true")
 
