@@ -19,6 +19,7 @@ from ledger.audit.state import ObjectState, find_outcomes_by_name, get_state
 from ledger.core.models import Position, View
 from ledger.ownership import ObjectOwnership
 from ledger.plan.claims import rename_keys
+from ledger.plan.model import NODE_ID
 from ledger.plan.records import asserted_fields, observed_values
 from ledger.store.history import END_OF_LOG, Action, FieldWrite, Node, Order, Outcome, OutcomeRow, RecordedMerge
 from ledger.store.ledger import Ledger
@@ -123,10 +124,12 @@ async def get_history(ledger: Ledger, node: Node, *, before: int | None = None, 
     lookahead = None if limit is None else limit + 1  # One more position shows whether there are earlier entries.
     positions = await _list_positions(ledger, node, before, lookahead)
     names = await ledger.list_node_names(node.binding_id, [node.key])
+    # Where a plan cannot use an object's key, it uses an id or a placeholder. Those are not names.
+    former_names = [item.name for item in names if item.name != node.name and list(item.identity) != [NODE_ID]]
     entries = await _load_entries(ledger, node, positions[:limit])
     return History(
         node=node,
-        former_names=list(dict.fromkeys(item.name for item in names if item.name != node.name)),
+        former_names=list(dict.fromkeys(former_names)),
         entries=list(entries.values()),
         has_more=limit is not None and len(positions) > limit,
     )

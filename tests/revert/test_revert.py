@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from ledger.audit.history import get_history
 from ledger.core.errors import UnavailableError, UsageError
 from ledger.events.commit import Policy
 from ledger.plan.coverage import CoverageLine
@@ -285,3 +286,13 @@ async def test_created_parent_is_deleted_after_its_older_component_has_moved_bac
     run = await lab.run(upsert("Host", "new"), update("Fan", fan, host="#new"), rename)
     assert list_reasons(await lab.revert(run)) == []
     assert (lab.list_names("Host"), lab.get_peers("fan", "host")) == (["old"], {"old"})
+
+
+@pytest.mark.slow
+async def test_id_that_stands_in_for_a_key_is_not_a_former_name(lab: RevertLab) -> None:
+    lab.pipeline.add("LabCable", name="cable")
+    await lab.revert(await lab.run(destroy("Cable", name="cable")))
+    async with lab.pipeline.open_ledger() as ledger:
+        await ledger.catch_up(lab.pipeline.binding_id)
+        [node] = await ledger.list_nodes([lab.pipeline.binding_id], [lab.find("cable").id])
+        assert (await get_history(ledger, node)).former_names == []
