@@ -25,7 +25,7 @@ from producers.config.model import (
     SyncConfiguration,
     TransformTable,
 )
-from producers.config.settings import TOKEN_VARIABLE, find_secret_settings, has_literal_secret
+from producers.config.settings import TOKEN_VARIABLE, find_secret_settings, has_literal_secret, omit_public_headers
 from producers.config.transforms import compile_transform
 
 DESTINATION = "infrahub"
@@ -176,7 +176,8 @@ def _warn_about_credentials(config: SyncConfiguration) -> Iterator[str]:
             f"destination.settings.{name} holds a credential: it is accepted and never stored or shown; "
             f"set {TOKEN_VARIABLE} instead"
         )
-    for name in sorted(name for name, value in config.source.settings.items() if has_literal_secret(value)):
+    source_settings = omit_public_headers(config.source.settings)
+    for name in sorted(name for name, value in source_settings.items() if has_literal_secret(value)):
         yield (
             f"source.settings.{name} holds a credential: it is accepted and never stored or shown; "
             "use a ${NAME} reference to the environment instead"

@@ -18,6 +18,16 @@ _SECRET_NAME = re.compile(r"auth|authorization|headers|.*(token|password|secret|
 _PUBLIC_PREFIX = re.compile(r"^((Bearer|Token|Basic|Api-Key|Key) +)?(nbt_\w+\.)?", re.IGNORECASE)
 """The start of a credential that is not secret: a scheme, and the key of a NetBox token."""
 
+_PUBLIC_HEADER = re.compile(
+    r"""
+    (accept|content-type):(application|text|\*)/.+  # A media type.
+    | .*version:v?[0-9.-]{1,10}  # A version number or a date.
+    | [^:]+:.{1,2}  # Too short to be a credential.
+    """,
+    re.IGNORECASE | re.VERBOSE,
+)
+"""The headers, as ``name:value``, that cannot be credentials. A name alone proves nothing (G12)."""
+
 _VARIABLE = re.compile(r"\$\{([A-Za-z_][A-Za-z0-9_]*)\}")
 
 ADDRESS_VARIABLES = ("INFRAHUB_ADDRESS", "INFRAHUB_URL")
@@ -44,6 +54,15 @@ def _protect(value: Any, *, is_secret: bool) -> Any:
     if isinstance(value, list):
         return [_protect(item, is_secret=is_secret) for item in value]
     return SecretStr(str(value)) if is_secret and not isinstance(value, SecretStr | None) else value
+
+
+def omit_public_headers(settings: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return the settings without the ``headers`` that need neither hiding nor a warning, such as an API version."""
+    headers = settings.get("headers")
+    if not isinstance(headers, Mapping):
+        return settings
+    kept = {name: value for name, value in headers.items() if not _PUBLIC_HEADER.fullmatch(f"{name}:{reveal(value)}")}
+    return {**settings, "headers": kept}
 
 
 def list_secrets(settings: Mapping[str, Any]) -> set[str]:

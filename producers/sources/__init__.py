@@ -36,7 +36,7 @@ from ledger.core.schema import DestinationSchema
 from ledger.core.text import with_close_match
 from producers.config.loader import LoadedConfiguration
 from producers.config.model import SyncConfiguration
-from producers.config.settings import expand_variables, list_secrets, redact_secrets
+from producers.config.settings import expand_variables, list_secrets, omit_public_headers, redact_secrets
 from producers.errors import PlanningError, SourceUnreadableError
 from producers.sources.bridge import INTERPRETER_ADVICE, AdapterSource
 from producers.sources.context import SourceContext
@@ -146,7 +146,9 @@ def open_source(
     optional = {"context": context or SourceContext(), "overridden": overridden}
     accepted = {key: value for key, value in optional.items() if key in inspect.signature(factory).parameters}
     create = partial(factory, settings=settings, base_directory=base_directory, **accepted)
-    return create() if name in BUILT_IN_SOURCES else _PluginSource(name, create, list_secrets(settings))
+    if name in BUILT_IN_SOURCES:
+        return create()
+    return _PluginSource(name, create, list_secrets(omit_public_headers(settings)))
 
 
 class _PluginSource:

@@ -14,7 +14,7 @@ import httpx
 from pydantic import Field, SecretStr
 from tenacity import RetryCallState, Retrying, retry_if_exception, stop_after_attempt, wait_exponential
 
-from producers.config.settings import list_secrets, redact_secrets, reveal
+from producers.config.settings import list_secrets, omit_public_headers, redact_secrets, reveal
 from producers.errors import SourceUnreadableError
 from producers.sources.context import ServerSettings, build_setting_error
 
@@ -95,7 +95,7 @@ class RestClient:
         self.base_url = settings.require("url").removesuffix(prefix) + prefix
         self._settings = settings
         headers = _build_headers(settings)
-        self._secrets = list_secrets({**dict(settings), "headers": headers})
+        self._secrets = list_secrets(omit_public_headers({**dict(settings), "headers": headers}))
         self._client = httpx.Client(
             headers={"accept": "application/json", **headers},
             timeout=settings.timeout,

@@ -119,6 +119,14 @@ def test_reference_to_a_token_in_the_environment_gives_no_warning(tmp_path: Path
     assert load_configuration(_write(tmp_path, document)).warnings == ()
 
 
+@pytest.mark.parametrize(("headers", "warnings"), [({"Accept": "application/json"}, 0), ({"X-Gate": SECRET}, 1)])
+def test_only_a_header_that_could_be_a_credential_gives_a_warning(
+    tmp_path: Path, headers: dict[str, str], warnings: int
+) -> None:
+    document = _make_document(source={"name": "netbox", "settings": {"headers": headers}})
+    assert len(load_configuration(_write(tmp_path, document)).warnings) == warnings
+
+
 @pytest.mark.rules("G12")
 def test_credential_override_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(ConfigurationError) as caught:

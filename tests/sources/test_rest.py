@@ -99,6 +99,16 @@ def test_bad_response_is_explained_without_credentials(
     assert "canary" not in str(caught.value)
 
 
+@pytest.mark.rules("G12")
+def test_error_hides_every_header_that_could_be_a_credential(server: RestServer) -> None:
+    public = {"X-API-Version": 2, "Api-Version": "2026-01-31", "Accept": "application/json", "X-Tenant": 7}
+    secret = {"X-Pin": 4815, "X-Key-Version": "canary-a", "Content-Type": "canary-b", "Accept-Key": "text/canary"}
+    server.responses = [httpx.Response(400, json={"detail": " ".join(map(str, (public | secret).values()))})]
+    with pytest.raises(SourceUnreadableError) as caught:
+        list(read(server, "netbox", headers=public | secret))
+    assert "(2 2026-01-31 application/json 7 *** *** *** ***)" in caught.value.message
+
+
 def test_transient_failures_are_retried(server: RestServer) -> None:
     server.responses = [httpx.Response(status, headers={"Retry-After": "0"}) for status in (429, 502)]
     assert [row["id"] for row in read(server, "netbox")] == ALL_IDS

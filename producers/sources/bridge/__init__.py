@@ -23,7 +23,7 @@ import structlog
 from ledger.core.errors import ConfigurationError
 from ledger.core.schema import BOOLEAN_KINDS, NUMBER_KINDS, Attribute, DestinationSchema, Kind, Relationship
 from producers.config.model import INTERPRETER_SETTING, SyncConfiguration
-from producers.config.settings import list_secrets, redact_secrets, reveal
+from producers.config.settings import list_secrets, omit_public_headers, redact_secrets, reveal
 from producers.errors import SourceUnreadableError
 from producers.sources.context import SourceContext, build_setting_error
 
@@ -78,7 +78,7 @@ class AdapterSource:
             for name, text in context.environ.items()
             if not _is_own_variable(name) and not _holds_credential(text, credentials)
         }
-        self._secrets = list_secrets(self._settings) | list_secrets(self._environ)
+        self._secrets = list_secrets(omit_public_headers(self._settings)) | list_secrets(self._environ)
 
         self.location = f"infrahub-sync adapter {self._spec}"
         self.effective_settings = {**self._settings, "adapter": self._spec}
