@@ -5,6 +5,7 @@ from __future__ import annotations
 import csv
 import hashlib
 import json
+import os
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, ClassVar
@@ -59,7 +60,8 @@ class FileSource:
         return " ".join(digests)
 
     def _resolve_path(self, endpoint: str) -> Path:
-        path = (self._directory / f"{endpoint}{self.SUFFIX}").resolve()
+        # Only the name must stay inside the directory. The file may be a link to anywhere.
+        path = Path(os.path.normpath(self._directory / f"{endpoint}{self.SUFFIX}"))
         if not path.is_relative_to(self._directory):
             raise ConfigurationError(
                 f"The endpoint {endpoint!r} points outside the source directory.",

@@ -154,6 +154,13 @@ def test_endpoint_cannot_escape_directory(tmp_path: Path) -> None:
         source.count("../secret")
 
 
+def test_file_may_be_a_link_to_another_directory(tmp_path: Path) -> None:
+    (tmp_path / "in").mkdir()
+    (tmp_path / "export.jsonl").write_text("{}\n")
+    (tmp_path / "in/tags.jsonl").symlink_to(tmp_path / "export.jsonl")
+    assert JsonLinesSource(settings={"directory": "in"}, base_directory=tmp_path).count("tags") == 1
+
+
 @pytest.mark.parametrize("settings", [{}, {"directory": ""}, {"directory": 5}, {"directory": "nowhere"}])
 def test_invalid_directory_setting_is_rejected(tmp_path: Path, settings: dict[str, Any]) -> None:
     with pytest.raises(ConfigurationError, match="directory"):
