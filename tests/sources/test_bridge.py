@@ -41,7 +41,7 @@ class PluginLoader:
     def resolve(self, spec, default_class_candidates=("Adapter",)):
         try:
             return runpy.run_path(spec)["Own" + default_class_candidates[0]]
-        except (ImportError, KeyError):
+        except (ImportError, KeyError, FileNotFoundError):
             raise PluginLoadError(spec)
 """,
 }
@@ -79,6 +79,7 @@ async def plan(
     destination: FakeDestination,
     *,
     code: str = ADAPTER,
+    adapter: str = "./own.py",
     environ: dict[str, str] | None = None,
     options: dict[str, Any] | None = None,
     **settings: Any,
@@ -87,7 +88,7 @@ async def plan(
     for name, text in STAND_IN.items():
         (folder / "infrahub_sync" / name).write_text(text)
     (folder / "own.py").write_text(code)
-    source = {"name": "own", "adapter": "./own.py", "settings": {"python": sys.executable, "objects": {}, **settings}}
+    source = {"name": "own", "adapter": adapter, "settings": {"python": sys.executable, "objects": {}, **settings}}
     infrahub = {"name": "infrahub", "settings": {"url": "http://infrahub.example", "token": "canary-in-the-file"}}
     loaded = write_config(folder, {}, [TAGS, SITES, ADDRESSES], source=source, destination=infrahub)
     request = build_request(destination, folder, **(options or {}))
@@ -148,3 +149,14 @@ async def test_failure_is_one_error(tmp_path: Path, code: str, settings: dict[st
     with pytest.raises(ApplyLedgerError) as caught:
         await plan(tmp_path, FakeDestination(), code=code, **settings)
     assert message in caught.value.message
+
+
+@pytest.mark.parametrize("adapter", ["./vendor", "vendor.client"])
+async def test_package_that_cannot_be_imported_is_reported_with_the_cause(tmp_path: Path, adapter: str) -> None:
+    (tmp_path / "vendor").mkdir()
+    (tmp_path / "vendor/__init__.py").write_text("from . import client")
+    (tmp_path / "vendor/client.py").write_text("import vendor_sdk")
+    if adapter == "vendor.client":
+        (tmp_path / "vendor.py").write_text("raise ValueError('another file')")
+    with pytest.raises(ApplyLedgerError, match="No module named 'vendor_sdk'"):
+        await plan(tmp_path, FakeDestination(), adapter=adapter)

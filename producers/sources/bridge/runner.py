@@ -8,11 +8,10 @@ either ``objects``, the rows of each kind, or ``error``. Everything that the ada
 
 from __future__ import annotations
 
-import importlib
+import importlib.util
 import json
 import logging
 import os
-import runpy
 import sys
 from pathlib import Path
 from typing import Any
@@ -74,14 +73,22 @@ def _resolve_classes(spec: str, paths: list[str]) -> tuple[type, type]:
 
 def _raise_import_error(module: str, paths: list[str]) -> None:
     """Import an adapter again, because infrahub-sync's loader hides the reason, such as a missing package."""
+    stem = module.removesuffix(".py")
     for folder in (".", *paths):
-        path = Path(folder, module)
-        for candidate in (path.with_suffix(".py"), path / "__init__.py"):
+        for candidate in (Path(folder, f"{stem}.py"), Path(folder, module, "__init__.py")):
             if candidate.is_file():
-                runpy.run_path(str(candidate))
+                _import_file(candidate)
                 return
     if "/" not in module:
         importlib.import_module(module if "." in module else f"infrahub_sync.adapters.{module}")
+
+
+def _import_file(path: Path) -> None:
+    """Import a file as infrahub-sync does: ``__init__.py`` becomes a package, in which relative imports work."""
+    spec = importlib.util.spec_from_file_location("_adapter", path.absolute())
+    if spec is not None and spec.loader is not None:
+        sys.modules[spec.name] = importlib.util.module_from_spec(spec)
+        spec.loader.exec_module(sys.modules[spec.name])
 
 
 def _build_model(kind: str, model: dict[str, Any], base: Any) -> Any:
