@@ -71,8 +71,9 @@ async def make_plan(
     """
     config = loaded.config
     environ = os.environ if environ is None else environ
-    source_context = SourceContext(environ, config.schema_mapping, infrahub, credentials)
     with open_run(config.name, request) as run:
+        heartbeat = partial(run.reporter.report, "reading source", 0, None)
+        source_context = SourceContext(environ, config.schema_mapping, infrahub, credentials, heartbeat=heartbeat)
         run.details.configuration = str(loaded.path)
         run.details.source_settings = dict(loaded.source_settings)
         run.warnings += loaded.warnings

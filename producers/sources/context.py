@@ -88,6 +88,7 @@ class SourceContext:
 
     Attributes:
         credentials: Those of the destinations and the ledger, which must not reach an adapter's process.
+        heartbeat: Called regularly while an adapter runs. It shows progress, and raises if the plan was cancelled.
     """
 
     environ: Mapping[str, str] = field(default_factory=dict, repr=False)
@@ -95,6 +96,7 @@ class SourceContext:
     infrahub: InfrahubConnector | None = None
     credentials: Collection[SecretStr] = ()
     needs_all_columns: bool = False
+    heartbeat: Callable[[], None] = lambda: None
 
     def find_paths(self, endpoint: str) -> set[tuple[str, ...]] | None:
         """Return the paths that the mapping reads from an endpoint's rows, or None if they cannot be determined."""

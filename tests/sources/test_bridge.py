@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
+import subprocess
 import sys
 from pathlib import Path
 from typing import Any
@@ -14,6 +16,7 @@ from pydantic import SecretStr
 from ledger.core.errors import ApplyLedgerError
 from producers.planner.result import Plan
 from producers.planner.sync import make_plan
+from producers.sources import bridge
 from tests.support.fakes.reader import FakeDestination
 from tests.support.plans.planning import build_request, entry, mapped, operations, write_config
 
@@ -160,3 +163,37 @@ async def test_package_that_cannot_be_imported_is_reported_with_the_cause(tmp_pa
         (tmp_path / "vendor.py").write_text("raise ValueError('another file')")
     with pytest.raises(ApplyLedgerError, match="No module named 'vendor_sdk'"):
         await plan(tmp_path, FakeDestination(), adapter=adapter)
+
+
+HANGING = """
+import os, threading
+with open("pid", "w") as file:
+    file.write(str(os.getpid()))
+threading.Event().wait()
+"""
+
+
+@pytest.mark.slow
+async def test_cancelling_a_plan_ends_an_adapter_that_hangs(tmp_path: Path) -> None:
+    os.mkfifo(tmp_path / "pid")
+    task = asyncio.create_task(plan(tmp_path, FakeDestination(), code=HANGING))
+    pid = int(await asyncio.to_thread((tmp_path / "pid").read_text))
+    task.cancel()
+    with pytest.raises(asyncio.CancelledError):
+        await task
+    with pytest.raises(ProcessLookupError):
+        os.kill(pid, 0)
+
+
+def test_adapter_that_hangs_ends_when_nobody_waits_for_it(tmp_path: Path) -> None:
+    (tmp_path / "diffsync.py").write_text(HANGING)  # The first module that the runner imports.
+    command = [sys.executable, str(Path(bridge.__file__).with_name("runner.py"))]
+    process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, cwd=tmp_path)
+    assert process.stdin is not None
+    assert process.stdout is not None
+    with process.stdin, process.stdout:  # They also close if apply-ledger is killed.
+        process.stdin.write(b'{"config": {}, "models": {}}')
+    try:
+        assert process.wait(timeout=30) == 1
+    finally:
+        process.kill()

@@ -14,9 +14,10 @@ import os
 import re
 import subprocess
 from collections.abc import Iterator, Mapping, Set
+from contextlib import suppress
 from functools import cached_property
 from pathlib import Path
-from typing import Any
+from typing import IO, Any, cast
 
 import structlog
 
@@ -33,6 +34,7 @@ _RUNNER = Path(__file__).with_name("runner.py")
 _WITHHELD_PREFIXES = ("INFRAHUB_", "APPLY_LEDGER_")
 _ADAPTER_PATHS_VARIABLE = "INFRAHUB_SYNC_ADAPTER_PATHS"
 _UNMISTAKABLE_LENGTH = 12
+_HEARTBEAT_SECONDS = 0.5
 _TYPE_NAMES = {
     **dict.fromkeys(NUMBER_KINDS, "int"),
     **dict.fromkeys(BOOLEAN_KINDS, "bool"),
@@ -64,6 +66,7 @@ class AdapterSource:
     ) -> None:
         self._config = config
         self._schema = schema
+        self._heartbeat = context.heartbeat
         self._settings = dict(settings)
         self._python = _locate_interpreter(self._settings.pop(INTERPRETER_SETTING, None), base_directory)
         extra_paths = context.environ.get(_ADAPTER_PATHS_VARIABLE, "").split(os.pathsep)
@@ -110,28 +113,44 @@ class AdapterSource:
 
     @cached_property
     def _objects(self) -> dict[str, list[_Row]]:
+        request = json.dumps(self._build_request(), default=_encode).encode()
         try:
-            process = subprocess.run(
+            process = subprocess.Popen(
                 [self._python, _RUNNER],
-                input=json.dumps(self._build_request(), default=_encode).encode(),
-                capture_output=True,
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.PIPE,
                 cwd=self._directory,
                 env=self._environ,
-                check=False,
             )
         except OSError as exc:
             problem = f"names {self._python}, which cannot be run: {exc.strerror}"
             raise build_setting_error(INTERPRETER_SETTING, problem, INTERPRETER_ADVICE) from exc
-        if output := process.stderr.decode(errors="replace").strip():
+        with process:
+            try:
+                stdout, stderr = self._communicate(process, request)
+            finally:
+                process.kill()
+        if output := stderr.decode(errors="replace").strip():
             _log.info("output of the adapter", exception=redact_secrets(output, self._secrets))
         try:
-            reply = json.loads(process.stdout.splitlines()[-1])  # The interpreter's start-up may print lines too.
+            reply = json.loads(stdout.splitlines()[-1])  # The interpreter's start-up may print lines too.
         except (IndexError, ValueError):
             reply = {"error": f"its process ended with status {process.returncode} and no result"}
         if "error" in reply:
             raise self._build_error(reply["error"], is_import_error=reply.get("is_import_error", False))
         objects: dict[str, list[_Row]] = reply["objects"]
         return objects
+
+    def _communicate(self, process: subprocess.Popen[bytes], request: bytes) -> tuple[bytes, bytes]:
+        """Send the request, and return the process's stdout and stderr when it has ended."""
+        with suppress(BrokenPipeError):  # The process has ended already, which the caller reports.
+            cast("IO[bytes]", process.stdin).write(request)  # communicate() stops sending at its first timeout.
+        while True:
+            try:
+                return process.communicate(timeout=_HEARTBEAT_SECONDS)
+            except subprocess.TimeoutExpired:
+                self._heartbeat()
 
     def _build_request(self) -> dict[str, Any]:
         """Return what the runner needs. Of the destination, it learns only the shape of the mapped kinds."""

@@ -12,7 +12,9 @@ import importlib.util
 import json
 import logging
 import os
+import select
 import sys
+import threading
 from pathlib import Path
 from typing import Any
 
@@ -25,6 +27,7 @@ def main() -> None:
     # Keep a private copy of stdout for the reply, and send whatever else is printed to stderr.
     output = os.fdopen(os.dup(sys.stdout.fileno()), "w")
     os.dup2(sys.stderr.fileno(), sys.stdout.fileno())
+    threading.Thread(target=_exit_when_abandoned, args=(output.fileno(),), daemon=True).start()
     logging.basicConfig(level=logging.INFO)
     sys.path[0] = os.getcwd()  # For an adapter that is named by a dotted path.
     try:
@@ -36,6 +39,14 @@ def main() -> None:
         output.write(reply)
     sys.stdout.flush()
     os._exit(0)  # A thread of the adapter must not keep the process alive.
+
+
+def _exit_when_abandoned(output: int) -> None:
+    """End the process once nobody can read its reply, so that an adapter which hangs does not outlive apply-ledger."""
+    poller = select.poll()
+    poller.register(output, select.POLLERR | select.POLLHUP)
+    poller.poll()
+    os._exit(1)
 
 
 def _load_objects(document: dict[str, Any], models: dict[str, Any]) -> dict[str, list[dict[str, Any]]]:
