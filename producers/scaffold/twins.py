@@ -110,7 +110,8 @@ def _qualify(entry: Entry, key: _Key, reserved: Set[_KeyValue], destination: Des
 
     # If Infrahub has some of the plain names, qualifying all rows would create those objects again.
     qualifies_all = entry.table.qualifies_all and existing.keys().isdisjoint(names)
-    qualifier = _choose_qualifier(entry, key, names if qualifies_all else twin_names, reserved)
+    names_to_qualify = names if qualifies_all else twin_names
+    qualifier = _choose_qualifier(entry, key, names_to_qualify, reserved, unmatched_names=existing.keys() - names)
     if qualifier is None:
         return
 
@@ -137,10 +138,17 @@ def _qualify(entry: Entry, key: _Key, reserved: Set[_KeyValue], destination: Des
     field.value = Expression(f"{qualifier.text} if {condition} else {field.value}")
 
 
-def _choose_qualifier(entry: Entry, key: _Key, names: Set[Any], reserved: Set[_KeyValue]) -> Expression | None:
-    """Return the first expression that makes the key unique when it is applied to some names, if there is one."""
+def _choose_qualifier(
+    entry: Entry, key: _Key, names: Set[Any], reserved: Set[_KeyValue], *, unmatched_names: Set[Any]
+) -> Expression | None:
+    """Return an expression that makes the key unique when it is applied to some names, if there is one.
+
+    ``unmatched_names`` are those that Infrahub has and no row has. The first expression that gives the most of them
+    wins, because an earlier configuration has probably used it.
+    """
     values = _evaluate_key(entry, key)
     suffix = f" ({entry.table.name})"
+    matches: dict[Expression, int] = {}
     for template in (*entry.table.qualified, f"$name ~ {suffix!r}", _LAST_RESORT):
         qualifier = Expression(Template(template).safe_substitute(name=_find_name_column(entry, key.name_field)))
         try:
@@ -151,8 +159,8 @@ def _choose_qualifier(entry: Entry, key: _Key, names: Set[Any], reserved: Set[_K
         for value, qualified_name in zip(values, qualified_names, strict=True):
             results.add(_KeyValue(qualified_name, value.scope) if value.name in names else value)
         if len(results) == len(values) and results.isdisjoint(reserved):
-            return qualifier
-    return None
+            matches[qualifier] = len([name for name in qualified_names if name in unmatched_names])
+    return max(matches, key=lambda qualifier: matches[qualifier], default=None)
 
 
 def _find_holders_of_plain_names(

@@ -387,8 +387,9 @@ def test_only_twins_and_unnamed_devices_are_qualified_and_a_later_twin_is_a_prob
         ({"R1": "FRA", "R2": "FRA"}, {"ams/R1"}),
         ({"ams/R1": "AMS", "fra/R2": "FRA"}, {"fra/R1"}),
         ({"ams/R1": "AMS", "R1": "FRA", "fra/R2": "FRA"}, set()),
+        ({"R1 #1": "AMS", "R2 #3": "FRA"}, {"R1 #2"}),
     ],
-    ids=["empty", "plain", "qualified", "mixed"],
+    ids=["empty", "plain", "qualified", "mixed", "later qualifier"],
 )
 def test_qualifying_never_creates_an_object_again(trial: Trial, existing: dict[str, str], created: set[str]) -> None:
     places = [("R1", AMS), ("R1", FRA), ("R2", FRA)]
