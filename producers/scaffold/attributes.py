@@ -128,11 +128,13 @@ def _copy_name(entry: Entry, attribute: Attribute) -> None:
 
 
 def _add_stand_in(entry: Entry, attribute: Attribute, stand_in: Constant) -> None:
-    if attribute.name in entry.fields:
-        entry.fields[attribute.name].add_fallback(stand_in)
+    field = entry.fields.get(attribute.name)
+    if field is None:
+        field = entry.fields[attribute.name] = Field(attribute.name, stand_in)
+    elif attribute.kind == "Any":  # The only kind that can hold 0 or false and gets another stand-in.
+        field.value = Expression(f"{stand_in} if {field.value} in [none, ''] else {field.value}")
     else:
-        entry.fields[attribute.name] = Field(attribute.name, stand_in)
-    field = entry.fields[attribute.name]
+        field.add_fallback(stand_in)
     if attribute.choices is not None and stand_in.value not in attribute.choices:
         field.new_choices = [*field.new_choices, stand_in.value]
     field.comments.append(f"Guess: {stand_in.value!r}, because the schema needs a value that the source does not have.")

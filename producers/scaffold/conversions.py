@@ -188,7 +188,9 @@ def _build_lookup(value: Expression, translation: Mapping[Any, Any], *, drops_ot
     if drops_others:
         return Expression(f"{guard}{translation!r}.get({operand})")
     if all(str(source).lower() == choice for source, choice in translation.items()):
-        return Expression(f"({guard}{operand} or '') | lower")
+        if all(isinstance(source, str) for source in translation):
+            return Expression(f"({guard}{operand} or '') | lower")
+        return Expression(f"none if {value} is none else {value} | lower")  # "or" would drop 0 and false.
     return Expression(f"{guard}{changed!r}.get({operand}, {operand})")
 
 

@@ -155,6 +155,22 @@ def test_missing_choice_is_added_or_else_approximated(trial: Trial, options: tup
     assert trial.list_creates("AcmeDevice") == {"sw1": {"status": "Active"}, "sw2": {"status": status}}
 
 
+@pytest.mark.parametrize(
+    ("field", "value", "expected"),
+    [
+        (attribute("tier", "Any", optional=False), 0, {"AMS": 0, "FRA": "unknown"}),
+        (dropdown("tier", "0", "1"), 0, {"AMS": "0", "FRA": None}),
+        (dropdown("tier", "false", "unknown", optional=False), False, {"AMS": "false", "FRA": "unknown"}),
+    ],
+)
+def test_zero_and_false_are_not_taken_for_missing_values(trial: Trial, field: Row, value: Any, expected: Row) -> None:
+    trial.serve_source({"dcim.sites": [AMS | {"tier": value}, FRA | {"tier": None}]})
+    trial.serve_kinds(kind("Site", field))
+    trial.run("init", "--no-extension")
+
+    assert {name: fields.get("tier") for name, fields in trial.list_creates("AcmeSite").items()} == expected
+
+
 @pytest.mark.slow
 def test_mandatory_peers_get_placeholders_up_the_hierarchy(trial: Trial) -> None:
     trial.serve_source({"dcim.sites": [AMS], "dcim.devices": [device(1, "sw1")]})
