@@ -140,7 +140,8 @@ def _read_custom_choices(inventory: Inventory, definition: Row) -> tuple[str, ..
     choices: list[str] = []
     if choice_set := definition.get("choice_set"):
         for row in inventory.read_if_possible("extras.custom-field-choice-sets"):
-            if row["id"] == choice_set["id"]:
+            # A predefined set, such as all airports, is too large for a dropdown. Without choices, a field is text.
+            if row["id"] == choice_set["id"] and not row.get("base_choices"):
                 choices += [value for value, _label in row["extra_choices"] or ()]
     for row in inventory.read_if_possible("extras.custom-field-choices"):
         if row["custom_field"]["id"] == definition["id"]:

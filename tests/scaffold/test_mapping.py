@@ -379,6 +379,20 @@ def test_custom_fields_of_every_type_get_a_home(trial: Trial) -> None:
     assert "name: silver" in trial.read("schema-extension.yml")
 
 
+def test_custom_field_with_predefined_choices_takes_values_that_are_not_in_use_yet(trial: Trial) -> None:
+    definition = row("extras.custom-fields", 1, "airport", type=choice("select"), object_types=["dcim.site"])
+    choice_set = {"id": 1, "base_choices": choice("IATA"), "extra_choices": [["none", "None"]]}
+    sites = [AMS | {"custom_fields": {"airport": "AMS"}}]
+    rows = {"dcim.sites": sites, "extras.custom-fields": [definition | {"choice_set": {"id": 1}}]}
+    trial.serve_source(rows | {"extras.custom-field-choice-sets": [choice_set]})
+    trial.serve_kinds(kind("Site"))
+    trial.run("init")
+    trial.load_extension()
+    sites.append(FRA | {"custom_fields": {"airport": "FRA"}})
+
+    assert trial.list_creates("AcmeSite") == {"AMS": {"airport": "AMS"}, "FRA": {"airport": "FRA"}}
+
+
 # Twins
 
 
