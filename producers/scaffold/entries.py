@@ -22,10 +22,10 @@ from producers.scaffold.schema import Schema
 
 @dataclass(frozen=True, slots=True)
 class Draft:
-    """The entries, and why each endpoint that has a kind but no entry cannot be mapped."""
+    """The entries and, by endpoint, why tables that have a kind cannot be mapped. Tables can share an endpoint."""
 
     entries: Sequence[Entry]
-    reasons: dict[str, str]
+    reasons: dict[str, list[str]]
 
 
 def draft_entries(inventory: Inventory, pairs: Sequence[Pair], schema: Schema, *, can_extend: bool) -> Draft:
@@ -36,7 +36,7 @@ def draft_entries(inventory: Inventory, pairs: Sequence[Pair], schema: Schema, *
 
     entries: list[Entry] = []
     mappable: list[Pair] = []
-    reasons: dict[str, str] = {}
+    reasons: dict[str, list[str]] = {}
     for pair, entry in zip(pairs, started, strict=True):
         try:
             attributes.map_attributes(entry)
@@ -44,7 +44,7 @@ def draft_entries(inventory: Inventory, pairs: Sequence[Pair], schema: Schema, *
             attributes.fill_mandatory(entry)
             entry.identifiers = _choose_identifiers(entry)
         except UnmappableError as reason:
-            reasons[pair.table.endpoint] = str(reason)
+            reasons.setdefault(pair.table.endpoint, []).append(str(reason))
         else:
             entries += [*derived, entry]
             mappable.append(pair)
@@ -53,7 +53,9 @@ def draft_entries(inventory: Inventory, pairs: Sequence[Pair], schema: Schema, *
 
     # The entries may refer to the kinds that failed, so start again without those.
     retry = draft_entries(inventory, mappable, schema, can_extend=can_extend)
-    return Draft(retry.entries, reasons | retry.reasons)
+    for endpoint, further in retry.reasons.items():
+        reasons.setdefault(endpoint, []).extend(further)
+    return Draft(retry.entries, reasons)
 
 
 def _start_entry(inventory: Inventory, pair: Pair, pairs: Sequence[Pair]) -> Entry:

@@ -83,10 +83,16 @@ async def build_scaffold(
     config = _parse(text)
     mapped = {entry.table.endpoint for entry in draft.entries}
     reasons = {name: "the schema has no kind for them" for name in inventory.counts if name not in mapped}
+    reasons |= _join_reasons(draft)
     report = await asyncio.to_thread(
-        build_report, config, compile_mapping(config, extended), inventory, destination, reasons | draft.reasons
+        build_report, config, compile_mapping(config, extended), inventory, destination, reasons
     )
     return Scaffold(text, render_extension(extension) if extension else None, report, _list_made_up(config))
+
+
+def _join_reasons(draft: Draft) -> dict[str, str]:
+    """Return one clause for each endpoint. Two tables of one kind can fail for the same reason."""
+    return {endpoint: "; ".join(dict.fromkeys(reasons)) for endpoint, reasons in draft.reasons.items()}
 
 
 def _list_made_up(config: SyncConfiguration) -> dict[str, Any]:
@@ -109,7 +115,7 @@ def _draft(inventory: Inventory, schema: Schema, keyable: set[str], *, can_exten
     extended = _extend(schema, proposed)
     draft = draft_entries(inventory, _pair(inventory, tables, extended), extended, can_extend=can_extend)
     if not draft.entries:
-        reasons = "".join(f" For {endpoint}, {reason}." for endpoint, reason in draft.reasons.items())
+        reasons = "".join(f" For {endpoint}, {reason}." for endpoint, reason in _join_reasons(draft).items())
         raise ConfigurationError(
             f"Nothing in the source fits a kind of the schema.{reasons}",
             next_action="load a schema for this data, or name each file after its kind, as in devices.csv",

@@ -295,6 +295,17 @@ def test_kind_that_needs_a_password_is_left_out(trial: Trial) -> None:
     assert "because AcmeDevice needs a password for secret" in trial.run("init")
 
 
+def test_each_table_of_an_endpoint_gives_its_reason(trial: Trial) -> None:
+    ports = [row("dcim.interfaces", 1, "Po1", type=choice("lag")), row("dcim.interfaces", 2, "e0", type=choice("sfp"))]
+    trial.serve_source(SITES | {"dcim.interfaces": ports})
+    kinds = [kind(name, attribute("seen", "DateTime")) for name in ("LagInterface", "PhysicalInterface")]
+    trial.serve_kinds(kind("Site"), *kinds)
+    output = " ".join(trial.run("init").split())
+
+    assert "AcmeLagInterface needs a value for seen" in output
+    assert "AcmePhysicalInterface needs a value for seen" in output
+
+
 def test_row_that_also_gives_a_placeholder_is_counted_once(trial: Trial) -> None:
     trial.serve_source(SITES)
     trial.serve_kinds(kind("Metro"), kind("Site", relationship("parent", "AcmeMetro", optional=False)))
