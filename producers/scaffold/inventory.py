@@ -28,7 +28,7 @@ class Inventory:
     def __init__(self, source: Source, catalog: Catalog, on_row: Callable[[], None] = lambda: None) -> None:
         self.catalog = catalog
         self.counts: dict[str, int] = {}
-        self.unreadable: dict[str, str] = {}
+        self.unreadable: dict[str, SourceUnreadableError] = {}
         self.yields_text: bool = getattr(source, "YIELDS_TEXT", False)
         self._source = source
         self._on_row = on_row
@@ -44,7 +44,7 @@ class Inventory:
         try:
             count = self._source.count(endpoint)
         except SourceUnreadableError as error:
-            self.unreadable[endpoint] = error.message
+            self.unreadable[endpoint] = error
             return
         self.counts[endpoint] = count or 0
         if count == 0:
@@ -67,7 +67,7 @@ class Inventory:
         try:
             return self.read(endpoint)
         except SourceUnreadableError as error:
-            self.unreadable[endpoint] = error.message
+            self.unreadable[endpoint] = error
             return []
 
     def find_name(self, endpoint: str) -> str:

@@ -18,6 +18,7 @@ from ledger.infrahub.reader import InfrahubReader
 from ledger.plan.coverage import Providers
 from ledger.plan.report import Problem
 from producers.config.model import SyncConfiguration
+from producers.errors import SourceUnreadableError
 from producers.planner.extract.cache import CachingReader
 from producers.planner.extract.destination import DestinationSide, load_destination
 from producers.planner.extract.mapping import CompiledMapping
@@ -59,7 +60,7 @@ class Report:
     problems: Sequence[Problem]
     has_invalid_rows: bool
     unmapped: Mapping[str, Sequence[str]]
-    unreadable: Mapping[str, str]
+    unreadable: Mapping[str, SourceUnreadableError]
     unmatched: Mapping[str, int]
 
     @property
@@ -69,13 +70,17 @@ class Report:
         return f"{self.arriving:,} of {format_count(self.total, 'object')} will arrive ({share}%)."
 
     def list_omissions(self) -> list[str]:
-        """Return a sentence for each reason why objects are left out, and one about what could not be read."""
+        """Return a sentence for each reason why objects are left out, or endpoints could not be read."""
         sentences = []
         for reason, counts in self.left_out.items():
             endpoints = ", ".join(f"{endpoint} ({count:,})" for endpoint, count in counts.items())
             sentences.append(f"Left out, because {reason}: {endpoints}.")
-        if self.unreadable:
-            sentences.append(f"Not counted: {', '.join(self.unreadable)}. {next(iter(self.unreadable.values()))}")
+        # Each message names its own endpoint, but errors with one cause have the same next action.
+        groups: dict[str, list[str]] = defaultdict(list)
+        for endpoint, error in self.unreadable.items():
+            groups[error.next_action].append(endpoint)
+        for group in groups.values():
+            sentences.append(f"Not counted: {', '.join(group)}. {self.unreadable[group[0]]}")
         return sentences
 
 

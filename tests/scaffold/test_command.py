@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Any
 
 import httpx
@@ -81,6 +83,23 @@ def test_endpoint_that_the_token_may_not_read_is_reported(trial: Trial, monkeypa
     trial.serve_kinds(kind("Site"), kind("Rack"))
     assert "Not counted: dcim.racks" in trial.run("init")
     assert "AcmeRack" not in trial.read()
+
+
+def test_unreadable_endpoints_are_reported_by_cause(trial: Trial, monkeypatch: pytest.MonkeyPatch) -> None:
+    respond = RestServer.respond
+    statuses = {"devices": 403, "platforms": 404, "racks": 403}
+
+    def fail(server: RestServer, request: httpx.Request) -> httpx.Response:
+        status = statuses.get(Path(request.url.path).name)
+        return httpx.Response(status) if status else respond(server, request)
+
+    monkeypatch.setattr(RestServer, "respond", fail)
+    trial.serve_source({"dcim.sites": [AMS]} | {f"dcim.{name}": [] for name in statuses})
+    trial.serve_kinds(kind("Site"))
+    output = " ".join(trial.run("init").split())
+
+    assert re.search(r"Not counted: dcim.devices, dcim.racks. Cannot read \S+ HTTP 403", output)
+    assert re.search(r"Not counted: dcim.platforms. Cannot read \S+ HTTP 404", output)
 
 
 def test_invalid_rows_are_reported_and_the_next_command_skips_them(trial: Trial) -> None:
