@@ -12,6 +12,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import cache
 from importlib.metadata import entry_points
+from types import BuiltinMethodType, MethodType
 from typing import Any
 
 from jinja2 import StrictUndefined, Template, TemplateError, Undefined, nodes, pass_context
@@ -34,6 +35,10 @@ def _join_output(values: Iterable[Any]) -> Any:
     content = [part for part in parts if not isinstance(part, str) or part.strip()]
     if len(content) == 1 and not isinstance(content[0], str):  # The blanks around it are only layout.
         return content[0]
+    for part in content:
+        if isinstance(part, (BuiltinMethodType, MethodType)):  # Its text has an address, which changes in each pass.
+            name = part.__name__
+            raise TypeError(f"{name} is a method, so write {name}() to call it, or [{name!r}] for a key")
     return "".join(map(str, parts))
 
 

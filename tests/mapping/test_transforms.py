@@ -56,6 +56,12 @@ def test_failing_expression_raises_row_error(expression: str) -> None:
     assert "transform of 'b'" in caught.value.message
 
 
+@pytest.mark.parametrize("expression", ["{{ name.upper }}-1", "Stock: {{ rack.items }}"])
+def test_method_does_not_become_part_of_a_text(expression: str) -> None:
+    with pytest.raises(InvalidRowError, match="is a method"):
+        _transform({"name": "sw", "rack": {"items": 3}}, ("b", expression))
+
+
 @pytest.mark.parametrize("expression", ["{{ tags | map(attribute='nmae') }}", "{{ [{'id': nmae}] }}"])
 def test_missing_value_inside_a_result_is_named(expression: str) -> None:
     with pytest.raises(InvalidRowError, match="nmae"):
