@@ -205,6 +205,11 @@ def _warn_about_mapping(config: SyncConfiguration) -> Iterator[str]:
         repeated = {name for name in names if names.count(name) > 1}
         for name in sorted(repeated):
             yield f"schema_mapping.{index} ({entry.name}) lists the field {name!r} more than once: the last one is used"
+        for name in sorted({transform.field for transform in entry.transforms if "." in transform.field}):
+            yield (
+                f"schema_mapping.{index} ({entry.name}).transforms: no field can read the result {name!r}. "
+                "Give it a column name without dots"
+            )
         if not entry.identifiers:
             continue
         used = first_identifiers.setdefault(entry.name, entry.identifiers)
