@@ -177,7 +177,7 @@ class RestClient:
         reason = f"HTTP {response.status_code}"
         try:
             body = response.json()
-        except ValueError:
+        except (ValueError, RecursionError):
             body = None
         if isinstance(body, dict):
             detail = redact_secrets(str(body.get("detail", body)), self._secrets)

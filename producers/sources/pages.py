@@ -79,7 +79,7 @@ class PagedEndpoint:
         response = self.client.get(request.path or self.path, {**self.params, **request.query})
         try:
             body = response.json()
-        except ValueError:
+        except (ValueError, RecursionError):
             content = "HTML instead of JSON" if response.text.lstrip().startswith("<") else "invalid JSON"
             advice = "check the source's url, and that no login page or proxy responds in its place"
             raise self.client.build_error(self.path, f"the server sent {content}", advice) from None

@@ -128,7 +128,7 @@ class _DjangoSource(RestSource):
     def _list_names(self, path: str) -> set[str]:
         try:
             links = self._client.get(path, {}).json()
-        except ValueError:
+        except (ValueError, RecursionError):
             links = None
         if not isinstance(links, dict):
             raise self._client.build_error(path, "the response does not list endpoints", "check the source's url")

@@ -83,6 +83,8 @@ def test_short_read_is_refused(server: RestServer, name: str, fault: Callable[[d
         (httpx.Response(404, html="<html>"), "spelling of the endpoint"),
         (httpx.Response(503), "HTTP 503"),
         (httpx.Response(200, html="<html>"), "HTML instead of JSON"),
+        (httpx.Response(200, content=b"[" * 100_000), "invalid JSON"),
+        (httpx.Response(400, content=b"[" * 100_000), "HTTP 400"),
         (httpx.Response(200, json={"data": []}), "its keys are data"),
         (httpx.Response(200, json={"results": [{}], "has_more": True}), "announces more rows"),
         (httpx.Response(200, content=b"[]", headers={"Content-Length": "9"}), "complete message body"),
