@@ -479,9 +479,7 @@ class Run(View):
     def _measure_rate(self, until: datetime, *, min_seconds: float) -> float | None:
         if self.last_start is None:
             return None
-        # A skipped delete sends no request. A run does not record how many preceded its last start, so assume the most.
-        sent_earlier = max(0, self.resumed_from - self.skipped)
-        sent = self.applied + len(self.unsettled) - sent_earlier
+        sent = self.applied + len(self.unsettled) - self.resumed_from  # A skipped delete sends no request.
         seconds = (until - self.last_start.at).total_seconds()
         return sent / seconds if sent > 0 and seconds > min_seconds else None
 

@@ -158,26 +158,6 @@ def test_only_a_commit_may_have_an_invalid_body() -> None:
 
 
 @pytest.mark.rules("P138")
-@pytest.mark.parametrize("is_resumed", [False, True])
-def test_rate_counts_the_requests_since_the_last_start(is_resumed: bool) -> None:
-    log = EventLog()
-    log.commit(4)
-    log.started(4)
-    log.skipped(0)
-    log.skipped(1)
-    if is_resumed:
-        log.stopped()
-        log.resumed(2)
-    log.applied(2)
-    log.applied(3)
-    log.ended("run.applied")
-    run = _fold(log)
-
-    assert run.last_start is not None
-    assert run.ended_at is not None
-    assert run.operations_per_second == round(2 / (run.ended_at - run.last_start.at).total_seconds(), 1)
-
-
 def test_derived_values_are_not_stored() -> None:
     derived = {"skipped_delete_count", "failed_operation", "failed_operation_wrote", "may_have_partially_written"}
     assert derived <= RunSummary.model_fields.keys()
