@@ -60,12 +60,12 @@ class FileSource:
         return " ".join(digests)
 
     def _resolve_path(self, endpoint: str) -> Path:
-        # Only the name must stay inside the directory. The file may be a link to anywhere.
-        path = Path(os.path.normpath(self._directory / f"{endpoint}{self.SUFFIX}"))
+        # Links are followed first, so that whoever delivers the files cannot have another file of this host read.
+        path = Path(os.path.realpath(self._directory / f"{endpoint}{self.SUFFIX}"))
         if not path.is_relative_to(self._directory):
             raise ConfigurationError(
-                f"The endpoint {endpoint!r} points outside the source directory.",
-                next_action="correct the mapping",
+                f"The endpoint {endpoint!r} leads to {path}, which is outside the source directory.",
+                next_action="copy the file into the directory, or correct the mapping or the directory",
             )
         if not path.is_file():
             raise SourceUnreadableError(

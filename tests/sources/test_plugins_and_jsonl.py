@@ -154,11 +154,13 @@ def test_endpoint_cannot_escape_directory(tmp_path: Path) -> None:
         source.count("../secret")
 
 
-def test_file_may_be_a_link_to_another_directory(tmp_path: Path) -> None:
+def test_link_to_another_directory_is_refused_with_its_target(tmp_path: Path) -> None:
     (tmp_path / "in").mkdir()
     (tmp_path / "export.jsonl").write_text("{}\n")
     (tmp_path / "in/tags.jsonl").symlink_to(tmp_path / "export.jsonl")
-    assert JsonLinesSource(settings={"directory": "in"}, base_directory=tmp_path).count("tags") == 1
+    source = JsonLinesSource(settings={"directory": "in"}, base_directory=tmp_path)
+    with pytest.raises(ConfigurationError, match=r"export\.jsonl, which is outside"):
+        source.count("tags")
 
 
 @pytest.mark.parametrize("settings", [{}, {"directory": ""}, {"directory": 5}, {"directory": "nowhere"}])
