@@ -171,13 +171,15 @@ def collect_warnings(document: Mapping[str, Any], config: SyncConfiguration) -> 
 
 def _warn_about_credentials(config: SyncConfiguration) -> Iterator[str]:
     settings = config.destination.settings
-    for name in sorted(name for name in find_secret_settings(settings) if has_literal_secret(settings[name])):
+    in_destination = [name for name in find_secret_settings(settings) if has_literal_secret(settings[name])]
+    for name in sorted(in_destination):
         yield (
             f"destination.settings.{name} holds a credential: it is accepted and never stored or shown; "
             f"set {TOKEN_VARIABLE} instead"
         )
     source_settings = omit_public_headers(config.source.settings)
-    for name in sorted(name for name, value in source_settings.items() if has_literal_secret(value)):
+    in_source = [name for name, value in source_settings.items() if has_literal_secret(value)]
+    for name in sorted(in_source):
         yield (
             f"source.settings.{name} holds a credential: it is accepted and never stored or shown; "
             "use a ${NAME} reference to the environment instead"
@@ -205,7 +207,8 @@ def _warn_about_mapping(config: SyncConfiguration) -> Iterator[str]:
         repeated = {name for name in names if names.count(name) > 1}
         for name in sorted(repeated):
             yield f"schema_mapping.{index} ({entry.name}) lists the field {name!r} more than once: the last one is used"
-        for name in sorted({transform.field for transform in entry.transforms if "." in transform.field}):
+        dotted = {transform.field for transform in entry.transforms if "." in transform.field}
+        for name in sorted(dotted):
             yield (
                 f"schema_mapping.{index} ({entry.name}).transforms: no field can read the result {name!r}. "
                 "Give it a column name without dots"

@@ -21,7 +21,7 @@ _PUBLIC_PREFIX = re.compile(r"^((Bearer|Token|Basic|Api-Key|Key) +)?(nbt_\w+\.)?
 _PUBLIC_HEADER = re.compile(
     r"""
     (accept|content-type):(application|text|\*)/.+  # A media type.
-    | .*version:v?[0-9.-]{1,10}  # A version number or a date.
+    | [^:]*version:v?[0-9.-]{1,10}  # A version number or a date.
     | [^:]+:.{1,2}  # Too short to be a credential.
     """,
     re.IGNORECASE | re.VERBOSE,
