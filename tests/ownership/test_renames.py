@@ -135,6 +135,29 @@ async def test_skipped_row_does_not_keep_its_old_id(
 
 
 @pytest.mark.slow
+async def test_skipped_row_with_another_name_does_not_keep_its_old_id(lab: Lab) -> None:
+    await lab.sync("a", numbered("old"), config=TRACKED)
+    inventory = numbered("new")
+    inventory["Port"] = {"eth0": {"id": 7, "host": {"id": 1}}, "twin": {"id": 8, "name": "eth0", "host": {"id": 1}}}
+    inventory["Host"]["new"]["mtu"] = "large"
+    await lab.sync("a", inventory, config=TRACKED, continue_on_error=True)
+    assert (await lab.get_state("eth0")).claims["a"].rows == {}
+    assert (await lab.get_state("old")).claims["a"].rows == {"Host": "1"}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("row_id", "recorded"), [(1, {"Note": "1"}), (7, {})])
+async def test_skipped_row_without_a_match_keeps_only_an_unchanged_id(
+    lab: Lab, row_id: int, recorded: dict[str, str]
+) -> None:
+    node_id = lab.pipeline.add("LabNote", name="x")
+    await lab.sync("a", {"Note": {"x": {"id": 1}}}, config=TRACKED)
+    lab.pipeline.add("LabNote", name="x")
+    await lab.sync("a", {"Note": {"x": {"id": row_id}}}, config=TRACKED, continue_on_error=True)
+    assert (await lab.read_ownership()).objects[node_id].claims["a"].rows == recorded
+
+
+@pytest.mark.slow
 async def test_row_that_was_away_is_renamed_when_it_returns(lab: Lab) -> None:
     await lab.sync("a", numbered("x", "y"), config=TRACKED)
     await lab.sync("b", {"Host": {"y": {}}})

@@ -21,6 +21,7 @@ from ledger.plan.claims import ClaimChange
 from producers.planner.extract.records import Node, ObjectRef
 from producers.planner.model import Context, Matches, Row
 from producers.planner.problems import Problems
+from producers.planner.skipped import find_reserved_nodes
 
 MAX_REISSUED_IDS = 100
 """The number of ids of a kind that are recorded again under a new address. More keep their old issuer."""
@@ -95,25 +96,42 @@ def _find_new_row_ids(context: Context, matches: Matches, problems: Problems) ->
     skipped = [row for row in matches.rows if problems.is_skipped(row.record)]
     rows_per_name = Counter(row.source_ref for row in skipped)
     new_ids: dict[Node, dict[str, str]] = {}
+    for namesake in _list_unmatched_namesakes(context, matches, skipped, problems):
+        new_ids[namesake] = {}
     for row in skipped:
         node = matches.get_node(row)
         # Rows that share a name share its node. Only the one that has taken the node speaks for it.
-        if node is None or matches.get_row(node.id) is not row or not _has_outdated_id(context, row, node):
+        if node is None or matches.get_row(node.id) is not row:
             continue
-        is_only_row = rows_per_name[row.source_ref] == 1  # Otherwise there is no telling whose id is the right one.
-        if context.sync.track_renames and is_only_row and row.record.row_id is not None:
+        claim = context.claims.get_own_claim(node.id)
+        if claim is None or not claim.rows or node.id in context.get_tracked_nodes(row.record):
+            continue
+        # The old id is wrong in any case. The new one is in doubt if several rows have the name, or if the name has
+        # changed too: the match may then rest on the rename of a parent, which a person can still reject.
+        is_certain = rows_per_name[row.source_ref] == 1 and claim.identity == row.source_ref.identity
+        if context.sync.track_renames and is_certain and row.record.row_id is not None:
             new_ids[node] = {row.record.entry.endpoint: row.record.row_id}
         else:
             new_ids[node] = {}
     return new_ids
 
 
-def _has_outdated_id(context: Context, row: Row, node: Node) -> bool:
-    """Return whether a node is claimed under the row's name, but with a row id that does not lead the row to it."""
-    if node.id in context.get_tracked_nodes(row.record):
-        return False
-    claim = context.claims.get_own_claim(node.id)
-    return claim is not None and bool(claim.rows) and claim.identity == row.source_ref.identity
+def _list_unmatched_namesakes(
+    context: Context, matches: Matches, skipped: Sequence[Row], problems: Problems
+) -> list[Node]:
+    """Return the nodes that are claimed with an id which no row has, and that have the name of an unmatched row.
+
+    Such a row has an invalid or ambiguous key. One without any name fits too many nodes to say anything about them.
+    """
+    reserved = find_reserved_nodes(context, skipped, matches.unidentified, problems)
+    nodes = []
+    for ref in dict.fromkeys(row.ref for row in skipped if matches.get_node(row) is None):
+        for node in context.destination.find(ref):
+            claim = context.claims.get_own_claim(node.id)
+            has_row = matches.get_row(node.id) is not None or node.id in reserved
+            if claim is not None and claim.rows and not has_row:
+                nodes.append(node)
+    return nodes
 
 
 def _restate_claim(context: Context, node: Node) -> ClaimChange:
