@@ -189,21 +189,21 @@ async def _add_earlier_runs(state: LedgerState, ledger: Ledger, row: BindingRow,
 
 async def run_planner(context: Context, source: ResolvedSource, request: PlanRequest) -> Plan:
     """Read a source and save its plan below ``request.root``."""
-    if isinstance(source.content, LoadedConfiguration):
-        return await _plan_configuration(context, source, source.content, request)
-    return await _plan_document(source, source.content, request)
+    base = (await request.reader.read_branch()).base
+    async with AsyncExitStack() as stack:
+        if base is not None:
+            infrahub = source.build_infrahub_settings(context.settings).model_copy(update={"branch": base})
+            opening = open_reader(infrahub, schema_cache=get_schema_cache())
+            request = replace(request, default_reader=await stack.enter_async_context(opening))
+        if isinstance(source.content, LoadedConfiguration):
+            return await _plan_configuration(context, source, source.content, request)
+        return await _plan_document(source, source.content, request)
 
 
 async def _plan_configuration(
     context: Context, source: ResolvedSource, loaded: LoadedConfiguration, request: PlanRequest
 ) -> Plan:
-    infrahub = source.build_infrahub_settings(context.settings)
-    base = (await request.reader.read_branch()).base
-    async with AsyncExitStack() as stack:
-        connector = await stack.enter_async_context(open_infrahub_connector(infrahub))
-        if base is not None:
-            opening = open_reader(infrahub.model_copy(update={"branch": base}), schema_cache=get_schema_cache())
-            request = replace(request, default_reader=await stack.enter_async_context(opening))
+    async with open_infrahub_connector(source.build_infrahub_settings(context.settings)) as connector:
         credentials = list_credentials(context.settings, loaded.config)
         return await make_plan(loaded, request, infrahub=connector, credentials=credentials)
 

@@ -87,6 +87,7 @@ async def _plan(run: Run, document: Document, tenant_relationship: str | None) -
     if tenant_relationship:
         findings += check_tenants(graph, tenant_relationship, tenant_links, last_deletes.origins)
     findings += _locate_findings(plan, compiler)
+    findings += plan.computed.problems.list_blocks()  # A sync would go on without these objects.
     findings += _list_circular_creates(remaining, plan.computed)
     if findings:
         raise DocumentRefusedError(findings)

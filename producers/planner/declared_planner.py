@@ -32,6 +32,7 @@ from producers.planner.declared import Declaration, DeclaredObject, build_mappin
 from producers.planner.extract.loading import read_destination
 from producers.planner.extract.records import Node
 from producers.planner.extract.snapshots import SnapshotSet
+from producers.planner.match.missing_nodes import add_default_branch
 from producers.planner.model import ComputedPlan, Context, Draft, Row, shift_tiers
 from producers.planner.order.deletes import DeletePlan, plan_deletes
 from producers.planner.order.needs import list_referrer_needs
@@ -87,7 +88,8 @@ async def observe_destination(run: Run, fields: Mapping[str, Collection[str]], *
         destination = await read_destination(run.destination_cache, mapping, snapshots, progress, run.request.explain)
         await run.reporter.run_in_thread(snapshots.close)
     providers = Providers(source=provider, destination="infrahub")
-    return await run.reporter.run_in_thread(run.build_context, mapping, destination, providers)
+    context = await run.reporter.run_in_thread(run.build_context, mapping, destination, providers)
+    return await add_default_branch(context, run.request)
 
 
 async def read_deletes(
@@ -125,7 +127,8 @@ async def assume_deleted(run: Run, observed: Context, first: WantedDeletes) -> C
     if not first.removed_ids:
         return observed
     destination = observed.destination.without(first.removed_ids)
-    return await run.reporter.run_in_thread(run.build_context, observed.mapping, destination, observed.providers)
+    remaining = await run.reporter.run_in_thread(run.build_context, observed.mapping, destination, observed.providers)
+    return replace(remaining, default_only=observed.default_only, find_taken_keys=observed.find_taken_keys)
 
 
 def compute_declared_plan(

@@ -64,8 +64,6 @@ class SyncContext:
         issuer: A hash of the source's address, which is recorded with the row ids.
         incomplete_read: Why rows may be missing although the source was read without an error.
         excluded_rows: The rows that filters have excluded.
-        default_only: The nodes of any source that the default branch has and the destination, another branch, lacks.
-        find_taken_keys: Set if the destination is not the default branch.
         read_cascades: Needed to plan deletes. Documents and reverts plan theirs outside the pipeline.
     """
 
@@ -77,8 +75,6 @@ class SyncContext:
     issuer: str = ""
     incomplete_read: str | None = None
     excluded_rows: ExcludedRows = field(default_factory=dict)
-    default_only: frozenset[str] = frozenset()
-    find_taken_keys: FindTakenKeys | None = None
     read_cascades: ReadCascades | None = None
 
 
@@ -92,6 +88,8 @@ class Context:
         ledger: What else the ledger knows about the source.
         providers: The names of both adapters, for the coverage report.
         progress: Called with a phase, the number done and the total. It raises an error if planning was cancelled.
+        default_only: The nodes of any source that the default branch has and the destination, another branch, lacks.
+        find_taken_keys: Set if the destination is not the default branch, except for a revert.
         is_sync: Whether the objects come from the rows of a source, and not from a document or a revert.
     """
 
@@ -103,6 +101,8 @@ class Context:
     ledger: LedgerState = field(default_factory=LedgerState)
     providers: Providers
     progress: Callable[[str, int, int], None]
+    default_only: frozenset[str] = frozenset()
+    find_taken_keys: FindTakenKeys | None = None
     is_sync: bool = False
     sync: SyncContext = field(default_factory=SyncContext)
 

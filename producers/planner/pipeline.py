@@ -43,6 +43,7 @@ def compute_plan(context: Context, extracted: Sequence[SourceRecord] | Declarati
     problems = Problems()
 
     source_matches = _match(context, extracted, problems)  # Which node does each row describe?
+    block_default_only_rows(context, source_matches, problems)
     while True:
         resolution, diff = _find_differences(context, source_matches, problems)
         check_drafts(context, diff.drafts, problems)  # Does the schema accept them?
@@ -103,6 +104,4 @@ def _match(context: Context, extracted: Sequence[SourceRecord] | Declaration, pr
     source = resolve_references(context, extracted, problems)
     source = replace(source, rows=merge_identical_rows(source.rows, problems))
     skip_duplicate_rows(context, source.rows, problems)
-    matches = match_rows(context, source, problems)
-    block_default_only_rows(context, matches, problems)
-    return matches
+    return match_rows(context, source, problems)

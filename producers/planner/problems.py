@@ -201,6 +201,10 @@ class Problems:
             findings += [fault.finding for fault in self._link_errors.get(record, ())]
         return list(dict.fromkeys(findings))
 
+    def list_blocks(self) -> list[Finding]:
+        """Return what is in the way of each blocked row, in the order of the rows."""
+        return [self._blocked[record].finding for record in sorted(self._blocked, key=_get_position)]
+
     def iter_faults(self) -> Iterator[tuple[SourceRecord, Fault]]:
         """Yield the faults of all rows, in the order of the mapping and its rows."""
         for record in sorted({*self._errors, *self._blocked, *self._link_errors}, key=_get_position):

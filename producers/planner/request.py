@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import partial
@@ -22,6 +22,7 @@ from ledger.plan.manifest import PruneMode, SourceRevision
 from ledger.proposals import Proposal
 from ledger.retries import FailedWrite, RetryPolicy, UnstableWrite
 
+_Argument = TypeVar("_Argument")
 _Result = TypeVar("_Result")
 _STEP = 250
 """Number of objects between two reports."""
@@ -189,3 +190,9 @@ class ProgressReporter:
             if not future.cancelled():
                 future.exception()  # Retrieve it, or asyncio logs it as unhandled.
             raise
+
+
+def make_blocking(read: Callable[[_Argument], Coroutine[Any, Any, _Result]]) -> Callable[[_Argument], _Result]:
+    """Return a function by which the pipeline, in its thread, runs ``read`` in this event loop and waits for it."""
+    loop = asyncio.get_running_loop()
+    return lambda argument: asyncio.run_coroutine_threadsafe(read(argument), loop).result()

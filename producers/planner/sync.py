@@ -6,12 +6,10 @@ The plan is saved only if both sides were read completely, and every row is vali
 
 from __future__ import annotations
 
-import asyncio
 import os
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import Any, TypeVar
 
 from diffsync.enum import DiffSyncFlags
 from pydantic import SecretStr
@@ -28,11 +26,11 @@ from producers.planner.extract.mapping import CompiledMapping, compile_mapping
 from producers.planner.extract.snapshots import SnapshotSet
 from producers.planner.extract.source import SourceSide
 from producers.planner.lineage import resolve_lineage
-from producers.planner.match.missing_nodes import read_default_only_nodes, search_default_branch
+from producers.planner.match.missing_nodes import add_default_branch
 from producers.planner.model import Context, SyncContext
 from producers.planner.pipeline import compute_plan
 from producers.planner.problem_report import require_valid_rows
-from producers.planner.request import LedgerState, PlanRequest
+from producers.planner.request import LedgerState, PlanRequest, make_blocking
 from producers.planner.result import Plan
 from producers.planner.run import Run, open_run
 from producers.planner.triage.fingerprints import compute_fingerprints, compute_issuer
@@ -41,9 +39,6 @@ from producers.sources import Source, close_source, get_location, open_configure
 from producers.sources.cache import CachingSource
 from producers.sources.context import InfrahubConnector, SourceContext
 from producers.sources.rest import LoggedSource
-
-_Argument = TypeVar("_Argument")
-_Result = TypeVar("_Result")
 
 
 async def make_plan(
@@ -155,9 +150,9 @@ async def _build_context(
     destination: DestinationSide,
     fingerprints: Mapping[str, str],
 ) -> Context:
-    reader, default_reader = run.request.reader, run.request.default_reader
     providers = Providers(source=config.source.name, destination=config.destination.name)
     context = await run.reporter.run_in_thread(run.build_context, mapping, destination, providers)
+    context = await add_default_branch(context, run.request)
     sync = SyncContext(
         flags=config.flags,
         track_renames=config.is_tracking_renames,
@@ -167,22 +162,6 @@ async def _build_context(
         issuer=compute_issuer(run.details.source_location or fingerprints["address"]),
         incomplete_read=extracted.incomplete_read,
         excluded_rows=extracted.excluded,
-        read_cascades=_make_blocking(partial(read_graph_for_review, reader, mapping.schema)),
+        read_cascades=make_blocking(partial(read_graph_for_review, run.request.reader, mapping.schema)),
     )
-    if default_reader is not None:
-        default_only = await read_default_only_nodes(context, default_reader)
-        search = partial(
-            search_default_branch,
-            default_reader,
-            branch_nodes=destination.nodes,
-            default_only=default_only,
-            branched_from=(await reader.read_branch()).branched_from,
-        )
-        sync = replace(sync, default_only=default_only, find_taken_keys=_make_blocking(search))
     return replace(context, is_sync=True, sync=sync)
-
-
-def _make_blocking(read: Callable[[_Argument], Coroutine[Any, Any, _Result]]) -> Callable[[_Argument], _Result]:
-    """Return a function by which the pipeline, in its thread, runs ``read`` in this event loop and waits for it."""
-    loop = asyncio.get_running_loop()
-    return lambda argument: asyncio.run_coroutine_threadsafe(read(argument), loop).result()

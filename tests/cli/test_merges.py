@@ -125,6 +125,22 @@ def test_row_whose_key_was_taken_by_hand_after_the_fork_is_a_problem(cli: Comman
     assert read_tags(store, "early") == {"b": "old"}
 
 
+def test_document_whose_key_was_taken_after_the_fork_is_refused(cli: CommandLine, store: SandboxStore) -> None:
+    store.create("BuiltinTag", {"name": "b"})
+    store.create_branch("early")
+    store.create("BuiltinTag", {"name": "a"})
+    (cli.folder / "tags.yml").write_text(
+        '- {"@type": destroy, object: BuiltinTag, value: {name: b}}\n'
+        '- {"@type": create, object: BuiltinTag, value: {a: {name: a}, b: {name: b}}}'
+    )
+
+    output = cli.expect(3, "sync", "--yes", "--prune", "--document", "tags.yml", "--name", "tags", "--branch", "early")
+
+    assert output.count("exists on the default branch") == 1
+    assert "rebase the branch" in output.lower()
+    assert list(read_tags(store, "early")) == ["b"]
+
+
 def test_key_with_a_peer_can_be_taken_after_the_fork(cli: CommandLine, store: SandboxStore) -> None:
     maker = store.create("OrganizationManufacturer", {"name": "Arista"})
     store.create_branch("early")

@@ -10,7 +10,9 @@ The row of device sw1 has no match if the destination lacks its node. Two causes
 from __future__ import annotations
 
 from collections.abc import Container, Iterable, Iterator, Sequence
+from dataclasses import replace
 from datetime import datetime
+from functools import partial
 from typing import Any
 
 from ledger.infrahub.errors import DestinationReadError, DestinationUnavailableError
@@ -21,6 +23,7 @@ from producers.errors import PlanningError
 from producers.planner.extract.records import ObjectRef
 from producers.planner.model import Context, Draft, Matches, Row
 from producers.planner.problems import Problems
+from producers.planner.request import PlanRequest, make_blocking
 
 
 class _ClaimedNodes:
@@ -48,7 +51,7 @@ def find_recreated_nodes(context: Context, drafts: Sequence[Draft]) -> dict[Draf
     creates = [draft for draft in drafts if draft.node is None]
     if not creates:
         return {}
-    deleted_ids = context.claims.own.difference(context.destination.nodes, context.sync.default_only)
+    deleted_ids = context.claims.own.difference(context.destination.nodes, context.default_only)
     deleted = _ClaimedNodes(context, deleted_ids)
     recreated = {}
     for draft in creates:
@@ -63,9 +66,9 @@ def block_default_only_rows(context: Context, matches: Matches, problems: Proble
     This source's claims show the objects that it has mapped there. Those of other sources and of people are searched
     for by key.
     """
-    if context.sync.find_taken_keys is None:
+    if context.find_taken_keys is None:
         return
-    claimed = _ClaimedNodes(context, context.sync.default_only)
+    claimed = _ClaimedNodes(context, context.default_only)
     searches: list[tuple[Row, NodeKey]] = []
     for row in matches.rows:
         if matches.get_node(row) is not None:
@@ -76,7 +79,7 @@ def block_default_only_rows(context: Context, matches: Matches, problems: Proble
             searches += [(row, key) for key in _iter_keys(context, matches, row)]
     if not searches:
         return
-    are_taken = context.sync.find_taken_keys([key for _, key in searches])
+    are_taken = context.find_taken_keys([key for _, key in searches])
     for (row, _), is_taken in zip(searches, are_taken, strict=True):
         if is_taken:
             _block_until_rebased(row, problems)
@@ -108,10 +111,25 @@ def _block_until_rebased(row: Row, problems: Problems) -> None:
     problems.block(row.record, error, "missing from the branch")
 
 
-# Reading the default branch, for ``SyncContext``
+# Reading the default branch
 
 
-async def read_default_only_nodes(context: Context, default_reader: InfrahubReader) -> frozenset[str]:
+async def add_default_branch(context: Context, request: PlanRequest) -> Context:
+    """Return the context with ``default_only`` and ``find_taken_keys``, if the request has a ``default_reader``."""
+    if request.default_reader is None:
+        return context
+    default_only = await _read_default_only_nodes(context, request.default_reader)
+    search = partial(
+        search_default_branch,
+        request.default_reader,
+        branch_nodes=context.destination.nodes,
+        default_only=default_only,
+        branched_from=(await request.reader.read_branch()).branched_from,
+    )
+    return replace(context, default_only=default_only, find_taken_keys=make_blocking(search))
+
+
+async def _read_default_only_nodes(context: Context, default_reader: InfrahubReader) -> frozenset[str]:
     """Return the ids of the claimed nodes that the destination lacks, and that the default branch still has."""
     wanted = [(kind, node_id, ()) for kind, node_ids in context.claims.missing.items() for node_id in node_ids]
     if not wanted:
