@@ -86,6 +86,7 @@ def cover_blocked_deletes(plan: DeletePlan, providers: Providers) -> list[Covera
             destination_id=node_id,
             reason=f"delete blocked: {reason}",
             blocker=reason,
+            problem=plan.outer_causes[node_id].key if node_id in plan.outer_causes else None,
             providers=providers,
         )
         for node_id, reason in plan.blocked.items()

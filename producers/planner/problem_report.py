@@ -80,12 +80,13 @@ def _iter_row_faults(computed: ComputedPlan) -> Iterator[Occurrence]:
 
 
 def _iter_blocked_deletes(coverage: Iterable[CoverageLine]) -> Iterator[Occurrence]:
-    for line in coverage:
-        if line.blocker:
-            label = format_object(line.kind, line.identity)
-            message = f"{label} cannot be deleted: {line.blocker}."
-            finding = Finding(code=PlanningError.code, message=message, next_action=_BLOCKED_DELETE_ADVICE)
-            yield Occurrence(get_blocked_delete_cause(line.kind).key, label, finding)
+    blocked = [line for line in coverage if line.blocker]
+    # The line of a component names the problem of its parent. That comes first, because its message stands for all.
+    for line in sorted(blocked, key=lambda line: line.problem is not None):
+        label = format_object(line.kind, line.identity)
+        message = f"{label} cannot be deleted: {line.blocker}."
+        finding = Finding(code=PlanningError.code, message=message, next_action=_BLOCKED_DELETE_ADVICE)
+        yield Occurrence(line.problem or get_blocked_delete_cause(line.kind).key, label, finding)
 
 
 def _iter_open_conflicts(source: str, coverage: Iterable[CoverageLine]) -> Iterator[Occurrence]:

@@ -23,6 +23,7 @@ from producers.planner.declared_planner import (
     read_deletes,
 )
 from producers.planner.model import Context
+from producers.planner.order.deletes import find_outer_causes
 from producers.planner.ownership.claim_index import ClaimIndex
 from producers.planner.result import Plan
 from producers.planner.run import Run
@@ -75,7 +76,8 @@ async def make_revert_plan(run: Run, stored: StoredRun, history: OwnershipHistor
     # What is left out?
     conflicts = [*created.edits, *inverse.conflicts, *list_forced_fields(claims, present_claims)]
     notes = [*changes.notes, *inverse.notes, *explain_skipped_creates(context, plan)]
-    computed = add_omissions(context, observed, plan, conflicts, notes, blocked)
+    outer_causes = find_outer_causes(graph, dict.fromkeys(node.id for node in blocked))
+    computed = add_omissions(context, observed, plan, conflicts, notes, blocked, outer_causes)
 
     run.details.reverts = manifest.run_id
     return await run.save(

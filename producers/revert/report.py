@@ -18,6 +18,7 @@ from ledger.plan.errors import DestinationIdentityCollisionError
 from ledger.plan.model import collect_removed
 from producers.planner.declared_planner import DeclaredPlan
 from producers.planner.model import ComputedPlan, Context
+from producers.planner.problems import RootCause
 from producers.revert.model import Conflict, Note, RevertContext
 
 
@@ -45,6 +46,7 @@ def add_omissions(
     conflicts: Iterable[Conflict],
     notes: Iterable[Note],
     blocked: Mapping[PeerPointer, str],
+    outer_causes: Mapping[str, RootCause],
 ) -> ComputedPlan:
     """Return the plan with conflicts, notes and the reasons of blocked deletes in its coverage and its warnings."""
     conflicts_by_node: dict[PeerPointer, list[FieldConflict]] = defaultdict(list)
@@ -80,6 +82,8 @@ def add_omissions(
         is_create = node.id in plan.rows and node.id not in context.nodes
         target = plan.build_create_id(node.id) if is_create else node.id
         line = lines.get(target) or _build_line(context, observed, node, len(lines))
+        if node.id in outer_causes:
+            line = line.model_copy(update={"problem": outer_causes[node.id].key})
         lines[target] = _annotate(line, reasons, conflicts_by_node[node], blocked.get(node))
     return replace(computed, coverage=list(lines.values()), warnings=warnings)
 

@@ -202,6 +202,7 @@ async def test_foreign_child_blocks_its_parent_and_what_that_needs(lab: Lab) -> 
         "c": "it is part of LabHost 'h', whose delete is blocked",
         "t": "LabHost 'h' refers to LabTag 't' in tags",
     }
+    assert sorted(problem.examples for problem in run.findings) == [["LabHost 'h'", "LabCard 'c'"], ["LabTag 't'"]]
 
 
 @pytest.mark.slow

@@ -139,6 +139,14 @@ async def test_created_object_stays_if_another_source_only_lists_it(lab: RevertL
     assert "delete blocked: it is claimed by" in list_reasons(revert)[0]
 
 
+@pytest.mark.slow
+async def test_blocked_delete_is_one_problem_with_its_components(lab: RevertLab) -> None:
+    run = await lab.run(upsert("Host", h={"note": "old"}), upsert("Port", e0={"host": "#h"}))
+    lab.edit("h", note="manual")
+    [problem] = (await lab.plan_revert(run)).findings
+    assert (problem.message.startswith("LabHost 'h' cannot be deleted"), problem.count) == (True, 2)
+
+
 async def test_recreated_object_lists_what_is_lost_and_stays_unclaimed(lab: RevertLab) -> None:
     old = lab.pipeline.add("LabHost", name="h", key="hunter2", place=lab.pipeline.add("LabCampus", name="north"))
     run = await lab.run(destroy("Host"))

@@ -170,7 +170,8 @@ def _skip_writes_after_blocked_deletes(
         for node, name in dependencies.awaited_deletes.get(draft, {}).items():
             if node.id not in delete_plan.removed:
                 reason = _explain_missing_release(name, node.label)
-                problems.skip(draft.record, reason, because=get_blocked_delete_cause(node.kind))
+                cause = delete_plan.outer_causes.get(node.id) or get_blocked_delete_cause(node.kind)
+                problems.skip(draft.record, reason, because=cause)
                 has_skipped = True
     return has_skipped
 

@@ -22,6 +22,7 @@ from ledger.plan.model import NODE_ID, PlannedOperation, RemovedObject
 from producers.planner.extract.destination import DestinationSide
 from producers.planner.model import Context, Draft, Need
 from producers.planner.order.links import is_required_by_peer
+from producers.planner.problems import RootCause, get_blocked_delete_cause
 
 Cascade = list[str]
 """The node ids that one delete removes, starting with the node that it names."""
@@ -42,6 +43,7 @@ class DeletePlan:
         operations: The deletes in order, with tiers from 0.
         removed: The id of the operation that removes each node, by node id.
         prerequisites: The ids of the writes and deletes that each delete must follow, by its operation id.
+        outer_causes: The result of :func:`find_outer_causes` for the blocked roots.
     """
 
     objects: Mapping[str, RemovedObject] = field(default_factory=dict)
@@ -49,6 +51,7 @@ class DeletePlan:
     operations: Sequence[PlannedOperation] = ()
     removed: Mapping[str, str] = field(default_factory=dict)
     prerequisites: Mapping[str, Set[str]] = field(default_factory=dict)
+    outer_causes: Mapping[str, RootCause] = field(default_factory=dict)
 
     def list_needs(self) -> list[Need]:
         """Return that each delete needs its prerequisites."""
@@ -96,7 +99,7 @@ def plan_deletes(
                 after_writes, cascade, removed, unlinking_writes
             )
             removed.update(dict.fromkeys(cascade, operation.operation_id))
-    return DeletePlan(objects, blocked, operations, removed, prerequisites)
+    return DeletePlan(objects, blocked, operations, removed, prerequisites, find_outer_causes(after_writes, blocked))
 
 
 def _explain_protected(context: Context, graph: DeleteGraph, node_id: str) -> str | None:
@@ -267,6 +270,21 @@ def _include_inner_roots(
             if member in cascades:
                 reasons.setdefault(member, f"it is part of {graph.get_label(root)}, whose delete is blocked")
     return reasons
+
+
+def find_outer_causes(graph: DeleteGraph, blocked: Collection[str]) -> dict[str, RootCause]:
+    """Return the cause of the outermost delete for each blocked root that is in the cascade of another.
+
+    A blocked device is thus one problem, and not a second one for its interfaces.
+    """
+    causes: dict[str, RootCause] = {}
+    for root, *members in sorted(map(graph.get_cascade, blocked), key=len, reverse=True):
+        if root in causes:
+            continue
+        for member in members:
+            if member in blocked:
+                causes.setdefault(member, get_blocked_delete_cause(graph.objects[root].kind))
+    return causes
 
 
 # The order of the others
