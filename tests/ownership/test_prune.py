@@ -279,6 +279,7 @@ async def test_row_that_changes_its_kind_is_held_without_prune(lab: Lab) -> None
     run = await lab.plan("a", {"Single": {"e1": {"mtu": 2}}, "Bundle": {"po1": {}}})
     assert run.held is not None
     assert (list_writes(run), list_writes(run.held)) == (["update e1"], ["delete po1", "create po1"])
+    assert "an object changes its kind from LabSingle to LabBundle" in [hold.reason for hold in run.held.holds]
 
 
 @pytest.mark.slow

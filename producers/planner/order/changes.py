@@ -23,7 +23,7 @@ from producers.planner.order.deletes import DeletePlan
 from producers.planner.order.dependencies import Dependencies, find_dependencies
 from producers.planner.order.graph import Ordering, order_operations
 from producers.planner.order.needs import list_referrer_needs
-from producers.planner.order.prune import Prune, plan_prune, prepare_prune
+from producers.planner.order.prune import Prune, explain_changes_of_kind, plan_prune, prepare_prune
 from producers.planner.order.template_order import find_circular_creates
 from producers.planner.problems import Problems, get_blocked_delete_cause
 from producers.planner.skipped import explain_unreachable, find_skipped_nodes, is_unreachable
@@ -66,6 +66,7 @@ def order_changes(context: Context, diff: Diff, problems: Problems) -> OrderedCh
     assumed_gone = _find_assumed_gone(context, diff, prune, problems)
     key_index = check_collisions(context, diff.matches, diff.drafts, assumed_gone, problems)
     dependencies = find_dependencies(context, diff, assumed_gone, problems)
+    explain_changes_of_kind(context, dependencies, problems)
     ordering, delete_plan = _skip_until_ordered(context, diff, prune, dependencies, recorded, problems)
 
     # A node that a skipped row may describe is not missing from the source, so its delete is not even recorded.

@@ -28,7 +28,7 @@ from ledger.plan.manifest import Hold
 from producers.planner.diff import Diff, is_removable
 from producers.planner.model import Context, Draft, ReadCascades
 from producers.planner.order.deletes import DeletePlan, plan_deletes
-from producers.planner.order.dependencies import find_dependencies
+from producers.planner.order.dependencies import Dependencies, find_dependencies
 from producers.planner.problems import Problems
 from producers.planner.skipped import find_skipped_nodes
 
@@ -100,6 +100,18 @@ def plan_prune(context: Context, diff: Diff, prune: Prune, problems: Problems) -
     # root, so that ``explain_kept`` blocks its delete and the plan says why the rename is left out.
     roots = (prune.candidates - skipped) | (prune.replaced & diff.matches.displaced)
     return plan_deletes(context, prune.graph, roots, explain_kept, diff.list_planned_drafts(problems))
+
+
+def explain_changes_of_kind(context: Context, dependencies: Dependencies, problems: Problems) -> None:
+    """Add the reason to the hold of each delete that makes room for an object with the same key but another kind."""
+    if context.options.prune_mode:  # Nothing is held then.
+        return
+    for draft, nodes in dependencies.awaited_deletes.items():
+        for node in nodes:
+            has_same_key = node.identity == draft.row.ref.identity
+            if draft.node is None and has_same_key and node.kind != draft.row.kind:
+                reason = f"an object changes its kind from {node.kind} to {draft.row.kind}"
+                problems.hold_delete(node.id, Hold(cause="unconfirmed_delete", reason=reason))
 
 
 def _is_own(context: Context, node_id: str) -> bool:
