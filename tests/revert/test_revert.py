@@ -147,6 +147,19 @@ async def test_blocked_delete_is_one_problem_with_its_components(lab: RevertLab)
     assert (problem.message.startswith("LabHost 'h' cannot be deleted"), problem.count) == (True, 2)
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("holder_is_reverted", [False, True])
+async def test_taken_name_is_reported_with_the_names_of_both_objects(lab: RevertLab, holder_is_reverted: bool) -> None:
+    tracked = {"track_renames": True}
+    await lab.load("a", {"Host": {"old": {"id": 1}, "other": {"id": 2, "note": "a"}}}, config=tracked)
+    other = {"id": 2, "note": "b" if holder_is_reverted else "a"}
+    run = await lab.load("a", {"Host": {"new": {"id": 1}, "other": other}}, config=tracked)
+    lab.edit("other", name="old")
+    [problem] = (await lab.plan_revert(run)).findings
+    assert problem.message.startswith("Field 'name' of LabHost 'new' ")
+    assert "must be unique, and LabHost 'old' " in problem.message
+
+
 async def test_recreated_object_lists_what_is_lost_and_stays_unclaimed(lab: RevertLab) -> None:
     old = lab.pipeline.add("LabHost", name="h", key="hunter2", place=lab.pipeline.add("LabCampus", name="north"))
     run = await lab.run(destroy("Host"))

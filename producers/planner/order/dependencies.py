@@ -19,6 +19,7 @@ from collections.abc import Mapping, Sequence, Set
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from ledger.plan.model import NODE_ID
 from producers.errors import InvalidRowError
 from producers.planner.diff import Diff
 from producers.planner.extract.records import Node
@@ -121,15 +122,25 @@ class _Reporter:
     def add_error(self, draft: Draft, name: str, subject: str, problem: str, advice: str) -> None:
         """Report that a field cannot be written, which skips its row. Errors with one ``subject`` are grouped."""
         if not self._problems.is_skipped(draft.record):  # The first problem of a row often causes the others.
-            message = f"Field {name!r} of {draft.row.label} cannot be written: {problem}."
+            message = f"Field {name!r} of {_describe_as_it_is(draft.desired)} cannot be written: {problem}."
             self._problems.add_error(draft.record, InvalidRowError(message, next_action=advice), f"{name} {subject}")
 
     def describe(self, object_id: ObjectId) -> str:
         """Return the name of an object in an error about another one."""
         if item := self._objects.get(object_id):
-            return item.row.peer_label
+            return _describe_as_it_is(item) if NODE_ID in item.row.ref.identity else item.row.peer_label
         node = self._nodes.get(object_id)
         return object_id if node is None else node.label
+
+
+def _describe_as_it_is(item: DesiredObject) -> str:
+    """Return an object's label, with its present name if a document or a revert declares it.
+
+    Those name an object by its future key, or only by its id if another object has that key.
+    """
+    if item.record.origin and item.node is not None and item.node.ref is not None:
+        return item.record.describe(item.node.ref)
+    return item.row.label
 
 
 # Links. A write changes a link from its own end, but the rules of the peer's end decide whether Infrahub accepts it.
