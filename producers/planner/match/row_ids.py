@@ -169,6 +169,15 @@ def find_nodes_with_distrusted_ids(context: Context) -> set[str]:
     return node_ids
 
 
+def find_nodes_with_reassigned_ids(context: Context, matches: Matches) -> set[str]:
+    """Return the nodes that are on record with the id of a row which does not match them."""
+    node_ids: set[str] = set()
+    for row in matches.rows:
+        tracked_ids = context.get_tracked_nodes(row.record)
+        node_ids.update(node_id for node_id in tracked_ids if matches.get_row(node_id) is not row)
+    return node_ids
+
+
 def find_rows_with_distrusted_ids(context: Context, rows: Sequence[Row]) -> set[Row]:
     """Return the rows whose ids no longer count, because a person has rejected a rename that followed from one.
 

@@ -11,10 +11,11 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence, Set
 from typing import Literal, NamedTuple
 
+from ledger.approvals import Approval
 from ledger.held_changes import HeldChange, HeldClaim, list_standalone_claims, split_rejections
 from ledger.plan.manifest import Hold
 from ledger.plan.split import PlanContent
-from producers.planner.match.row_ids import find_nodes_with_distrusted_ids
+from producers.planner.match.row_ids import find_nodes_with_distrusted_ids, find_nodes_with_reassigned_ids
 from producers.planner.request import LedgerState
 from producers.planner.triage.wanted import WantedPlan
 
@@ -77,13 +78,13 @@ def find_lasting_holds(
     """
     renewed = {(target, hold.cause) for target, hold in new_holds}
     options = wanted.context.options
-    is_waived = {"unconfirmed_delete": options.prune_mode, "mass_delete": options.allow_rowcount_drop}
+    waivers = {"unconfirmed_delete": options.prune_mode is not None, "mass_delete": options.allow_rowcount_drop}
     holds = []
     for change in [*earlier.waiting, *earlier.forbidden]:
         repeat, hold = wanted.find_repeat(change), change.hold
         if repeat is None or hold is None:
             continue
-        if not is_waived.get(hold.cause) and (repeat.target, hold.cause) not in renewed:
+        if not waivers.get(hold.cause) and (repeat.target, hold.cause) not in renewed:
             holds.append((repeat.target, hold))
     return holds
 
@@ -98,13 +99,15 @@ def find_withdrawals(wanted: WantedPlan, earlier: EarlierChanges, safe: PlanCont
     for change in [*earlier.waiting, *earlier.forbidden]:
         by_fate[_judge_write(wanted, change, safe_targets, held_targets)].append(change)
     for claim in earlier.waiting_claims:
-        if wanted.could_plan_claim(claim):  # Otherwise it is kept, because the source may still want it.
-            by_fate["replaced" if claim.target in held_targets else "ended"].append(claim)
-    ended = by_fate["ended"] + _list_ended_renames(wanted, earlier.doubted_renames, safe_targets)
+        by_fate[_judge_claim(wanted, claim, held_targets)].append(claim)
+    unsettled = _find_unsettled_nodes(wanted, safe_targets) if earlier.doubted_renames else set()
+    for rename in earlier.doubted_renames:
+        by_fate[_judge_doubted_rename(wanted, rename, unsettled)].append(rename)
+    ended, replaced = by_fate["ended"], by_fate["replaced"]  # What is kept needs no mention in a plan.
 
     if duplicate_of := _find_duplicate(wanted, earlier, held, ended):  # It replaces nothing, so no hold can be lost.
         return Withdrawals(by_safe_plan=ended, duplicate_of=duplicate_of)
-    return _withdraw_without_losing_holds(ended, by_fate["replaced"])
+    return _withdraw_without_losing_holds(ended, replaced)
 
 
 def _judge_write(wanted: WantedPlan, change: HeldChange, safe_targets: Set[str], held_targets: Set[str]) -> _Fate:
@@ -114,6 +117,29 @@ def _judge_write(wanted: WantedPlan, change: HeldChange, safe_targets: Set[str],
     if repeat.target in safe_targets:
         return "ended"
     return "replaced" if repeat.target in held_targets else "kept"  # It is wanted, but this pass leaves it out.
+
+
+def _judge_claim(wanted: WantedPlan, claim: HeldClaim, held_targets: Set[str]) -> _Fate:
+    if not wanted.could_plan_claim(claim):  # The source may still want it.
+        return "kept"
+    return "replaced" if claim.target in held_targets else "ended"
+
+
+def _judge_doubted_rename(wanted: WantedPlan, rename: HeldChange, unsettled: Set[str]) -> _Fate:
+    return "ended" if rename.target not in unsettled and wanted.is_abandoned_if_absent(rename) else "kept"
+
+
+def _find_unsettled_nodes(wanted: WantedPlan, safe_targets: Set[str]) -> set[str]:
+    """Return the nodes whose doubted renames must stay rejected.
+
+    Suppose that sw1 is on record with the id 17, and its rename to sw9 was rejected. That makes the id *distrusted*.
+    """
+    distrusted = find_nodes_with_distrusted_ids(wanted.context)
+    changing = wanted.content.targets
+    misleading = distrusted & find_nodes_with_reassigned_ids(wanted.context, wanted.computed.matches)  # sw9 has id 17.
+    awaiting_new_id = distrusted & changing  # The run that records it may yet fail.
+    held_or_left_out = changing - safe_targets
+    return misleading | awaiting_new_id | held_or_left_out
 
 
 def _withdraw_without_losing_holds(ended: list[HeldItem], replaced: list[HeldItem]) -> Withdrawals:
@@ -133,53 +159,26 @@ def _is_waiting_dependant_with_hold(item: HeldItem) -> bool:
     return isinstance(item, HeldChange) and not item.is_rejected and item.is_dependant and item.hold is not None
 
 
-def _list_ended_renames(wanted: WantedPlan, renames: Sequence[HeldChange], safe_targets: Set[str]) -> list[HeldChange]:
-    """Return the doubted renames whose rejection no longer has to keep a wrong row id from leading to their nodes.
-
-    Suppose that node sw1 is on record with the id 17, and a person has rejected its rename to sw9. That id is then
-    *distrusted* until sw1 has a new one.
-    """
-    if not renames:
-        return []
-    changing = wanted.content.targets
-    distrusted = find_nodes_with_distrusted_ids(wanted.context)
-    reached_by_other_rows = _find_nodes_reached_by_other_rows(wanted)
-
-    def must_last(target: str) -> bool:
-        if target in distrusted:  # Another row has the id 17, or the run that gives sw1 its new id may yet fail.
-            return target in reached_by_other_rows or target in changing
-        return target in changing and target not in safe_targets  # A change to sw1 is held or left out.
-
-    return [change for change in renames if not must_last(change.target) and wanted.is_abandoned_if_absent(change)]
-
-
-def _find_nodes_reached_by_other_rows(wanted: WantedPlan) -> set[str]:
-    """Return the nodes that are on record with the id of a row which does not match them."""
-    matches = wanted.computed.matches
-    node_ids: set[str] = set()
-    for row in matches.rows:
-        tracked_ids = wanted.context.get_tracked_nodes(row.record)
-        node_ids.update(node_id for node_id in tracked_ids if matches.get_row(node_id) is not row)
-    return node_ids
-
-
 def _find_duplicate(
     wanted: WantedPlan, earlier: EarlierChanges, held: PlanContent, ended: Iterable[HeldItem]
 ) -> str | None:
     """Return the newest run with changes of the held plan, if all of them already wait exactly as they are."""
     claims = {claim.node: claim for claim in list_standalone_claims(held)}
-    targets = {operation.target for operation in held.operations} | claims.keys()
-    unchanged: list[HeldItem] = [change for change in earlier.waiting if _is_repeated_exactly(wanted, change)]
-    unchanged += [item for item in earlier.waiting_claims if item.claim == claims.get(item.target)]
-    closed_runs = {item.approval.run_id for item in ended}
+    held_targets = {operation.target for operation in held.operations} | claims.keys()
+    repeated: list[HeldItem] = [change for change in earlier.waiting if _is_repeated_exactly(wanted, change)]
+    repeated += [item for item in earlier.waiting_claims if item.claim == claims.get(item.target)]
 
-    requests_by_target = {}
-    for item in unchanged:
-        if item.target in targets and item.approval.is_untried and item.approval.run_id not in closed_runs:
-            requests_by_target[item.target] = item.approval
-    if not targets or targets != requests_by_target.keys():
+    requests = _find_lasting_requests(repeated, ended)
+    if not held_targets or not held_targets.issubset(requests):
         return None
-    return max(requests_by_target.values(), key=lambda approval: approval.requested_position).run_id
+    return max((requests[target] for target in held_targets), key=lambda request: request.requested_position).run_id
+
+
+def _find_lasting_requests(items: Iterable[HeldItem], ended: Iterable[HeldItem]) -> dict[str, Approval]:
+    """Return the request of each item by target, unless it has been tried or this pass is about to close it."""
+    closing_runs = {item.approval.run_id for item in ended}
+    lasting = [item for item in items if item.approval.is_untried and item.approval.run_id not in closing_runs]
+    return {item.target: item.approval for item in lasting}
 
 
 def _is_repeated_exactly(wanted: WantedPlan, change: HeldChange) -> bool:
