@@ -150,7 +150,7 @@ def test_endpoint_cannot_escape_directory(tmp_path: Path) -> None:
     (tmp_path / "in").mkdir()
     (tmp_path / "secret.jsonl").write_text("{}\n")
     source = JsonLinesSource(settings={"directory": "in"}, base_directory=tmp_path)
-    with pytest.raises(ConfigurationError, match="points outside"):
+    with pytest.raises(ConfigurationError, match="outside the source directory"):
         source.count("../secret")
 
 
