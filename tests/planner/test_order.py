@@ -86,8 +86,8 @@ async def test_recorded_delete_follows_the_update_that_drops_its_reference(pipel
     assert pipeline.count("LabTag") == 1
 
 
-@pytest.mark.rules("A31")
-async def test_explicit_order_defers_optional_references_and_yields_to_mandatory_ones(pipeline: Pipeline) -> None:
+@pytest.mark.rules("A31", "P87", "P132")
+async def test_explicit_order_defers_optional_references_and_fails_on_mandatory_ones(pipeline: Pipeline) -> None:
     rows: Rows = {
         "tags": [{"name": "t"}],
         "sites": [{"name": "dc1", "tags": ["t"]}],
@@ -96,8 +96,9 @@ async def test_explicit_order_defers_optional_references_and_yields_to_mandatory
     order = ["LabDevice", "LabSite", "LabTag"]
     run = await pipeline.plan_loaded(write_config(pipeline.folder, rows, [TAGS, SITES, DEVICES], order=order))
     *creates, step = operations(run)
-    assert [(item.tier, item.kind) for item in creates] == [(1, "LabSite"), (2, "LabDevice"), (3, "LabTag")]
+    assert [(operation.tier, operation.kind) for operation in creates] == list(enumerate(order))
     assert (step.step, list(step.field_values)) == (1, ["name", "tags"])
 
-    assert (await pipeline.apply(run)).exit_code is ExitCode.DONE
-    assert pipeline.count("LabDevice") == 1
+    assert (await pipeline.apply(run)).exit_code is ExitCode.STOPPED_UNWRITTEN
+    assert [event["error"] for event in pipeline.events("operation.failed")] == ["PeerNotFoundError"]
+    assert pipeline.mutations() == []

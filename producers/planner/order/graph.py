@@ -74,10 +74,11 @@ def order_operations(
     ``delete_plan`` has the executed deletes, which must include every one that the ``drafts`` wait for.
     """
     writes = _WriteGraphBuilder(context, matches, drafts, dependencies, delete_plan).build()
-    graph = _merge(writes, _build_recorded_deletes(drafts, recorded), _build_awaited_deletes(writes, delete_plan))
-    positions = _find_positions(graph, context.mapping.order)
+    merged = _merge(writes, _build_recorded_deletes(drafts, recorded), _build_awaited_deletes(writes, delete_plan))
+    positions = _find_positions(merged, context.mapping.order)
+    graph, deferred_by_order = _apply_kind_order(merged, positions)
 
-    result = assign_tiers(graph.edges, _find_fields_to_defer(graph, positions))
+    result = assign_tiers(graph.edges, deferred_by_order)
     if result.deferred and not result.cycles:
         to_split = [draft for draft in drafts if draft.operation_id in result.deferred]
         splits = [split_draft(context, dependencies, draft, result.deferred[draft.operation_id]) for draft in to_split]
@@ -234,21 +235,28 @@ def _find_positions(graph: _OperationGraph, kind_order: Sequence[str]) -> dict[s
     return {vertex: kind_order.index(item.kind) for vertex, item in operations if not item.is_executed_delete}
 
 
-def _find_fields_to_defer(graph: _OperationGraph, positions: Mapping[str, int]) -> dict[str, set[str]]:
-    """Return the optional references of each create to the create of a later kind, by vertex.
+def _apply_kind_order(
+    graph: _OperationGraph, positions: Mapping[str, int]
+) -> tuple[_OperationGraph, dict[str, set[str]]]:
+    """Return a graph in which no create must wait for the create of a later kind, and the fields to defer, by vertex.
 
-    A mandatory reference cannot be deferred. It overrules the order, so that its create follows that of its peer.
+    An optional reference to a later kind is deferred, and keeps its edge for the step to take over. A mandatory one
+    loses its edge and is left to fail when it is applied, because the configuration has asked for exactly this order.
     """
     if not positions:
-        return {}
+        return graph, {}
     creates = {vertex for vertex, operation in graph.operations.items() if operation.action == "create"}
+    kept_edges: Graph = {vertex: [] for vertex in creates}
     deferred: dict[str, set[str]] = {}
     for vertex in creates:
         for edge in graph.edges[vertex]:
             is_to_later_kind = edge.target in creates and positions[edge.target] > positions[vertex]
-            if is_to_later_kind and edge.deferrable:
+            if not is_to_later_kind:
+                kept_edges[vertex].append(edge)
+            elif edge.deferrable:
+                kept_edges[vertex].append(edge)
                 deferred.setdefault(vertex, set()).add(edge.field)
-    return deferred
+    return _OperationGraph(graph.operations, graph.edges | kept_edges), deferred
 
 
 # Steps
