@@ -13,6 +13,7 @@ from ledger.plan.canonical import identity_bytes
 from ledger.plan.collisions import CollisionIndex, Origin
 from ledger.plan.model import NODE_ID
 from ledger.plan.validate import validate_operation
+from producers.planner.extract.mapping import CompiledMapping
 from producers.planner.extract.records import Node, SourceRecord
 from producers.planner.model import Context, DesiredObject, Draft, Matches, Row
 from producers.planner.problems import Problems
@@ -105,6 +106,23 @@ def warn_about_unwritable(objects: Iterable[DesiredObject], problems: Problems) 
     for (_, reason), rows in sorted(groups.items()):
         others = f" and {len(rows) - 1:,} more" if len(rows) > 1 else ""
         warnings.append(f"{rows[0].label}{others} will still differ from the source: {reason}.")
+    return warnings
+
+
+def warn_about_kind_order(mapping: CompiledMapping) -> list[str]:
+    """Return a warning for each mandatory reference to a kind that an explicit ``order:`` writes later."""
+    warnings = []
+    for name, mapped in mapping.kinds.items():
+        if name not in mapping.order:
+            continue
+        later_kinds = mapping.order[mapping.order.index(name) + 1 :]
+        for field, peer_kinds in mapped.peer_kinds.items():
+            later_peers = [kind for kind in peer_kinds if kind in later_kinds]
+            if later_peers and not mapped.kind.relationships[field].optional:
+                warnings.append(
+                    f"order puts {name} before {later_peers[-1]}, so a new {name} fails if its {field} is new too. "
+                    "Swap the two kinds, or remove order"
+                )
     return warnings
 
 
