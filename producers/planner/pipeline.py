@@ -9,7 +9,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from producers.planner.checks import check_drafts, warn_about_kind_order, warn_about_untracked_renames, warn_about_unwritable
+from producers.planner.checks import (
+    check_drafts,
+    warn_about_kind_order,
+    warn_about_untracked_renames,
+    warn_about_unwritable,
+)
 from producers.planner.coverage import build_coverage
 from producers.planner.declared import Declaration, match_declared_objects
 from producers.planner.diff import Diff, compute_diff
