@@ -36,6 +36,7 @@ def _join_output(values: Iterable[Any]) -> Any:
     if len(content) == 1 and not isinstance(content[0], str):  # The blanks around it are only layout.
         return content[0]
     for part in content:
+        _require_defined(part)  # The text of a list would otherwise say "Undefined".
         if isinstance(part, (BuiltinMethodType, MethodType)):  # Its text has an address, which changes in each pass.
             name = part.__name__
             raise TypeError(f"{name} is a method, so write {name}() to call it, or [{name!r}] for a key")

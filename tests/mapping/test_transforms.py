@@ -62,7 +62,7 @@ def test_method_does_not_become_part_of_a_text(expression: str) -> None:
         _transform({"name": "sw", "rack": {"items": 3}}, ("b", expression))
 
 
-@pytest.mark.parametrize("expression", ["{{ tags | map(attribute='nmae') }}", "{{ [{'id': nmae}] }}"])
+@pytest.mark.parametrize("expression", ["{{ tags | map(attribute='nmae') }}", "{{ [{'id': nmae}] }}", "x{{ [nmae] }}"])
 def test_missing_value_inside_a_result_is_named(expression: str) -> None:
     with pytest.raises(InvalidRowError, match="nmae"):
         _transform({"tags": [{"name": "core"}]}, ("b", expression))
