@@ -44,7 +44,8 @@ _ATTRIBUTE_KINDS = {
 
 _RESERVED_NAMES = {"any", "attr", "attrs", "attribute", "attributes", "rel", "rels", "relationship", "relationships"}
 _RESERVED_NAMES |= {"save", "hfid", "ancestors", "descendants", "display_label", "kind"}
-_NAME_LENGTHS = range(3, 65)
+_MIN_NAME_LENGTH = 3
+_MAX_NAME_LENGTH = 64
 
 
 @dataclass(frozen=True, slots=True)
@@ -153,7 +154,9 @@ def _choose_name(kind: Kind, column: Column) -> str:
     """Return a name that Infrahub accepts, and that no other field of the kind has."""
     name = re.sub(r"[^a-z0-9]+", "_", column.name.lower()).strip("_")
     is_taken = stem(name) in map(stem, [*kind.attributes, *kind.relationships]) or name in _RESERVED_NAMES
-    return f"cf_{name}" if is_taken or len(name) not in _NAME_LENGTHS else name
+    if is_taken or len(name) < _MIN_NAME_LENGTH:
+        name = f"cf_{name}"
+    return name[:_MAX_NAME_LENGTH]
 
 
 def _find_peer(column: Column, pairs: Sequence[Pair]) -> str | None:
