@@ -184,7 +184,15 @@ class _Rules:
     # Claims
 
     def _check_claims(self) -> tuple[dict[NodeField, _Violation], set[NodeField]]:
-        """Return the disputed fields that are refused, and those that the plan asks to force and is granted."""
+        """Return the disputed fields that are refused, and those that the plan asks to force and is granted.
+
+        A claimed field is *disputed* if another source owns it with another value. The first matching line decides:
+
+        - The owner or its value is not the one that the plan recorded for its review, or it recorded none: refused.
+        - The plan does not force the field: the claim stands beside the owner's, as an open conflict.
+        - The review shows the field as forced, and precedence does not favour the owner: granted.
+        - Otherwise: refused.
+        """
         refused: dict[NodeField, _Violation] = {}
         granted: set[NodeField] = set()
         for change in self._artifact.claims or ():
@@ -193,7 +201,9 @@ class _Rules:
             if state is None:
                 continue
             for name, value in self._find_disputed_values(change, node, state).items():
-                claimed, owner, reviewed = NodeField(node, name), state.owners[name], change.contested.get(name)
+                claimed = NodeField(node, name)
+                owner = state.owners[name]
+                reviewed = change.contested.get(name)
                 if state.get_owned_value(name) != reviewed:
                     refused[claimed] = _build_violation(claimed, state, owner, value, reviewed)
                 elif name not in change.forced:
@@ -287,6 +297,8 @@ class _Rules:
             return None  # ``_check_writes`` judges the new peer against that owner.
         # A plan from another tool claims a link in the list that it writes, and leaves the single end unowned.
         for other in self._list_other_linking_sources(ends):
+            if not replaced:  # Precedence can give a link another peer, but cannot just remove it.
+                return other
             if not any(self._precedence.outranks(self._source, other, end.kind, end.field.name) for end in replaced):
                 return other
         return None

@@ -214,6 +214,7 @@ def is_due(run: RunProgress, change: ClaimChange) -> bool:
 
 
 def _is_due_for_object(run: RunProgress, target: str) -> bool:
+    # The first attempt also records the claims on objects that need no write.
     return run.is_first_attempt or run.get(target).is_just_written
 
 
