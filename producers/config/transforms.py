@@ -12,8 +12,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import cache
 from importlib.metadata import entry_points
-from types import BuiltinMethodType, MethodType
-from typing import Any
+from types import BuiltinMethodType
+from typing import Any, NoReturn
 
 from jinja2 import StrictUndefined, Template, TemplateError, Undefined, nodes, pass_context
 from jinja2.filters import FILTERS
@@ -37,9 +37,6 @@ def _join_output(values: Iterable[Any]) -> Any:
         return content[0]
     for part in content:
         _require_defined(part)  # The text of a list would otherwise say "Undefined".
-        if isinstance(part, (BuiltinMethodType, MethodType)):  # Its text has an address, which changes in each pass.
-            name = part.__name__
-            raise TypeError(f"{name} is a method, so write {name}() to call it, or [{name!r}] for a key")
     return "".join(map(str, parts))
 
 
@@ -49,18 +46,44 @@ def _finalize(_context: object, value: Any) -> Any:
 
 
 def _require_defined(value: Any) -> None:
-    """Raise for a missing value, also inside a list or a mapping. Jinja raises only once such a value is used."""
+    """Raise for a missing value or an uncalled method, also in a list or a mapping. They raise only once used."""
     if isinstance(value, Undefined):
         value._fail_with_undefined_error()
+    elif isinstance(value, _Method):
+        value.fail()
     elif isinstance(value, list | tuple | dict):
         for item in value.values() if isinstance(value, dict) else value:
             _require_defined(item)
+
+
+class _Method:
+    """A method of a row's value, such as ``name.upper``, that can be called but not printed.
+
+    Its text would contain a memory address, and so give the field another value in each pass.
+    """
+
+    def __init__(self, method: BuiltinMethodType) -> None:
+        self._method = method
+
+    def __call__(self, *args: Any, **kwargs: Any) -> Any:
+        return self._method(*args, **kwargs)
+
+    def __repr__(self) -> NoReturn:
+        self.fail()
+
+    def fail(self) -> NoReturn:
+        name = self._method.__name__
+        raise TypeError(f"{name} is a method, so write {name}() to call it, or [{name!r}] for a key")
 
 
 class _SandboxedNativeEnvironment(ImmutableSandboxedEnvironment, NativeEnvironment):
     """A sandboxed environment that returns Python values instead of strings."""
 
     concat = staticmethod(_join_output)  # For macros and blocks.
+
+    def getattr(self, obj: Any, attribute: str) -> Any:
+        value = super().getattr(obj, attribute)
+        return _Method(value) if isinstance(value, BuiltinMethodType) else value
 
 
 @cache

@@ -56,7 +56,16 @@ def test_failing_expression_raises_row_error(expression: str) -> None:
     assert "transform of 'b'" in caught.value.message
 
 
-@pytest.mark.parametrize("expression", ["{{ name.upper }}-1", "Stock: {{ rack.items }}"])
+@pytest.mark.parametrize(
+    "expression",
+    [
+        "{{ name.upper }}-1",
+        "Stock: {{ rack.items }}",
+        "{{ 'a' ~ name.upper }}",
+        "{{ rack.items | lower }}",
+        "{{ name.upper }}",
+    ],
+)
 def test_method_does_not_become_part_of_a_text(expression: str) -> None:
     with pytest.raises(InvalidRowError, match="is a method"):
         _transform({"name": "sw", "rack": {"items": 3}}, ("b", expression))
