@@ -105,15 +105,17 @@ def _print_next_steps(result: InitResult, options: InitOptions) -> None:
     # An explicit `--branch main` is repeated, because it may have overridden INFRAHUB_DEFAULT_BRANCH.
     is_default_branch = options.branch is None and result.binding.branch == DEFAULT_BRANCH
     branch = [] if is_default_branch else ["--branch", result.binding.branch]
+    # Both commands prefer INFRAHUB_ADDRESS to the address in the file, and `--url` may have overridden it.
+    address = ["env", f"INFRAHUB_ADDRESS={result.binding.url}"] if options.url else []
     if result.extension_file is None:
         print_line(f"Created {config_file}. Review it.", "bold")
     else:
         print_line(f"Created {config_file} and {result.extension_file}. Review both.", "bold")
         if not result.is_checked:
             print_warning("Infrahub did not check the extension, because it has no schema check for this account.")
-        print_next(shlex.join(["infrahubctl", "schema", "load", str(result.extension_file), *branch]))
+        print_next(shlex.join([*address, "infrahubctl", "schema", "load", str(result.extension_file), *branch]))
     flags = ["--continue-on-error"] if result.scaffold.report.has_invalid_rows else []
-    print_next(shlex.join(["apply-ledger", "sync", "--config-file", str(config_file), *branch, *flags]))
+    print_next(shlex.join([*address, "apply-ledger", "sync", "--config-file", str(config_file), *branch, *flags]))
 
 
 @with_option_groups

@@ -114,6 +114,15 @@ def test_invalid_rows_are_reported_and_the_next_command_skips_them(trial: Trial)
     assert "apply-ledger sync --config-file config.yml --branch day-one --continue-on-error" in output
 
 
+def test_next_command_goes_to_the_server_that_init_has_read(trial: Trial) -> None:
+    trial.serve_source({"dcim.sites": [AMS]})
+    sandbox = trial.serve_kinds(kind("Site"))
+    trial.environment["INFRAHUB_ADDRESS"] = "http://other.example"
+    output = trial.run("init", "--no-extension", "--url", sandbox.url)
+
+    assert f"env INFRAHUB_ADDRESS={sandbox.url} apply-ledger sync --config-file config.yml" in output
+
+
 def test_objects_that_may_be_created_again_under_another_name_are_reported(trial: Trial) -> None:
     trial.serve_source({"dcim.sites": [AMS, row("dcim.sites", 2, "FRA")], "dcim.racks": []})
     store = trial.serve_kinds(kind("Site"), kind("Rack")).store
