@@ -72,6 +72,7 @@ async def approve_plan(
     if warning := await describe_outdated_request(ledger, row.id, approval):
         context.reporter.warning(warning)
     is_lift = approval.rejection is not None and confirm_lift(approval.rejection)
+    # The database refuses to approve a rejected run, also one that is rejected after this check.
     kind = "rejection.lifted" if is_lift else "plan.approved"
     checksum = _select_checksum(approval, expected_checksum)
     await ledger.decide_plan(row.id, run_id, kind, checksum, reason=reason, by=_get_decider(context, token))

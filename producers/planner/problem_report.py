@@ -81,7 +81,7 @@ def _iter_row_faults(computed: ComputedPlan) -> Iterator[Occurrence]:
 
 def _iter_blocked_deletes(coverage: Iterable[CoverageLine]) -> Iterator[Occurrence]:
     blocked = [line for line in coverage if line.blocker]
-    # The line of a component names the problem of its parent. That comes first, because its message stands for all.
+    # A component shares the problem of its parent. List parents first, because the first message stands for all.
     for line in sorted(blocked, key=lambda line: line.problem is not None):
         label = format_object(line.kind, line.identity)
         message = f"{label} cannot be deleted: {line.blocker}."

@@ -119,9 +119,10 @@ def _find_new_row_ids(context: Context, matches: Matches, problems: Problems) ->
 def _list_unmatched_namesakes(
     context: Context, matches: Matches, skipped: Sequence[Row], problems: Problems
 ) -> list[Node]:
-    """Return the nodes that are claimed with an id which no row has, and that have the name of an unmatched row.
+    """Return the nodes that have the name of an unmatched row, and are claimed with an id which no row has.
 
-    Such a row has an invalid or ambiguous key. One without any name fits too many nodes to say anything about them.
+    For example, node sw1 is claimed with the id 17, and the source now has two rows named sw1, with the ids 18 and 19.
+    Neither matches the node, but 17 is no longer its id.
     """
     reserved = find_reserved_nodes(context, skipped, matches.unidentified, problems)
     nodes = []
