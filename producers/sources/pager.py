@@ -177,7 +177,7 @@ def _follow_pages(endpoint: PagedEndpoint, first: SourcePage) -> Iterator[Source
         visited.add(repr(request))
 
         page = endpoint.fetch(request)
-        is_copy = bool(page.rows) and page.rows == previous.rows
+        is_copy = page.repeats(previous)
         # If an API numbers its pages from 1, page 1 is a copy of the first page, whose request had no number.
         is_page_one = request.query == {endpoint.settings.page_param: 1}
         if is_copy and not is_page_one:

@@ -46,6 +46,20 @@ class SourcePage:
         """Whether every row has an id."""
         return all(isinstance(row.get("id"), str | int) for row in self.rows)
 
+    def repeats(self, other: SourcePage) -> bool:
+        """Return whether this page is a copy of another, although values such as an uptime may have changed."""
+        if not self.rows:
+            return False
+        columns = ["id"] if self.has_ids else [name for name in self.rows[0] if name.endswith("_id")]
+        ids = self._list_values(columns)
+        if columns and len(set(ids)) == len(ids):
+            return ids == other._list_values(columns)
+        are_both_first = self.hints.page_number == other.hints.page_number == 1
+        return are_both_first or self.rows == other.rows
+
+    def _list_values(self, columns: Sequence[str]) -> list[str]:
+        return [repr([row.get(name) for name in columns]) for row in self.rows]
+
 
 @dataclass(frozen=True, slots=True)
 class PagedEndpoint:

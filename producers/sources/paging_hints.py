@@ -24,6 +24,7 @@ _SECTION = re.compile(r".*(meta|pag(e|ing|ination)|link|cursor|info|next).*")
 _TOTAL = re.compile(rf"total(count|size|{_ROWS}(count)?)?|{_ROWS}total|numfound|odatacount")
 _COUNT = re.compile(rf"({_ROWS})?count|num{_ROWS}")
 _PAGE_COUNT = re.compile(r"(total|num|nb)?pages|(total)?pagecount|lastpage")
+_PAGE_NUMBER = re.compile(r"(current)?page(number)?")
 _HAS_MORE = re.compile(rf"(has|is)?(more|next)(pages?|data|{_ROWS})?(available)?|(is)?truncated")
 _IS_LAST = re.compile(r"(is)?last(page)?|done")
 _NEXT = re.compile(r"(odata|links?)?next(page|records)?(cursor|token|id|key|marker|offset|number|link|url|uri|href)?")
@@ -40,6 +41,7 @@ class PagingHints:
         total: The number that the response gives for the rows in all pages.
         trusted_total: The same, unless it may only count this page: a ``count`` of 3 beside 3 rows proves nothing.
         page_count: The number of pages.
+        page_number: The number of this page. It is read only if the source has a ``page_param``.
         offset: The position of the page's first row.
         promises_more: Whether the response says that another page follows.
         marks_end: Whether it says that none does. Many responses say neither.
@@ -50,6 +52,7 @@ class PagingHints:
     total: int | None
     trusted_total: int | None
     page_count: int | None
+    page_number: int | None
     offset: int | None
     promises_more: bool
     marks_end: bool
@@ -79,6 +82,7 @@ def parse_hints(
         total=count if total is None else total,
         trusted_total=trusted_count if total is None else total,
         page_count=_find_number(_select(values, _PAGE_COUNT)),
+        page_number=_find_number(_select(values, _PAGE_NUMBER)) if settings.page_param else None,
         offset=_find_number([values.get("offset")]),
         promises_more=any(signs_of_more),
         marks_end=bool(signs_of_more) and not any(signs_of_more),

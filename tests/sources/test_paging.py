@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -142,3 +143,25 @@ def test_next_link_is_followed_however_its_relation_is_spelled(server: RestServe
 def test_empty_page_before_the_total_does_not_restart_the_page_numbers(server: RestServer) -> None:
     with pytest.raises(ApplyLedgerError, match="7 of 10 rows arrived"):
         read(server, lambda at, more: {"total": 10, "offset": at}, first_page=1, **PAGE)
+
+
+@pytest.mark.parametrize(
+    ("column", "states_number", "has_page_count"),
+    [("id", False, True), ("host_id", False, True), ("name", True, True), ("id", False, False)],
+)
+def test_repeated_page_is_noticed_although_its_values_change(
+    server: RestServer, monkeypatch: pytest.MonkeyPatch, column: str, states_number: bool, has_page_count: bool
+) -> None:
+    uptimes = iter(range(30))  # A read that never ends runs out of these.
+
+    def respond(request: httpx.Request) -> httpx.Response:
+        number = min(int(request.url.params.get("page", 1)), 2)  # The last page is sent for any later one too.
+        rows = [{column: key, "uptime": next(uptimes)} for key in range(3 * number - 3, 3 * number)]
+        meta = {"page": number if states_number else None, "total_pages": 2 if has_page_count else None}
+        return httpx.Response(200, json={"results": rows, "meta": meta})
+
+    monkeypatch.setattr(server, "respond", respond)
+    settings = {"url": server.url, "auth_method": "none", "verify_ssl": False, **PAGE}
+    source = RestSource(settings=settings, base_directory=Path(), context=SourceContext(), overridden=())
+    with closing(source):
+        assert [row[column] for row in source.rows("hosts")] == list(range(6))
