@@ -21,7 +21,7 @@ from producers.planner.diff import Diff, compute_diff
 from producers.planner.extract.records import SourceRecord
 from producers.planner.match.duplicates import merge_identical_rows, skip_duplicate_rows
 from producers.planner.match.matcher import match_rows
-from producers.planner.match.missing_nodes import block_default_only_rows
+from producers.planner.match.missing_nodes import block_default_only_rows, block_renames_to_taken_keys
 from producers.planner.match.references import resolve_references
 from producers.planner.match.row_ids import update_ids_of_skipped_rows
 from producers.planner.model import ComputedPlan, Context, Matches
@@ -52,6 +52,7 @@ def compute_plan(context: Context, extracted: Sequence[SourceRecord] | Declarati
     while True:
         resolution, diff = _find_differences(context, source_matches, problems)
         check_drafts(context, diff.drafts, problems)  # Does the schema accept them?
+        block_renames_to_taken_keys(context, diff.drafts, problems)
         check_templated_creates(context, diff.matches, diff.drafts, problems)  # Can their templates be copied yet?
         ordered = order_changes(context, diff, problems)  # In which order, and with which deletes?
         # Only now is it known which rows are skipped. Plan again without the optional links to those, if there are any.

@@ -125,6 +125,17 @@ def test_row_whose_key_was_taken_by_hand_after_the_fork_is_a_problem(cli: Comman
     assert read_tags(store, "early") == {"b": "old"}
 
 
+def test_rename_to_a_key_that_was_taken_after_the_fork_is_a_problem(cli: CommandLine, store: SandboxStore) -> None:
+    sync(cli, "main", make_tags("ab"))
+    store.create_branch("early")
+    store.create("BuiltinTag", {"name": "x"})
+
+    sync(cli, "early", make_tags("xy"))
+
+    assert "rebase the branch" in cli.expect(0, *PLAN, "--branch", "early").lower()
+    assert read_tags(store, "early") == {"a": "old", "y": "old"}
+
+
 def test_document_whose_key_was_taken_after_the_fork_is_refused(cli: CommandLine, store: SandboxStore) -> None:
     store.create("BuiltinTag", {"name": "b"})
     store.create_branch("early")

@@ -5,6 +5,8 @@ The row of device sw1 has no match if the destination lacks its node. Two causes
 * A person has deleted the node. The plan creates it again, and ``drift`` reports that this undoes an edit.
 * The destination is a branch, and the node was created on the default branch after the fork. Infrahub would refuse the
   create in the middle of the run, or the merge would duplicate the object. The row is left out until a rebase.
+
+Such a node is also in the way of a row that is renamed to its key.
 """
 
 from __future__ import annotations
@@ -20,7 +22,7 @@ from ledger.infrahub.nodes import NodeKey, NodeLookup
 from ledger.infrahub.reader import InfrahubReader
 from ledger.plan.keys import get_candidate_keys
 from producers.errors import PlanningError
-from producers.planner.extract.records import ObjectRef
+from producers.planner.extract.records import Node, ObjectRef
 from producers.planner.model import Context, Draft, Matches, Row
 from producers.planner.problems import Problems
 from producers.planner.request import PlanRequest, make_blocking
@@ -77,7 +79,22 @@ def block_default_only_rows(context: Context, matches: Matches, problems: Proble
             _block_until_rebased(row, problems)
         elif not problems.is_skipped(row.record):
             searches += [(row, key) for key in _iter_keys(context, matches, row)]
-    if not searches:
+    _block_taken_keys(context, searches, problems)
+
+
+def block_renames_to_taken_keys(context: Context, drafts: Sequence[Draft], problems: Problems) -> None:
+    """Leave out the updates that give an object the key of one that only the default branch has."""
+    if context.find_taken_keys is None:
+        return
+    searches: list[tuple[Row, NodeKey]] = []
+    for draft in drafts:
+        if draft.node is not None and not problems.is_skipped(draft.record):
+            searches += [(draft.row, key) for key in _iter_changed_keys(context, draft, draft.node)]
+    _block_taken_keys(context, searches, problems)
+
+
+def _block_taken_keys(context: Context, searches: Sequence[tuple[Row, NodeKey]], problems: Problems) -> None:
+    if context.find_taken_keys is None or not searches:
         return
     are_taken = context.find_taken_keys([key for _, key in searches])
     for (row, _), is_taken in zip(searches, are_taken, strict=True):
@@ -101,6 +118,23 @@ def _iter_keys(context: Context, matches: Matches, row: Row) -> Iterator[NodeKey
         key = {path.field: values.get(path.field) for path in paths}
         if None not in key.values():
             yield row.kind, key
+
+
+def _iter_changed_keys(context: Context, draft: Draft, node: Node) -> Iterator[NodeKey]:
+    """Yield the keys that an update changes, on the same terms as :func:`_iter_keys`."""
+    for paths in get_candidate_keys(draft.desired.kind):
+        if any(path.field in draft.changed for path in paths):
+            key = {path.field: _get_final_value(context, draft, node, path.field) for path in paths}
+            if None not in key.values():
+                yield node.kind, key
+
+
+def _get_final_value(context: Context, draft: Draft, node: Node, name: str) -> Any:
+    is_changed = name in draft.changed
+    if name in draft.desired.kind.attributes:
+        return draft.desired.values.get(name) if is_changed else node.values.get(name)
+    peer = next(iter(draft.links.get(name, ())), None) if is_changed else node.one.get(name)
+    return {"destination_id": peer.id} if peer and peer.id in context.destination.nodes else None
 
 
 def _block_until_rebased(row: Row, problems: Problems) -> None:
