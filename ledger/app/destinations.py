@@ -150,6 +150,19 @@ def read_destination(
     return open_reader(build_infrahub_settings(settings, destination), schema_cache=get_schema_cache())
 
 
+@asynccontextmanager
+async def read_default_branch(
+    infrahub: InfrahubSettings, reader: InfrahubReader
+) -> AsyncIterator[InfrahubReader | None]:
+    """Open the default branch of a reader's server, or yield None if the reader is on that branch."""
+    base = (await reader.read_branch()).base
+    if base is None:
+        yield None
+        return
+    async with open_reader(infrahub.model_copy(update={"branch": base}), schema_cache=get_schema_cache()) as default:
+        yield default
+
+
 def get_schema_cache() -> SchemaCache:
     """Return the cache of destination schemas: in the XDG cache folder, or in ``/var/cache`` for root."""
     folders = Unix("apply-ledger")

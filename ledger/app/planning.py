@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from contextlib import AsyncExitStack, suppress
+from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime
 from functools import partial
@@ -20,6 +20,7 @@ from ledger.app.destinations import (
     get_schema_cache,
     list_credentials,
     open_infrahub_connector,
+    read_default_branch,
     read_destination,
     select_destination,
 )
@@ -189,12 +190,8 @@ async def _add_earlier_runs(state: LedgerState, ledger: Ledger, row: BindingRow,
 
 async def run_planner(context: Context, source: ResolvedSource, request: PlanRequest) -> Plan:
     """Read a source and save its plan below ``request.root``."""
-    base = (await request.reader.read_branch()).base
-    async with AsyncExitStack() as stack:
-        if base is not None:
-            infrahub = source.build_infrahub_settings(context.settings).model_copy(update={"branch": base})
-            opening = open_reader(infrahub, schema_cache=get_schema_cache())
-            request = replace(request, default_reader=await stack.enter_async_context(opening))
+    async with read_default_branch(source.build_infrahub_settings(context.settings), request.reader) as default_reader:
+        request = replace(request, default_reader=default_reader)
         if isinstance(source.content, LoadedConfiguration):
             return await _plan_configuration(context, source, source.content, request)
         return await _plan_document(source, source.content, request)

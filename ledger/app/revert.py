@@ -9,7 +9,13 @@ from pathlib import Path
 from consumers.writer.history import RunHistory, read_history
 from ledger.app.branches import notice_endings
 from ledger.app.context import Context
-from ledger.app.destinations import Target, read_destination, resolve_run_destination
+from ledger.app.destinations import (
+    Target,
+    build_infrahub_settings,
+    read_default_branch,
+    read_destination,
+    resolve_run_destination,
+)
 from ledger.app.lookup import find_plan_origin, parse_run_id
 from ledger.app.policy import predict_policy, warn_about_max_deletes
 from ledger.app.submit import select_run_binding
@@ -60,9 +66,12 @@ async def plan_revert(context: Context, run: str, target: Target = Target()) -> 
     reverted = await _locate_run(ledger, committed, run_id)
     destination = resolve_run_destination(context, reverted.in_effect_on.binding, run, target)
     configuration = _find_configuration(context, run, target)
-    async with read_destination(context.settings, destination) as reader:
+    async with (
+        read_destination(context.settings, destination) as reader,
+        read_default_branch(build_infrahub_settings(context.settings, destination), reader) as default_reader,
+    ):
         with context.reporter.progress("objects") as report:
-            request = PlanRequest(reader, context.settings.cache_dir, progress=report)
+            request = PlanRequest(reader, context.settings.cache_dir, progress=report, default_reader=default_reader)
             plan = await save_revert_plan(ledger, reverted, request, configuration=configuration)
         for warning in plan.warnings:
             context.reporter.warning(warning)

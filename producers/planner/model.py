@@ -89,7 +89,7 @@ class Context:
         providers: The names of both adapters, for the coverage report.
         progress: Called with a phase, the number done and the total. It raises an error if planning was cancelled.
         default_only: The nodes of any source that the default branch has and the destination, another branch, lacks.
-        find_taken_keys: Set if the destination is not the default branch, except for a revert.
+        find_taken_keys: Set if the destination is not the default branch.
         is_sync: Whether the objects come from the rows of a source, and not from a document or a revert.
     """
 

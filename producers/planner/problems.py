@@ -153,6 +153,10 @@ class Problems:
         """Return the errors of a row."""
         return [fault.finding for fault in self._errors.get(record, ())]
 
+    def get_block(self, record: SourceRecord) -> Finding | None:
+        """Return what is in the way of a row, if it is blocked."""
+        return self._blocked[record].finding if record in self._blocked else None
+
     def explain(self, record: SourceRecord) -> str:
         """Return why a skipped row is skipped."""
         if faults := self._get_own_faults(record):

@@ -33,6 +33,8 @@ def explain_skipped_creates(context: RevertContext, plan: DeclaredPlan) -> list[
             reasons = ["it conflicts with an object that now has its key"]
         elif errors:
             reasons = [error.message.rstrip(".") for error in errors]
+        elif block := plan.computed.problems.get_block(row.record):
+            reasons = [block.message.rstrip(".")]
         else:
             reasons = ["it needs an object that is left out"]
         notes += [Note(PeerPointer(row.kind, node_id), reason) for reason in reasons]

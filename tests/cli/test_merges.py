@@ -217,6 +217,23 @@ def test_merged_run_is_reverted_on_the_default_branch_apart_from_drift(cli: Comm
     assert read_tags(store) == {"a": "old", "b": "edited"}
 
 
+def test_revert_on_a_branch_leaves_out_keys_that_were_taken_after_the_fork(
+    cli: CommandLine, store: SandboxStore
+) -> None:
+    store.create_branch("early")
+    sync(cli, "early", make_tags("abc"))
+    run_id = sync(cli, "early", make_tags("xy"), "--prune")
+    for name in "ac":
+        store.create("BuiltinTag", {"name": name})
+
+    revert = cli.read(0, "revert", run_id)
+    cli.expect(0, "apply", *reviewed(revert))
+
+    assert read_tags(store, "early") == {"x": "old", "b": "old"}
+    assert "rebase the branch" in revert["findings"][0]["next_action"]
+    assert "exists on the default branch" in revert["warnings"][0]
+
+
 def test_run_on_a_deleted_branch_cannot_be_reverted(cli: CommandLine, store: SandboxStore) -> None:
     store.create_branch("week")
     run_id = sync(cli, "week", make_tags("a"))
