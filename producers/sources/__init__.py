@@ -20,7 +20,9 @@ The adapters of infrahub-sync are not plug-ins. :mod:`producers.sources.bridge` 
 
 from __future__ import annotations
 
+import asyncio
 import inspect
+import sys
 import traceback
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -185,8 +187,13 @@ class _PluginSource:
             return read_source_revision(self._source, endpoints)
 
     def close(self) -> None:
-        with self._guard("close"):
-            close_source(self._source)
+        is_failing = sys.exception() is not None  # Callers close in a ``finally`` block.
+        try:
+            with self._guard("close"):
+                close_source(self._source)
+        except ApplyLedgerError:
+            if not is_failing:  # Otherwise this would hide the cause, such as a connection that was never made.
+                raise
 
 
 @contextmanager
@@ -195,7 +202,7 @@ def _translate_exceptions(source: str, action: str, secrets: Collection[str] = (
         yield
     except ApplyLedgerError:
         raise
-    except (Exception, SystemExit) as exc:  # A plug-in can raise anything.
+    except (Exception, SystemExit, asyncio.CancelledError) as exc:  # A plug-in can raise anything.
         _log.info("the source plug-in failed", exception=redact_secrets(traceback.format_exc().rstrip(), secrets))
         reason = redact_secrets(f"{type(exc).__name__}: {exc}", secrets).rstrip(".: ")
         raise SourceUnreadableError(

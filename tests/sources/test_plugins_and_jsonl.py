@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterator
 from importlib.metadata import EntryPoint, EntryPoints
 from pathlib import Path
@@ -14,7 +15,7 @@ from producers import sources
 from producers.errors import PlanningError, SourceUnreadableError
 from producers.scaffold.catalog import Catalog
 from producers.scaffold.inventory import Inventory
-from producers.sources import ENTRY_POINT_GROUP, get_location, open_source
+from producers.sources import ENTRY_POINT_GROUP, close_source, get_location, open_source
 from producers.sources.files import JsonLinesSource
 from tests.support.fakes.memory_source import MemorySource
 
@@ -51,11 +52,16 @@ class FailingSource:
     def rows(self, endpoint: str) -> Iterator[Any]:
         yield {"id": 1}
         self._fail_at("read")
+        if self._stage == "cancel":
+            raise asyncio.CancelledError  # As from a client that runs its own event loop.
         yield "text"
 
     def list_endpoints(self) -> list[str]:
         self._fail_at("list")
         return []
+
+    def close(self) -> None:
+        raise OSError("not connected")
 
 
 @pytest.mark.rules("G12")
@@ -67,6 +73,7 @@ class FailingSource:
         ("list", "failed to list its endpoints: KeyError"),
         ("count", "failed to count the endpoint 'hosts': KeyError"),
         ("read", "failed to read the endpoint 'hosts': KeyError"),
+        ("cancel", "failed to read the endpoint 'hosts': CancelledError"),
         ("row", "a row must be a mapping, not str"),
     ],
 )
@@ -75,9 +82,12 @@ def test_exception_in_plugin_names_the_source(monkeypatch: pytest.MonkeyPatch, s
 
     def read() -> None:
         source = open_source("cmdb", settings={"stage": stage, "token": "canary"}, base_directory=Path())
-        Inventory(source, Catalog())
-        source.count("hosts")
-        list(source.rows("hosts"))
+        try:
+            Inventory(source, Catalog())
+            source.count("hosts")
+            list(source.rows("hosts"))
+        finally:
+            close_source(source)  # This fails too, and must not hide the cause.
 
     with pytest.raises(SourceUnreadableError, match="The source 'cmdb'") as caught:
         read()
