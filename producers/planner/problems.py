@@ -75,6 +75,7 @@ class Problems:
     Attributes:
         holds: Why the write of a row must wait for a person. The row is planned as usual, and set aside at the end.
         delete_holds: Why the delete of a node must wait, if the plan has one, by node id.
+        blocked_replacements: The rows that are skipped because the node that they replace cannot be deleted.
         needs_second_pass: Whether some of the source can be planned only after Infrahub has copied a template.
         warnings: What the user should know, although nothing is left out because of it.
         undone_edits: What the write of a row undoes that a person has done: fields, or the deletion.
@@ -85,6 +86,7 @@ class Problems:
         self.needs_second_pass = False
         self.holds: dict[SourceRecord, Hold] = {}
         self.delete_holds: dict[str, Hold] = {}
+        self.blocked_replacements: set[SourceRecord] = set()
         self.undone_edits: dict[SourceRecord, set[str]] = {}
         # The rows that are left out. A row can be in several of these, and then the first one explains it.
         self._errors: dict[SourceRecord, list[Fault]] = {}

@@ -51,6 +51,7 @@ NODES = [
     kind("Pool", [NAME], hfid=BY_NAME) | {"branch": "agnostic"},
     kind("Asset", [NAME, attribute("serial", unique=True)], hfid=BY_NAME, constraints=[BY_NAME, ["serial__value"]]),
     kind("Lease", [NAME], [relationship("asset", "LabAsset", "asset", optional=False)], hfid=BY_NAME),
+    kind("Order", [NAME], [relationship("asset", "LabAsset", "ordered")], hfid=BY_NAME),
     *(kind(name, ATTRIBUTES, hfid=BY_NAME, generics=["LabLink"]) for name in ("Single", "Bundle")),
     kind(
         "Unit", [NAME], [relationship("stack", "LabStack", "stack", optional=False)], hfid=BY_NAME, generics=["LabLink"]
@@ -252,6 +253,25 @@ async def test_unique_value_is_freed_between_two_writes(lab: Lab) -> None:
     assert (list_writes(run), list(get_blocked(run))) == ([], ["old"])
     run = await prune(lab, {"Asset": assets, "Lease": {"l": {"asset": "spare"}}})
     assert list_writes(run) == ["update l", "delete old", "create new"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_pruned", [False, True])
+@pytest.mark.parametrize(
+    "assets",
+    [{"old": {"id": 2, "serial": "2"}}, {"spare": {"id": 2, "serial": "2"}, "new": {"id": 3, "serial": "1"}}],
+    ids=["takes the key", "takes a unique value"],
+)
+async def test_blocked_delete_holds_back_only_its_replacement(
+    lab: Lab, assets: dict[str, Any], is_pruned: bool
+) -> None:
+    tracked = {"track_renames": True}
+    await lab.sync("a", {"Asset": {"old": {"id": 1, "serial": "1"}, "spare": {"id": 2, "serial": "2"}}}, config=tracked)
+    lab.pipeline.add("LabLease", name="by hand", asset=lab.find("old").id)
+    *_, replacement = assets
+    run = await lab.plan("a", {"Asset": assets, "Order": {"o": {"asset": replacement}}}, config=tracked, prune=is_pruned)
+    assert (list_writes(run), list(get_blocked(run))) == (["create o"], ["old"])
+    assert [(problem.held_back, problem.unlinked) for problem in run.findings] == [(1, 1)]
 
 
 @pytest.mark.slow

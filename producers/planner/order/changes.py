@@ -86,11 +86,13 @@ def order_changes(context: Context, diff: Diff, problems: Problems) -> OrderedCh
 def _find_assumed_gone(context: Context, diff: Diff, prune: Prune, problems: Problems) -> set[str]:
     """Return the nodes whose keys, unique values and peers a write may take, provided that it waits for their deletes.
 
-    A node whose key a renamed row takes is included even if its delete is blocked. The rename is then skipped together
-    with that delete. Otherwise it would be a collision, which is an error that refuses the plan.
+    A node that a write replaces is included even if its delete is blocked. The write is then skipped together with that
+    delete. Otherwise it would be a collision, which is an error that refuses the plan.
     """
     delete_plan = plan_prune(context, diff, prune, problems)
-    return delete_plan.removed.keys() | (diff.matches.displaced & prune.candidates)
+    displaced = diff.matches.displaced & prune.candidates
+    blocked = delete_plan.blocked.keys() & prune.replaced
+    return delete_plan.removed.keys() | displaced | blocked
 
 
 def _skip_until_ordered(
@@ -173,6 +175,7 @@ def _skip_writes_after_blocked_deletes(
                 reason = _explain_missing_release(name, node.label)
                 cause = delete_plan.outer_causes.get(node.id) or get_blocked_delete_cause(node.kind)
                 problems.skip(draft.record, reason, because=cause)
+                problems.blocked_replacements.add(draft.record)
                 has_skipped = True
     return has_skipped
 

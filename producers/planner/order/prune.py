@@ -132,6 +132,8 @@ def _find_replaced(
     context: Context, read_cascades: ReadCascades, diff: Diff, dropped: Set[str], problems: Problems
 ) -> set[str]:
     drafts = diff.list_planned_drafts(problems)
+    # This stage runs again if links to skipped rows are left out. It must then still report why those were skipped.
+    drafts += [draft for draft in diff.drafts if draft.record in problems.blocked_replacements]
     displaced = _find_displaced_by(context, diff, drafts)
     dropped_in_the_way = displaced.intersection(dropped) | _find_awaited_by(context, diff, drafts, dropped)
     return displaced | _include_attached(context, read_cascades, dropped_in_the_way, dropped)
