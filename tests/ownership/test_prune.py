@@ -247,7 +247,7 @@ async def test_unique_value_is_freed_between_two_writes(lab: Lab) -> None:
     spare = {"spare": {"serial": "0"}}
     await load(lab, {"Asset": spare | {"old": {"serial": "1"}}, "Lease": {"l": {"asset": "old"}}})
     assets = spare | {"new": {"serial": "1"}}
-    with pytest.raises(PlanRefusedError):
+    with pytest.raises(PlanRefusedError, match=r"LabAsset 'old' .* is still in use"):
         await prune(lab, {"Asset": assets, "Lease": {"l": {"asset": "new"}}})
     run = await prune(lab, {"Asset": assets, "Lease": {"l": {"asset": "new"}}}, continue_on_error=True)
     assert (list_writes(run), list(get_blocked(run))) == ([], ["old"])
@@ -269,7 +269,9 @@ async def test_blocked_delete_holds_back_only_its_replacement(
     await lab.sync("a", {"Asset": {"old": {"id": 1, "serial": "1"}, "spare": {"id": 2, "serial": "2"}}}, config=tracked)
     lab.pipeline.add("LabLease", name="by hand", asset=lab.find("old").id)
     *_, replacement = assets
-    run = await lab.plan("a", {"Asset": assets, "Order": {"o": {"asset": replacement}}}, config=tracked, prune=is_pruned)
+    run = await lab.plan(
+        "a", {"Asset": assets, "Order": {"o": {"asset": replacement}}}, config=tracked, prune=is_pruned
+    )
     assert (list_writes(run), list(get_blocked(run))) == (["create o"], ["old"])
     assert [(problem.held_back, problem.unlinked) for problem in run.findings] == [(1, 1)]
 

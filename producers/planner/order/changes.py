@@ -17,7 +17,7 @@ from ledger.plan.model import PlannedOperation
 from producers.errors import InvalidRowError
 from producers.planner.checks import check_collisions, warn_about_lookalikes
 from producers.planner.diff import Diff, RecordedDelete
-from producers.planner.extract.records import ObjectRef
+from producers.planner.extract.records import Node, ObjectRef
 from producers.planner.model import Context, Draft, Matches, Need, Row
 from producers.planner.order.deletes import DeletePlan
 from producers.planner.order.dependencies import Dependencies, find_dependencies
@@ -189,6 +189,7 @@ def _skip_cycle(cycle: Sequence[Draft], dependencies: Dependencies, problems: Pr
     path = " -> ".join(draft.row.label for draft in [*cycle, cycle[0]])
     has_only_creates = all(draft.node is None for draft in cycle)
     doubts_row_ids = any(hold.cause == "reassigned_ids" for hold in problems.holds.values())
+    replaced = _find_replaced_in_cycle(cycle, dependencies)
     for draft in cycle:
         if has_only_creates:
             error = InvalidRowError(
@@ -204,6 +205,12 @@ def _skip_cycle(cycle: Sequence[Draft], dependencies: Dependencies, problems: Pr
             )
             # ``add_error`` would refuse the plan, so that nobody could reject the renames that probably cause this.
             problems.block(draft.record, error, "swap")
+        elif replaced is not None:
+            error = InvalidRowError(
+                f"{replaced.label} is still in use, so it cannot be deleted before its replacement is written: {path}.",
+                next_action="in Infrahub, change the key or unique value that its replacement takes, and plan again",
+            )
+            problems.add_error(draft.record, error, "replaced while in use")
         else:
             names = sorted({name for name, other in dependencies.awaited_writes.get(draft, ()) if other in cycle})
             swapped = f"its {' and '.join(names)}" if names else "a unique value or a peer"
@@ -212,3 +219,11 @@ def _skip_cycle(cycle: Sequence[Draft], dependencies: Dependencies, problems: Pr
                 next_action="give one of the objects a temporary value in Infrahub, and plan again",
             )
             problems.add_error(draft.record, error, "swap")
+
+
+def _find_replaced_in_cycle(cycle: Sequence[Draft], dependencies: Dependencies) -> Node | None:
+    """Return a node whose delete closes a cycle, as when devices move from a site to the one that takes its name."""
+    awaited_writes = {write.draft for draft in cycle for write in dependencies.awaited_writes.get(draft, ())}
+    if not awaited_writes.isdisjoint(cycle):  # The drafts swap something, whatever else they wait for.
+        return None
+    return next((node for draft in cycle for node in dependencies.awaited_deletes.get(draft, ())), None)
