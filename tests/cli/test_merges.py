@@ -10,6 +10,7 @@ import pytest
 
 from scripts.servers.sandbox.store.store import SandboxStore
 from tests.support.harness.cli import PLAN, SCHEMA, SYNC, TOKEN, CommandLine, make_tags, reviewed
+from tests.support.plans.sandbox_schema import attribute, kind
 from tests.support.servers.sandbox import RunningSandbox
 
 pytestmark = pytest.mark.slow
@@ -166,6 +167,23 @@ def test_key_with_a_peer_can_be_taken_after_the_fork(cli: CommandLine, store: Sa
 
     assert (planned["counts"]["create"], planned["counts"]["skip"]) == (1, 1)
     assert "rebase the branch" in planned["findings"][0]["next_action"]
+
+
+def test_any_unique_value_can_be_taken_after_the_fork(tmp_path: Path, cli_database: Path) -> None:
+    attributes = [attribute(name, optional=False, unique=True) for name in ("name", "description")]
+    schema = {"main": "unique", "nodes": [kind("Tag", attributes, hfid=["name__value"])], "generics": []}
+    with RunningSandbox(schema, token=TOKEN) as sandbox:
+        cli = CommandLine(tmp_path, sandbox, "main", cli_database)
+        sandbox.store.create_branch("early")
+        sandbox.store.create("LabTag", {"name": "a", "description": "taken"})
+        cli.source(*make_tags("b", "taken"), *make_tags("c", "free"))
+        path = cli.folder / "config.yml"
+        path.write_text(path.read_text().replace("BuiltinTag", "LabTag"))
+
+        planned = cli.read(0, *PLAN, "--branch", "early")
+
+    assert (planned["counts"]["create"], planned["counts"]["skip"]) == (1, 1)
+    assert "an object with its description exists on the default branch" in planned["findings"][0]["message"]
 
 
 def test_blame_on_a_branch_shows_what_it_inherits(cli: CommandLine, store: SandboxStore) -> None:

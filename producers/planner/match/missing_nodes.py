@@ -17,6 +17,7 @@ from datetime import datetime
 from functools import partial
 from typing import Any
 
+from ledger.core.schema import Kind
 from ledger.infrahub.errors import DestinationReadError, DestinationUnavailableError
 from ledger.infrahub.nodes import NodeKey, NodeLookup
 from ledger.infrahub.reader import InfrahubReader
@@ -76,7 +77,7 @@ def block_default_only_rows(context: Context, matches: Matches, problems: Proble
         if matches.get_node(row) is not None:
             continue
         if claimed.find(row):
-            _block_until_rebased(row, problems)
+            _block_until_rebased(row, row.label, problems)
         elif not problems.is_skipped(row.record):
             searches += [(row, key) for key in _iter_keys(context, matches, row)]
     _block_taken_keys(context, searches, problems)
@@ -97,9 +98,9 @@ def _block_taken_keys(context: Context, searches: Sequence[tuple[Row, NodeKey]],
     if context.find_taken_keys is None or not searches:
         return
     are_taken = context.find_taken_keys([key for _, key in searches])
-    for (row, _), is_taken in zip(searches, are_taken, strict=True):
+    for (row, (_, key)), is_taken in zip(searches, are_taken, strict=True):
         if is_taken:
-            _block_until_rebased(row, problems)
+            _block_until_rebased(row, f"{row.label}: an object with its {' and '.join(key)}", problems)
 
 
 def _iter_keys(context: Context, matches: Matches, row: Row) -> Iterator[NodeKey]:
@@ -114,19 +115,29 @@ def _iter_keys(context: Context, matches: Matches, row: Row) -> Iterator[NodeKey
         peer_ids = matches.get_ids(peers)
         if len(peer_ids) == 1 and peer_ids[0] in context.destination.nodes:
             values[name] = {"destination_id": peer_ids[0]}
-    for paths in get_candidate_keys(kind):
-        key = {path.field: values.get(path.field) for path in paths}
+    for names in _list_key_fields(kind):
+        key = {name: values.get(name) for name in names}
         if None not in key.values():
             yield row.kind, key
 
 
 def _iter_changed_keys(context: Context, draft: Draft, node: Node) -> Iterator[NodeKey]:
     """Yield the keys that an update changes, on the same terms as :func:`_iter_keys`."""
-    for paths in get_candidate_keys(draft.desired.kind):
-        if any(path.field in draft.changed for path in paths):
-            key = {path.field: _get_final_value(context, draft, node, path.field) for path in paths}
+    for names in _list_key_fields(draft.desired.kind):
+        if any(name in draft.changed for name in names):
+            key = {name: _get_final_value(context, draft, node, name) for name in names}
             if None not in key.values():
                 yield node.kind, key
+
+
+def _list_key_fields(kind: Kind) -> list[list[str]]:
+    """Return the fields of each key and uniqueness constraint of a kind, without repeats."""
+    keys = []
+    for paths in (*get_candidate_keys(kind), *kind.uniqueness_constraints):
+        names = sorted({path.field for path in paths})
+        if names not in keys:
+            keys.append(names)
+    return keys
 
 
 def _get_final_value(context: Context, draft: Draft, node: Node, name: str) -> Any:
@@ -137,9 +148,9 @@ def _get_final_value(context: Context, draft: Draft, node: Node, name: str) -> A
     return {"destination_id": peer.id} if peer and peer.id in context.destination.nodes else None
 
 
-def _block_until_rebased(row: Row, problems: Problems) -> None:
+def _block_until_rebased(row: Row, obstacle: str, problems: Problems) -> None:
     error = PlanningError(
-        f"{row.label} exists on the default branch, but not on this branch.",
+        f"{obstacle} exists on the default branch, but not on this branch.",
         next_action="rebase the branch in Infrahub or, if the object was deleted on it, sync to a new branch",
     )
     problems.block(row.record, error, "missing from the branch")
