@@ -50,12 +50,21 @@ class SourcePage:
         """Return whether this page is a copy of another, although values such as an uptime may have changed."""
         if not self.rows:
             return False
-        columns = ["id"] if self.has_ids else [name for name in self.rows[0] if name.endswith("_id")]
+        columns = self._list_identifying_columns()
         ids = self._list_values(columns)
         if columns and len(set(ids)) == len(ids):
             return ids == other._list_values(columns)
         are_both_first = self.hints.page_number == other.hints.page_number == 1
         return are_both_first or self.rows == other.rows
+
+    def _list_identifying_columns(self) -> list[str]:
+        if self.has_ids:
+            return ["id"]
+        id_columns = [column for column in self.rows[0] if column.endswith("_id")]
+        if not id_columns:
+            return []
+        # Those may be ids of parents: one page has the port eth0 of each device, and the next has eth1.
+        return id_columns + [column for column in self.rows[0] if column.endswith("name")]
 
     def _list_values(self, columns: Sequence[str]) -> list[str]:
         return [repr([row.get(name) for name in columns]) for row in self.rows]

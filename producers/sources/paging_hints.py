@@ -78,13 +78,18 @@ def parse_hints(
     # Go by a flag if there is one, because some APIs name a next page even after the last.
     signs_of_more = _list_flags(values) or successors
 
+    page_number = _find_number(_select(values, _PAGE_NUMBER))
+    last_page = _find_number([values.get("lastpage")])
+    # If pages are numbered from 0, there is one more of them than ``last_page`` says.
+    is_before_last_page = page_number is not None and last_page is not None and page_number < last_page
+
     return PagingHints(
         total=count if total is None else total,
         trusted_total=trusted_count if total is None else total,
         page_count=_find_number(_select(values, _PAGE_COUNT)),
-        page_number=_find_number(_select(values, _PAGE_NUMBER)) if settings.page_param else None,
+        page_number=page_number if settings.page_param else None,
         offset=_find_number([values.get("offset")]),
-        promises_more=any(signs_of_more),
+        promises_more=any(signs_of_more) or is_before_last_page,
         marks_end=bool(signs_of_more) and not any(signs_of_more),
         next=next(filter(None, successors), None),
         cursor=next(filter(None, cursors), None),

@@ -84,6 +84,7 @@ def test_all_pages_are_read_with_the_named_parameter(server: RestServer, name: s
 
 def test_pages_may_be_numbered_from_zero(server: RestServer) -> None:
     assert read(server, lambda at, more: {}, first_page=0, **PAGE) == (7, None)
+    assert read(server, lambda at, more: {"page": at // 3, "last_page": 2}, first_page=0, **PAGE) == (7, None)
 
 
 @pytest.mark.parametrize(
@@ -165,3 +166,16 @@ def test_repeated_page_is_noticed_although_its_values_change(
     source = RestSource(settings=settings, base_directory=Path(), context=SourceContext(), overridden=())
     with closing(source):
         assert [row[column] for row in source.rows("hosts")] == list(range(6))
+
+
+def test_page_with_the_same_parents_is_no_copy(server: RestServer, monkeypatch: pytest.MonkeyPatch) -> None:
+    def respond(request: httpx.Request) -> httpx.Response:
+        number = int(request.url.params.get("page", 1))
+        rows = [{"device_id": device, "name": f"eth{number}"} for device in range(3)]
+        return httpx.Response(200, json={"results": rows if number <= 2 else []})
+
+    monkeypatch.setattr(server, "respond", respond)
+    settings = {"url": server.url, "auth_method": "none", "verify_ssl": False, **PAGE}
+    source = RestSource(settings=settings, base_directory=Path(), context=SourceContext(), overridden=())
+    with closing(source):
+        assert [row["name"] for row in source.rows("ports")] == ["eth1"] * 3 + ["eth2"] * 3
