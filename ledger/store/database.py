@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import os
 import random
 import re
 import time
@@ -118,13 +119,14 @@ async def open_connection(dsn: str, *, application_name: str, timeouts: Timeouts
 
 
 def validate_dsn(dsn: str) -> str:
-    """Return ``dsn``, or raise ``ConfigurationError`` if it is not a PostgreSQL URI.
+    """Return ``dsn``, or raise ``ConfigurationError`` if it is not a PostgreSQL URI or names an unreadable file.
 
     The driver's own validation errors can quote the password (G12).
     """
     try:
         parts = urlsplit(dsn)
-        parse_qs(parts.query, strict_parsing=True)  # Raises for a parameter without a value, as the driver would.
+        # This raises for a parameter without a value, as the driver would.
+        parameters = parse_qs(parts.query, strict_parsing=True)
         is_valid = parts.scheme in {"postgresql", "postgres"} and parts.port != 0
     except ValueError:
         is_valid = False
@@ -134,7 +136,21 @@ def validate_dsn(dsn: str) -> str:
             next_action="write APPLY_LEDGER_DSN and APPLY_LEDGER_ADMIN_DSN as postgresql:// URIs, and percent-encode"
             " any reserved characters in the password",
         )
+    _require_tls_files(parameters)
     return dsn
+
+
+def _require_tls_files(parameters: Mapping[str, Sequence[str]]) -> None:
+    # The driver's error names no file, and is the same as for the socket of a server that is not running.
+    for name in ("sslrootcert", "sslcert", "sslkey", "sslcrl"):
+        if name not in parameters:
+            continue
+        path = parameters[name][-1]
+        if not (os.path.isfile(path) and os.access(path, os.R_OK)):
+            raise ConfigurationError(
+                f"The {name} of the database DSN is not a readable file.",
+                next_action="correct the path, or the file's permissions",
+            )
 
 
 def build_session_settings(application_name: str, timeouts: Timeouts) -> dict[str, str]:

@@ -7,6 +7,7 @@ that says what happened. The table below adds the error class and the next step.
 from __future__ import annotations
 
 import json
+import ssl
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any
@@ -94,6 +95,7 @@ HEAD_MOVED = "LG005"
 _INVESTIGATE = "stop the writers of this binding, run `apply-ledger verify` and investigate the conflict"
 _RETRY = "try again, and check the database server's log if the error persists"
 _MIGRATE = "run `apply-ledger migrate`"
+_CERTIFICATES = "check the server's certificate against the DSN's host and sslrootcert, and any sslcert and sslkey"
 _POOLER = "connect to PostgreSQL directly, use a pooler in session mode, or enable the pooler's prepared statements"
 
 _ERRORS: Mapping[str, tuple[type[StoreError], str]] = {
@@ -187,9 +189,10 @@ def translate_errors(action: str) -> Iterator[None]:
     except TimeoutError as exc:
         raise LedgerUnavailableError(f"Could not {action}: the connection timed out.", next_action=_RETRY) from exc
     except asyncpg.ClientConfigurationError as exc:
-        raise LedgerSetupError(
-            f"Could not {action}: the DSN is invalid ({exc}).", next_action="correct its parameters"
-        ) from exc
+        message = f"Could not {action}: the DSN is invalid ({exc.args[0]})."
+        raise LedgerSetupError(message, next_action="correct its parameters") from exc
+    except ssl.SSLError as exc:  # Not a setup error, so that a worker survives the renewal of a certificate.
+        raise LedgerUnavailableError(f"Could not {action}: TLS failed ({exc}).", next_action=_CERTIFICATES) from exc
     except DRIVER_ERRORS as exc:
         message = f"Could not {action}: the server is unreachable ({exc})."
         raise LedgerUnavailableError(message, next_action=_RETRY) from exc

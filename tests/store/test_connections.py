@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Awaitable
+from pathlib import Path
 from typing import Any
 
 import asyncpg
@@ -104,6 +105,21 @@ async def test_connection_errors_are_plain_and_hide_the_password(dsns: dict[str,
         with pytest.raises(error_class) as caught:
             await Ledger.open(dsn, retry_for=0)
         assert "hunter2" not in str(caught.value)
+
+
+@pytest.mark.parametrize("parameter", ["sslrootcert", "sslcert"])
+async def test_missing_certificate_file_is_a_configuration_error(tmp_path: Path, parameter: str) -> None:
+    dsn = f"postgresql://me@localhost/db?sslmode=require&{parameter}={tmp_path}/missing.pem"
+    with pytest.raises(ConfigurationError, match=f"{parameter} .* not a readable file"):
+        await Ledger.open(dsn, retry_for=0)
+
+
+async def test_tls_failure_points_to_the_certificates(tmp_path: Path) -> None:
+    (tmp_path / "ca.pem").write_text("not a certificate")
+    dsn = f"postgresql://me@localhost/db?sslmode=verify-full&sslrootcert={tmp_path}/ca.pem"
+    with pytest.raises(LedgerUnavailableError, match="TLS failed") as caught:
+        await Ledger.open(dsn, retry_for=0)
+    assert "sslrootcert" in caught.value.next_action
 
 
 @pytest.mark.rules("G4", "G7")
