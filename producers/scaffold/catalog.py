@@ -12,6 +12,9 @@ from typing import Any
 import yaml
 from pydantic import BaseModel, ConfigDict
 
+MAX_NAME_LENGTH = 64
+"""The length of the longest field name that Infrahub accepts."""
+
 KNOWN_SOURCES = ("netbox", "nautobot")
 
 

@@ -10,7 +10,7 @@ from typing import Any
 
 from ledger.core.schema import Kind
 from producers.planner.extract.mapping import NAMESPACE_FIELD
-from producers.scaffold.catalog import Column, find_synonyms, load_vocabulary, stem
+from producers.scaffold.catalog import MAX_NAME_LENGTH, Column, find_synonyms, load_vocabulary, stem
 from producers.scaffold.draft import Entry, Expression, has_data
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.pairing import Pair
@@ -45,7 +45,6 @@ _ATTRIBUTE_KINDS = {
 _RESERVED_NAMES = {"any", "attr", "attrs", "attribute", "attributes", "rel", "rels", "relationship", "relationships"}
 _RESERVED_NAMES |= {"save", "hfid", "ancestors", "descendants", "display_label", "kind"}
 _MIN_NAME_LENGTH = 3
-_MAX_NAME_LENGTH = 64
 
 
 @dataclass(frozen=True, slots=True)
@@ -156,7 +155,7 @@ def _choose_name(kind: Kind, column: Column) -> str:
     is_taken = stem(name) in map(stem, [*kind.attributes, *kind.relationships]) or name in _RESERVED_NAMES
     if is_taken or len(name) < _MIN_NAME_LENGTH:
         name = f"cf_{name}"
-    return name[:_MAX_NAME_LENGTH]
+    return name[:MAX_NAME_LENGTH]
 
 
 def _find_peer(column: Column, pairs: Sequence[Pair]) -> str | None:

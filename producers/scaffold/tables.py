@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from producers.scaffold.catalog import Column, Selection, Table
+from producers.scaffold.catalog import MAX_NAME_LENGTH, Column, Selection, Table
 from producers.scaffold.draft import Row, has_data
 from producers.scaffold.inventory import Inventory
 from producers.sources.object_types import is_same_type, parse_url_type
@@ -118,7 +118,7 @@ def _read_custom_fields(inventory: Inventory, endpoint: str) -> Iterator[Column]
         yield Column(
             name=name,
             value=f"custom_fields.{name}" + (".value" if _is_choice(samples.get(name)) else ""),
-            fields=(f"cf_{name}",),
+            fields=(f"cf_{name}", name[:MAX_NAME_LENGTH]),  # The names that an extension falls back to.
             choices=_read_custom_choices(inventory, definition) if is_selection else None,
             peers=(_find_endpoint(inventory, peer_type),) if peer_type else (),
             many=custom_type in _LIST_TYPES,

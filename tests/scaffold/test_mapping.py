@@ -390,6 +390,17 @@ def test_custom_fields_of_every_type_get_a_home(trial: Trial) -> None:
     assert "name: silver" in trial.read("schema-extension.yml")
 
 
+def test_long_name_of_a_custom_field_is_shortened_for_infrahub(trial: Trial) -> None:
+    name = "n" * 70
+    definition = row("extras.custom-fields", 1, name, type=choice("text"), object_types=["dcim.site"])
+    trial.serve_source({"dcim.sites": [AMS | {"custom_fields": {name: "x"}}], "extras.custom-fields": [definition]})
+    trial.serve_kinds(kind("Site"))
+    trial.run("init")
+    trial.load_extension()
+
+    assert trial.list_creates("AcmeSite")["AMS"] == {"n" * 64: "x"}
+
+
 def test_custom_field_with_predefined_choices_takes_values_that_are_not_in_use_yet(trial: Trial) -> None:
     definition = row("extras.custom-fields", 1, "airport", type=choice("select"), object_types=["dcim.site"])
     choice_set = {"id": 1, "base_choices": choice("IATA"), "extra_choices": [["none", "None"]]}
