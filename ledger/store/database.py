@@ -25,7 +25,7 @@ from urllib.parse import parse_qs, urlsplit
 import asyncpg
 
 from ledger.core.errors import ConfigurationError
-from ledger.store.errors import DRIVER_ERRORS, LedgerSetupError, is_transient, translate_errors
+from ledger.store.errors import DRIVER_ERRORS, LedgerSetupError, LedgerUnavailableError, is_transient, translate_errors
 
 # The bundled SQL files: the schema, its migrations and the named queries
 
@@ -119,9 +119,11 @@ async def open_connection(dsn: str, *, application_name: str, timeouts: Timeouts
 
 
 def validate_dsn(dsn: str) -> str:
-    """Return ``dsn``, or raise ``ConfigurationError`` if it is not a PostgreSQL URI or names an unreadable file.
+    """Return ``dsn``, after checking it. The driver's own validation errors can quote the password (G12).
 
-    The driver's own validation errors can quote the password (G12).
+    Raises:
+        ConfigurationError: It is not a PostgreSQL URI.
+        LedgerUnavailableError: A certificate or key that it names is unreadable, as it may be during a renewal.
     """
     try:
         parts = urlsplit(dsn)
@@ -147,7 +149,7 @@ def _require_tls_files(parameters: Mapping[str, Sequence[str]]) -> None:
             continue
         path = parameters[name][-1]
         if not (os.path.isfile(path) and os.access(path, os.R_OK)):
-            raise ConfigurationError(
+            raise LedgerUnavailableError(
                 f"The {name} of the database DSN is not a readable file.",
                 next_action="correct the path, or the file's permissions",
             )

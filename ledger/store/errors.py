@@ -188,7 +188,7 @@ def translate_errors(action: str) -> Iterator[None]:
         raise _translate_server_error(exc, action) from exc
     except TimeoutError as exc:
         raise LedgerUnavailableError(f"Could not {action}: the connection timed out.", next_action=_RETRY) from exc
-    except asyncpg.ClientConfigurationError as exc:
+    except asyncpg.ClientConfigurationError as exc:  # str(exc) would add a hint on a second line.
         message = f"Could not {action}: the DSN is invalid ({exc.args[0]})."
         raise LedgerSetupError(message, next_action="correct its parameters") from exc
     except ssl.SSLError as exc:  # Not a setup error, so that a worker survives the renewal of a certificate.

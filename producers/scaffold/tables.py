@@ -118,7 +118,7 @@ def _read_custom_fields(inventory: Inventory, endpoint: str) -> Iterator[Column]
         yield Column(
             name=name,
             value=f"custom_fields.{name}" + (".value" if _is_choice(samples.get(name)) else ""),
-            fields=(f"cf_{name}", name[:MAX_NAME_LENGTH]),  # The names that an extension falls back to.
+            fields=(f"cf_{name}", name[:MAX_NAME_LENGTH]),  # For a name that is taken, or too long.
             choices=_read_custom_choices(inventory, definition) if is_selection else None,
             peers=(_find_endpoint(inventory, peer_type),) if peer_type else (),
             many=custom_type in _LIST_TYPES,

@@ -107,11 +107,20 @@ async def test_connection_errors_are_plain_and_hide_the_password(dsns: dict[str,
         assert "hunter2" not in str(caught.value)
 
 
-@pytest.mark.parametrize("parameter", ["sslrootcert", "sslcert"])
-async def test_missing_certificate_file_is_a_configuration_error(tmp_path: Path, parameter: str) -> None:
+@pytest.mark.parametrize("parameter", ["sslrootcert", "sslcert", "sslkey", "sslcrl"])
+async def test_missing_certificate_file_is_named_and_does_not_end_a_worker(tmp_path: Path, parameter: str) -> None:
     dsn = f"postgresql://me@localhost/db?sslmode=require&{parameter}={tmp_path}/missing.pem"
-    with pytest.raises(ConfigurationError, match=f"{parameter} .* not a readable file"):
+    with pytest.raises(LedgerUnavailableError, match=f"{parameter} .* not a readable file"):
         await Ledger.open(dsn, retry_for=0)
+
+
+async def test_invalid_dsn_is_reported_without_the_drivers_hint(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("HOME", str(tmp_path))  # It has no default root certificate.
+    with pytest.raises(LedgerSetupError, match="root certificate") as caught:
+        await Ledger.open("postgresql://me@localhost/db?sslmode=verify-full", retry_for=0)
+    assert "HINT" not in caught.value.message
 
 
 async def test_tls_failure_points_to_the_certificates(tmp_path: Path) -> None:
