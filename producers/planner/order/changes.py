@@ -119,7 +119,7 @@ def _skip_until_ordered(
         ordering = order_operations(context, matches, drafts, dependencies, recorded, delete_plan)
         if ordering.cycles:
             for cycle in ordering.cycles:
-                _skip_cycle(cycle, dependencies, problems)
+                _skip_cycle(cycle, matches, dependencies, problems)
             continue
         referrer_needs = list_referrer_needs(prune.graph, delete_plan.operations)
         ordering = replace(ordering, needs=[*ordering.needs, *referrer_needs])
@@ -184,11 +184,11 @@ def _explain_missing_release(name: str, holder: str) -> str:
     return f"{name} must first be released by {holder}, which is left out"
 
 
-def _skip_cycle(cycle: Sequence[Draft], dependencies: Dependencies, problems: Problems) -> None:
+def _skip_cycle(cycle: Sequence[Draft], matches: Matches, dependencies: Dependencies, problems: Problems) -> None:
     """Skip the rows of writes that wait for each other, each with an error that says what to do."""
     path = " -> ".join(draft.row.label for draft in [*cycle, cycle[0]])
     has_only_creates = all(draft.node is None for draft in cycle)
-    doubts_row_ids = any(hold.cause == "reassigned_ids" for hold in problems.holds.values())
+    doubts_row_ids = any(_rests_on_doubted_id(draft, matches, problems) for draft in cycle)
     replaced = _find_replaced_in_cycle(cycle, dependencies)
     for draft in cycle:
         if has_only_creates:
@@ -219,6 +219,25 @@ def _skip_cycle(cycle: Sequence[Draft], dependencies: Dependencies, problems: Pr
                 next_action="give one of the objects a temporary value in Infrahub, and plan again",
             )
             problems.add_error(draft.record, error, "swap")
+
+
+def _rests_on_doubted_id(draft: Draft, matches: Matches, problems: Problems) -> bool:
+    """Return whether a reassigned row id may have mismatched a draft's row, a peer that it writes, or an ancestor.
+
+    If two devices are matched the wrong way round, their interfaces seem to swap their unique values too.
+    """
+    pending = [draft.row.ref]
+    for name in draft.list_changed_links():
+        pending += draft.desired.peers[name]
+    while pending:
+        row = matches.get_row(matches.get_id(pending.pop()))
+        if row is None:
+            continue
+        hold = problems.holds.get(row.record)
+        if hold is not None and hold.cause == "reassigned_ids":
+            return True
+        pending += row.parents
+    return False
 
 
 def _find_replaced_in_cycle(cycle: Sequence[Draft], dependencies: Dependencies) -> Node | None:
