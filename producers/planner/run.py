@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import shutil
+import threading
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -56,6 +57,8 @@ from producers.sources.cache import CachingSource
 _log = structlog.get_logger(__name__)
 
 _GC_THRESHOLDS = (200_000, 20, 100)
+_gc_lock = threading.Lock()
+_saved_gc_thresholds: list[tuple[int, int, int]] = []
 
 _TEMPLATE_WARNING = (
     "This plan needs a second pass for what Infrahub copies from templates. "
@@ -68,15 +71,19 @@ def reduce_gc_frequency() -> Iterator[None]:
     """Run the garbage collector less often inside the block.
 
     Planning allocates millions of long-lived objects, and scanning them at the default rate takes a quarter of its
-    time.
+    time. Blocks can overlap and end in any order. They share one stack of saved thresholds, so the last block to end
+    restores what the first one found.
     """
-    before = gc.get_threshold()
-    if before[0] > 0:  # Zero means that collection is disabled.
-        gc.set_threshold(*map(max, before, _GC_THRESHOLDS))
+    with _gc_lock:
+        before = gc.get_threshold()
+        _saved_gc_thresholds.append(before)
+        if before[0] > 0:  # Zero means that collection is disabled.
+            gc.set_threshold(*map(max, before, _GC_THRESHOLDS))
     try:
         yield
     finally:
-        gc.set_threshold(*before)
+        with _gc_lock:
+            gc.set_threshold(*_saved_gc_thresholds.pop())
 
 
 @dataclass

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import json
+from contextlib import ExitStack
 from pathlib import Path
 
 import pyarrow.parquet as pq
@@ -17,6 +18,7 @@ from ledger.plan.verify import verify_plan
 from producers.errors import PlanRefusedError
 from producers.planner.extract.destination import DestinationSide
 from producers.planner.result import Plan
+from producers.planner.run import reduce_gc_frequency
 from producers.run_directory import read_run_record
 from tests.support.fakes.reader import FakeDestination
 from tests.support.plans.artifacts import read_coverage
@@ -130,6 +132,18 @@ async def test_inventory_is_freed_without_the_garbage_collector(tmp_path: Path) 
         gc.garbage.clear()
         gc.enable()
     assert DestinationSide not in collected
+
+
+def test_garbage_collection_is_restored_by_the_last_of_overlapping_plans() -> None:
+    with ExitStack() as cleanup, ExitStack() as first, ExitStack() as second:
+        cleanup.callback(gc.set_threshold, *gc.get_threshold())
+        gc.set_threshold(700)
+        first.enter_context(reduce_gc_frequency())
+        second.enter_context(reduce_gc_frequency())
+        first.close()
+        assert gc.get_threshold()[0] > 700
+        second.close()
+        assert gc.get_threshold()[0] == 700
 
 
 @pytest.mark.rules("C5")
