@@ -9,6 +9,7 @@ import ssl
 from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import Any, Literal, Self
+from urllib.parse import urlsplit
 
 import httpx
 from pydantic import Field, SecretStr
@@ -92,7 +93,8 @@ class RestClient:
 
     def __init__(self, settings: RestSettings, base_directory: Path) -> None:
         prefix = f"/{settings.api_endpoint.strip('/')}".rstrip("/")
-        self.base_url = settings.require("url").removesuffix(prefix) + prefix
+        url = settings.require("url")
+        self.base_url = url if urlsplit(url).path.endswith(prefix) else url + prefix
         self._settings = settings
         headers = _build_headers(settings)
         self._secrets = list_secrets(omit_public_headers({**dict(settings), "headers": headers}))

@@ -235,3 +235,12 @@ def test_untrusted_server_gets_no_request(host: str, ca_file: str | None, advice
 def test_endpoint_with_a_line_break_is_reported(server: RestServer) -> None:
     with pytest.raises(SourceUnreadableError, match="line break"):
         list(read(server, "netbox", {"name": "InfraInterface", "mapping": f"{ENDPOINT}\n"}))
+
+
+@pytest.mark.parametrize("url", ["http://api", "http://api/api"])
+def test_host_is_not_mistaken_for_the_api_path(url: str) -> None:
+    settings = protect_settings({"url": url, "token": TOKEN, "api_endpoint": "/api", "verify_ssl": False})
+    source = open_source("genericrestapi", settings=settings, base_directory=Path(), context=SourceContext())
+    location = get_location(source)
+    close_source(source)
+    assert location == "http://api/api"
