@@ -272,7 +272,7 @@ class Admission:
             artifact.manifest,
             source=self.commit.source,
             bindings=self.bindings,
-            relies_on_freshness=self.approved is not None and not lacks_observed_values(artifact),
+            has_waited=self.approved is not None,
         )
         return [] if error is None else error.findings
 

@@ -14,6 +14,7 @@ import json
 from collections.abc import Sequence
 from datetime import datetime
 
+from consumers.freshness.observations import lacks_observed_values
 from ledger.core.binding import DestinationBinding
 from ledger.core.text import format_count
 from ledger.plan.errors import StalePlanError
@@ -28,7 +29,7 @@ async def check_staleness(
     *,
     source: str,
     bindings: Sequence[DestinationBinding],
-    relies_on_freshness: bool,
+    has_waited: bool,
 ) -> StalePlanError | None:
     """Return an error if the plan is stale, otherwise None. The writes of its own run do not make it stale.
 
@@ -38,8 +39,10 @@ async def check_staleness(
         manifest: The plan's manifest.
         source: The source that created the plan.
         bindings: The names of the destination. A revision says nothing about any other.
-        relies_on_freshness: Whether the plan has waited, and its observed values are checked in place of its revision.
+        has_waited: Whether the plan has waited for a decision. Its observed values, if it has them, are then checked
+            in place of its revision.
     """
+    relies_on_freshness = has_waited and await _has_observed_values(ledger, binding_id, manifest)
     planned, planned_binding = manifest.source_revision, manifest.destination_binding
     is_same_destination = planned_binding is not None and any(planned_binding.same_as(name) for name in bindings)
     if planned is not None and is_same_destination:
@@ -52,6 +55,12 @@ async def check_staleness(
     if relies_on_freshness:
         return await _check_since_start(ledger, binding_id, manifest.run_id, source)
     return await _check_by_time(ledger, binding_id, manifest, source)
+
+
+async def _has_observed_values(ledger: Ledger, binding_id: int, manifest: PlanManifest) -> bool:
+    if manifest.coverage is not None:  # This spares reading the plan, unless another tool has made it.
+        return True
+    return not lacks_observed_values(await ledger.read_plan(binding_id, manifest.run_id))
 
 
 async def _check_since_start(ledger: Ledger, binding_id: int, run_id: str, source: str) -> StalePlanError | None:

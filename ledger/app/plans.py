@@ -196,7 +196,7 @@ async def find_staleness(ledger: Ledger, binding_id: int, manifest: PlanManifest
         manifest,
         source=manifest.source,
         bindings=[manifest.destination_binding],
-        relies_on_freshness=has_waited,
+        has_waited=has_waited,
     )
     if error is None:
         return []
