@@ -15,7 +15,7 @@ from ledger.core.schema import DestinationSchema
 from ledger.core.text import format_count, with_close_match
 from ledger.events.catalog import ApprovalPolicy, ApprovalRules
 from ledger.plan.coverage import CoverageLine
-from ledger.plan.manifest import Hold
+from ledger.plan.holds import Hold
 from ledger.plan.model import PlannedOperation, collect_removed, list_deletes
 from ledger.plan.read import PlanArtifact
 from ledger.plan.split import PlanContent

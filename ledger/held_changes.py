@@ -20,7 +20,7 @@ from ledger.events.commit import Policy
 from ledger.plan.canonical import canonical_json_bytes, same_bytes
 from ledger.plan.claims import ClaimChange
 from ledger.plan.coverage import read_observed_values
-from ledger.plan.manifest import Hold
+from ledger.plan.holds import Hold
 from ledger.plan.model import PlannedOperation, collect_removed, group_steps, merge_steps
 from ledger.plan.read import PlanArtifact
 from ledger.plan.split import PlanContent

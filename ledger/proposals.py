@@ -23,6 +23,7 @@ from ledger.events.catalog import (
     RunProposed,
     StoredEvent,
 )
+from ledger.plan.holds import bypasses_proposal
 from ledger.plan.model import PlannedOperation
 from ledger.plan.read import PlanArtifact
 
@@ -44,7 +45,7 @@ def must_be_proposed(operations: Iterable[PlannedOperation], approved: ApprovalR
 
     A plan without writes has nothing to show there, and a branch cannot contain branch-agnostic writes.
     """
-    if approved is not None and any(hold.cause == "branch_agnostic" for hold in approved.holds):
+    if approved is not None and bypasses_proposal(approved.holds):
         return False
     return any(not operation.is_recorded_delete for operation in operations)
 

@@ -25,7 +25,7 @@ from ledger.approval_rules import AGNOSTIC_HOLD, find_agnostic_targets, list_for
 from ledger.core.text import format_count, shorten_text
 from ledger.events.catalog import ApprovalRequested, PlanSuperseded
 from ledger.held_changes import Change, HeldChange, fingerprint_plan, iter_changes
-from ledger.plan.manifest import Hold
+from ledger.plan.holds import Hold, bypasses_proposal, needs_approver
 from ledger.plan.read import PlanArtifact
 from ledger.plan.split import PlanContent
 
@@ -103,7 +103,7 @@ async def _list_rule_reasons(admission: Admission, artifact: PlanArtifact) -> li
 def _list_bypass_reasons(artifact: PlanArtifact, plan_holds: Sequence[Hold], agnostic_targets: Set[str]) -> list[str]:
     """Return a reason if a release would take ordinary writes past the proposal."""
     # Delivery goes by the cause alone, which a forged plan can claim without having any branch-agnostic write.
-    if not any(hold.cause == "branch_agnostic" for hold in plan_holds):
+    if not bypasses_proposal(plan_holds):
         return []
     ordinary = PlanContent(artifact.operations).written_targets - agnostic_targets
     if not ordinary:
@@ -169,7 +169,7 @@ async def _build_request(admission: Admission, artifact: PlanArtifact, holds: li
         plan_checksum=commit.plan_checksum,
         source=commit.source,
         holds=holds,
-        needs_approver=any(hold.cause == "approval_rule" for hold in holds),
+        needs_approver=needs_approver(holds),
         warnings=warnings,
         fingerprint=await asyncio.to_thread(fingerprint_plan, artifact),
         policy=admission.policy.model_copy(update={"allow_deletes": True}),  # An approval is the consent to deletes.

@@ -18,7 +18,8 @@ from ledger.events.catalog import PlanSuperseded, RejectionWithdrawn
 from ledger.events.commit import PlanCommit, commit_id, format_utc
 from ledger.held_changes import fingerprint_plan
 from ledger.plan.files import generate_run_id
-from ledger.plan.manifest import Hold, PlanHeader, PlanManifest
+from ledger.plan.holds import Hold, may_apply
+from ledger.plan.manifest import PlanHeader, PlanManifest
 from ledger.plan.read import PlanArtifact, RawPlanArtifact, parse_artifact
 from ledger.plan.split import PlanContent, find_dependants, split_plan
 from ledger.plan.write import encode_plan
@@ -83,7 +84,7 @@ async def _narrow(ledger: Ledger, binding_id: int, approval: Approval, targets: 
 
     _, policy = await ledger.get_last_policy(binding_id)
     required = policy.get_approval_policy(original_commit.source)
-    holds = _select_holds(approval, content, list(match_approval_rules(content, None, required)))
+    holds = _select_holds(approval, original.manifest, content, list(match_approval_rules(content, None, required)))
     remainder = await asyncio.to_thread(_build_plan, original.manifest, content, holds)
     request = approval.request.model_copy(
         update={
@@ -105,10 +106,13 @@ def _remove_changes(artifact: PlanArtifact, targets: Collection[str]) -> PlanCon
     return rest
 
 
-def _select_holds(approval: Approval, content: PlanContent, rule_reasons: list[str]) -> list[Hold]:
+def _select_holds(
+    approval: Approval, original: PlanManifest, content: PlanContent, rule_reasons: list[str]
+) -> list[Hold]:
     """Return why the remainder waits. It needs an approver if the request did, however small it has become."""
     request = approval.request
-    causes = {line.hold for line in content.coverage}
+    # The lines say nothing about a hold that the writer added. Admission adds it again if it still applies.
+    causes = {hold.cause for hold in original.holds or () if may_apply(hold.cause, content.coverage)}
     planner_holds = [hold for hold in request.holds if hold.cause != "approval_rule" and hold.cause in causes]
     if not request.needs_approver:
         return planner_holds or request.holds  # It goes on waiting even if only the changes that left were held.

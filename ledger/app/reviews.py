@@ -21,7 +21,8 @@ from ledger.core.models import View
 from ledger.plan import read_saved_plan
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.errors import raise_for_findings
-from ledger.plan.manifest import Hold, PlanManifest
+from ledger.plan.holds import Hold
+from ledger.plan.manifest import PlanManifest
 from ledger.plan.model import PlannedOperation
 from ledger.projections.run import Run
 from ledger.review.changes import ChangeGroup

@@ -46,7 +46,8 @@ from ledger.events.chain import ChainVerifier
 from ledger.events.commit import PlanCommit
 from ledger.plan.claims import ClaimChange
 from ledger.plan.errors import UnserializablePayloadValueError
-from ledger.plan.manifest import Hold, artifact_digest, decode_manifest, parse_manifest
+from ledger.plan.holds import Hold
+from ledger.plan.manifest import artifact_digest, decode_manifest, parse_manifest
 from ledger.plan.model import PlannedOperation
 from ledger.plan.split import PlanContent
 from ledger.plan.verify import check_stored_plan

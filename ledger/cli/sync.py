@@ -39,6 +39,7 @@ from ledger.cli.output import (
 from ledger.cli.plan import DetailOption, PlanningOptions, SourceOptions, print_summary
 from ledger.cli.runs import print_advice, print_run
 from ledger.events.commit import Delivery, Policy
+from ledger.plan.holds import bypasses_proposal
 from ledger.projections.run import Run
 from ledger.proposals import Backlog
 from ledger.review.printer import Printer
@@ -132,8 +133,8 @@ class _Dialogue:
     def release(self, review: Review) -> bool:
         """Ask whether to apply the held changes."""
         manifest = review.plan.manifest
-        bypasses_proposal = any(hold.cause == "branch_agnostic" for hold in manifest.holds or ())
-        verb = "Propose" if self._propose and not bypasses_proposal else "Apply"
+        is_direct = bypasses_proposal(manifest.holds or ())
+        verb = "Propose" if self._propose and not is_direct else "Apply"
         return ask(f"{verb} these held changes to {manifest.destination_binding}?")
 
     def print_result(self, result: SyncResult, target: Target) -> None:

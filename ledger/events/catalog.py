@@ -18,7 +18,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import Finding, Remedy
 from ledger.events.commit import NAMESPACE, Delivery, FreshnessMode, PlanCommit, Policy, SourceName
 from ledger.plan.canonical import canonical_json_bytes
-from ledger.plan.manifest import Hold
+from ledger.plan.holds import Hold
 
 SCHEMA_VERSION = 1
 MAX_BODY_BYTES = 256 * 1024

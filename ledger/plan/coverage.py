@@ -32,7 +32,8 @@ from ledger.plan.canonical import (
 from ledger.plan.describe import escape_name, format_object, format_values
 from ledger.plan.errors import build_finding
 from ledger.plan.files import COVERAGE_FILE
-from ledger.plan.manifest import CoverageRecord, HoldCause
+from ledger.plan.holds import HoldCause
+from ledger.plan.manifest import CoverageRecord
 from ledger.plan.model import (
     DECODED,
     KeyText,

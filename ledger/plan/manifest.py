@@ -11,11 +11,12 @@ from urllib.parse import urlsplit
 from pydantic import AfterValidator, ConfigDict, Field, ValidationError, model_validator
 
 from ledger.core.binding import QUERY_FINGERPRINT, DestinationBinding
-from ledger.core.errors import ConfigurationError, SafeText
+from ledger.core.errors import ConfigurationError
 from ledger.plan.canonical import canonical_json_bytes, parse_json
 from ledger.plan.describe import short_repr
 from ledger.plan.errors import InvalidPlanError, PlanArtifactError
 from ledger.plan.files import MANIFEST_FILE
+from ledger.plan.holds import Hold
 from ledger.plan.model import NonEmptyText, Sha256Hex, StrictModel, format_validation_error
 
 FORMAT_VERSION = 3
@@ -98,33 +99,6 @@ class SourceRevision(StrictModel):
     progress: int = Field(default=0, ge=0)
     transfers: int = Field(default=0, ge=0)
     merges: int = Field(default=0, ge=0)
-
-
-HoldCause = Literal[
-    "approval_rule",
-    "unconfirmed_delete",
-    "source_changed",
-    "incomplete_source",
-    "mass_delete",
-    "reassigned_ids",
-    "similar_key",
-    "manual_edit",
-    "ledger_behind",
-    "branch_agnostic",
-]
-"""An approval rule, or one of the planner's guards. ``docs/concepts/held-changes.md`` explains each."""
-
-
-class Hold(StrictModel):
-    """One reason why changes wait. Changes that wait for the same reason have equal holds.
-
-    Attributes:
-        cause: The rule or guard. Behaviour depends only on this.
-        reason: A clause that completes "The plan is held, because ...".
-    """
-
-    cause: HoldCause
-    reason: SafeText
 
 
 def _require_utc(value: str) -> str:

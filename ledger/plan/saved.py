@@ -23,7 +23,8 @@ from ledger.plan.coverage import (
     FieldConflict,
 )
 from ledger.plan.errors import InvalidPlanError
-from ledger.plan.manifest import HoldCause, PlanManifest
+from ledger.plan.holds import HoldCause
+from ledger.plan.manifest import PlanManifest
 from ledger.plan.model import PlannedOperation, RemovedObject, collect_removed, group_steps, list_deletes
 from ledger.plan.read import PlanArtifact, load_plan_artifact
 from ledger.plan.verify import check_contents, check_stored_plan, verify_plan

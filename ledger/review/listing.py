@@ -12,7 +12,7 @@ from pydantic import BaseModel, Field
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.describe import format_name, format_object, format_value, mask_fields, mask_value
-from ledger.plan.manifest import HoldCause
+from ledger.plan.holds import HoldCause
 from ledger.plan.model import PlannedOperation
 from ledger.plan.records import get_removed_fields
 from ledger.plan.saved import Resource, list_resources

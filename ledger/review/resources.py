@@ -24,7 +24,7 @@ from ledger.plan.describe import (
     format_object,
     format_value,
 )
-from ledger.plan.manifest import Hold
+from ledger.plan.holds import Hold, needs_approver
 from ledger.plan.model import NODE_ID, RemovedObject
 from ledger.plan.records import get_removed_fields
 from ledger.plan.saved import Resource, SavedPlan
@@ -350,8 +350,7 @@ def print_holds(
 
 
 def _describe_wait(holds: Sequence[Hold], approval: Approval | None) -> str:
-    needs_approver = any(hold.cause == "approval_rule" for hold in holds)
-    who = "an approver" if needs_approver else "a decision by anyone who may commit"
+    who = "an approver" if needs_approver(holds) else "a decision by anyone who may commit"
     if approval is None:
         return f"This plan is held. Once committed, it waits for {who}."
     return f"This plan waits for {who}." if approval.state == "waiting" else f"This plan waited for {who}."

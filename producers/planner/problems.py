@@ -14,7 +14,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Set
 from typing import NamedTuple, TypeVar
 
 from ledger.core.errors import ApplyLedgerError, Finding
-from ledger.plan.manifest import Hold
+from ledger.plan.holds import Hold
 from producers.errors import PlanningError
 from producers.planner.extract.records import SourceRecord
 

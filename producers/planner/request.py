@@ -18,6 +18,7 @@ from ledger.infrahub.errors import IncompleteExtractionError
 from ledger.infrahub.reader import InfrahubReader
 from ledger.ownership import Ownership
 from ledger.plan.coverage import OnConflict
+from ledger.plan.holds import HOLD_CAUSES, HoldCause
 from ledger.plan.manifest import PruneMode, SourceRevision
 from ledger.proposals import Proposal
 from ledger.retries import FailedWrite, RetryPolicy, UnstableWrite
@@ -45,7 +46,7 @@ class PlanOptions:
             Without it, the deletes of a document, a replacement or a key handover are held.
         prune_adopted: Prune, and include objects that existed before a source mapped them.
         only: Narrow the plan to these kinds, generics and objects, with the changes that they need. An object is
-            given by its name, by its kind and name, or by its id.
+            given by its name, by its kind and name, or by its id. A single string is one such term.
     """
 
     continue_on_error: bool = False
@@ -59,12 +60,26 @@ class PlanOptions:
     prune_adopted: bool = False
     only: Sequence[str] = ()
 
+    def __post_init__(self) -> None:
+        if isinstance(self.only, str):  # A string is a sequence too, but of its characters.
+            object.__setattr__(self, "only", (self.only,))
+
     @property
     def prune_mode(self) -> PruneMode | None:
         """The objects to prune, as the manifest records it."""
         if self.prune_adopted:
             return "adopted"
         return "created" if self.prune else None
+
+    def waives(self, cause: HoldCause) -> bool:
+        """Return whether these options release a change that an earlier pass has held for a cause."""
+        match HOLD_CAUSES[cause].waiver:
+            case "prune":
+                return self.prune_mode is not None
+            case "allow_rowcount_drop":
+                return self.allow_rowcount_drop
+            case None:
+                return False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

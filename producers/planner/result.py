@@ -9,7 +9,8 @@ from pydantic import BaseModel, ConfigDict, Field
 
 from ledger.core.errors import SafeText
 from ledger.plan.files import MANIFEST_FILE
-from ledger.plan.manifest import Hold, PlanManifest, decode_manifest, parse_manifest
+from ledger.plan.holds import Hold
+from ledger.plan.manifest import PlanManifest, decode_manifest, parse_manifest
 from ledger.plan.report import EndpointRows, Problem, SelectedObject
 from ledger.proposals import Backlog
 from producers.cache import ReadMode

@@ -5,7 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 from ledger.plan import read_saved_plan
-from ledger.plan.manifest import Hold, PlanHeader
+from ledger.plan.holds import Hold
+from ledger.plan.manifest import PlanHeader
 from ledger.plan.write import write_plan_artifact
 from ledger.review.listing import ChangeList
 from ledger.review.render import render_markdown

@@ -9,20 +9,25 @@ from typing import Any
 
 import pytest
 
+from ledger.app.plans import find_staleness
+from ledger.approval_rules import AGNOSTIC_HOLD
 from ledger.approvals import Approval
 from ledger.audit.verify import verify_binding
 from ledger.core.exit_codes import ExitCode
 from ledger.events.catalog import ApprovalRules
-from ledger.plan.manifest import Hold, PlanHeader
+from ledger.plan.holds import Hold
+from ledger.plan.manifest import PlanHeader
 from ledger.plan.read import load_plan_artifact
 from ledger.plan.write import write_plan_artifact
 from ledger.store.errors import DecisionForbiddenError
 from ledger.store.ledger import Ledger
 from tests.support.harness.lab import SCHEMA, Inventory, Lab
 from tests.support.harness.pipeline import open_branch
+from tests.support.plans.operations import update
 from tests.support.servers.sandbox import RunningSandbox
 
 DOUBT = Hold(cause="manual_edit", reason="a guard doubts it")
+RULE = Hold(cause="approval_rule", reason="a rule covers it")
 WAITING = ExitCode.APPROVAL_MISSING
 
 
@@ -54,7 +59,7 @@ async def plan(lab: Lab, inventory: Inventory, *, held: bool = False, source: st
     lab.pipeline.runs += 1
     run_dir = lab.pipeline.root / source / f"run-{lab.pipeline.runs}"
     run_dir.mkdir()
-    cause = {"hold": DOUBT.cause if held else None}
+    cause = {"hold": fields["holds"][0].cause if held else None}
     write_plan_artifact(
         run_dir,
         PlanHeader(**fields),
@@ -189,6 +194,39 @@ async def test_smaller_plan_does_not_take_a_change_past_a_rule(lab: Lab, held: b
     run = await submit(lab, hosts(a="2", b="2"))
     smaller = await submit(lab, hosts(a="2"), held=held, withdraws={run: [lab.find("a").id]})
     assert ((await get_approval(lab, smaller)).request.needs_approver, get_notes(lab)) == (True, "111")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("hidden", [DOUBT, AGNOSTIC_HOLD], ids=lambda hold: hold.cause)
+async def test_remainder_keeps_a_warning_that_a_rule_hides(lab: Lab, hidden: Hold) -> None:
+    lab.pipeline.require_approval = "always"
+    run = await submit(lab, hosts(a="2", b="2", c="2"), held=True, holds=[RULE, hidden])
+    after_rejection = await reject_only(lab, run, lab.find("a").id)
+    assert hidden in (await get_approval(lab, after_rejection)).request.holds
+
+    await submit(lab, hosts(), withdraws={run: [lab.find("b").id]})
+    after_withdrawal = str((await get_approval(lab, after_rejection)).remainder)
+    assert hidden in (await get_approval(lab, after_withdrawal)).request.holds
+
+
+@pytest.mark.slow
+async def test_review_and_writer_agree_that_a_plan_without_observed_values_is_stale(lab: Lab) -> None:
+    lab.pipeline.require_approval = "always"
+    change = update("LabHost", {"name": "a"}, {"name": "a", "note": "2"}, destination_id=lab.find("a").id)
+    newer = await plan(lab, hosts(b="2"))
+    manifest = load_plan_artifact(newer).manifest
+    header = PlanHeader(**{name: getattr(manifest, name) for name in PlanHeader.model_fields})
+    bare = newer.with_name("bare")
+    bare.mkdir()
+    write_plan_artifact(bare, header, [change], created_at=datetime.fromisoformat(manifest.created_at))
+    assert (await lab.pipeline.apply(bare)).exit_code is WAITING
+    lab.pipeline.require_approval = "never"
+    await lab.pipeline.apply(newer)
+
+    async with lab.pipeline.open_ledger() as ledger:
+        findings = await find_staleness(ledger, lab.pipeline.binding_id, load_plan_artifact(bare).manifest)
+    await lab.pipeline.decide("plan.approved", "bare")
+    assert ((await lab.pipeline.drain("bare")).exit_code, len(findings)) == (ExitCode.STALE, 1)
 
 
 async def test_rejection_also_removes_the_changes_that_need_it(lab: Lab) -> None:

@@ -13,7 +13,7 @@ from collections import Counter
 from collections.abc import Callable, Container, Sequence
 from dataclasses import dataclass
 
-from ledger.plan.manifest import Hold
+from ledger.plan.holds import Hold
 from producers.errors import PlanningError
 from producers.planner.extract.records import Node, SourceRecord
 from producers.planner.match.row_ids import IssuedIds, find_former_addresses

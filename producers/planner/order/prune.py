@@ -24,7 +24,7 @@ from dataclasses import dataclass
 
 from ledger.infrahub.cascades import DeleteGraph, Link
 from ledger.infrahub.nodes import PeerPointer
-from ledger.plan.manifest import Hold
+from ledger.plan.holds import Hold
 from producers.planner.diff import Diff, is_removable
 from producers.planner.model import Context, Draft, ReadCascades
 from producers.planner.order.deletes import DeletePlan, plan_deletes

@@ -27,7 +27,7 @@ from typing import Any
 
 from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.canonical import same_bytes
-from ledger.plan.manifest import Hold
+from ledger.plan.holds import Hold
 from producers.config.model import DriftPolicy
 from producers.planner.extract.mapping import FieldMapping
 from producers.planner.extract.records import Node, ObjectRef

@@ -13,7 +13,7 @@ from typing import Literal, NamedTuple
 
 from ledger.approvals import Approval
 from ledger.held_changes import HeldChange, HeldClaim, list_standalone_claims, split_rejections
-from ledger.plan.manifest import Hold
+from ledger.plan.holds import Hold
 from ledger.plan.split import PlanContent
 from producers.planner.match.row_ids import find_nodes_with_distrusted_ids, find_nodes_with_reassigned_ids
 from producers.planner.request import LedgerState
@@ -78,13 +78,12 @@ def find_lasting_holds(
     """
     renewed = {(target, hold.cause) for target, hold in new_holds}
     options = wanted.context.options
-    waivers = {"unconfirmed_delete": options.prune_mode is not None, "mass_delete": options.allow_rowcount_drop}
     holds = []
     for change in [*earlier.waiting, *earlier.forbidden]:
         repeat, hold = wanted.find_repeat(change), change.hold
         if repeat is None or hold is None:
             continue
-        if not waivers.get(hold.cause) and (repeat.target, hold.cause) not in renewed:
+        if not options.waives(hold.cause) and (repeat.target, hold.cause) not in renewed:
             holds.append((repeat.target, hold))
     return holds
 

@@ -16,7 +16,7 @@ from typing import NamedTuple
 from ledger.approval_rules import AGNOSTIC_HOLD, find_agnostic_targets, match_approval_rules
 from ledger.core.errors import Finding
 from ledger.plan.describe import format_object
-from ledger.plan.manifest import Hold
+from ledger.plan.holds import Hold
 from ledger.plan.model import collect_removed, list_deletes
 from ledger.plan.report import Problem
 from ledger.plan.split import PlanContent, find_dependants, leave_out

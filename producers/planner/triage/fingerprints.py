@@ -14,7 +14,7 @@ from collections.abc import Iterable, Mapping, Sized
 from typing import Any
 
 from ledger.plan.canonical import config_version
-from ledger.plan.manifest import Hold
+from ledger.plan.holds import Hold
 from producers.config.loader import LoadedConfiguration
 from producers.config.model import EntryTable, SyncConfiguration
 from producers.config.settings import find_secret_settings, list_secrets

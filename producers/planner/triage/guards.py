@@ -13,7 +13,7 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from ledger.core.text import remove_invisible
 from ledger.plan.canonical import canonical_json_text
-from ledger.plan.manifest import Hold
+from ledger.plan.holds import Hold
 from ledger.plan.model import PlannedOperation
 from ledger.plan.split import PlanContent
 from producers.planner.extract.records import ObjectRef

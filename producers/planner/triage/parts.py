@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from ledger.plan.manifest import Hold, HoldCause
+from ledger.plan.holds import HOLD_CAUSES, Hold
 from ledger.plan.split import PlanContent, find_dependants, split_plan
 from ledger.proposals import Backlog
 from producers.planner.request import LedgerState
@@ -21,18 +21,6 @@ from producers.planner.triage.wanted import WantedPlan
 
 TargetHolds = Sequence[tuple[str, Hold]]
 """Targets, each with a reason for which it waits. A target can have several."""
-
-_PRECEDENCE: Mapping[HoldCause, int] = {
-    "unconfirmed_delete": -2,
-    "mass_delete": -1,
-    "approval_rule": 1,
-    "reassigned_ids": 2,
-}
-"""A change can have several holds, but its line records one: that with the highest number. Other causes count as 0.
-
-Later passes know only the recorded cause. The two that an option can release are lowest, so that they never hide a hold
-which needs a person. ``reassigned_ids`` is highest, because its rejection must be recognised to match the row by key.
-"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,7 +92,7 @@ def _record_causes(content: PlanContent, holds: TargetHolds) -> PlanContent:
     """Return a plan in which the line of each change that has holds names the cause of one."""
     if not holds:
         return content
-    by_precedence = sorted(holds, key=lambda item: _PRECEDENCE.get(item[1].cause, 0))
+    by_precedence = sorted(holds, key=lambda item: HOLD_CAUSES[item[1].cause].rank)
     causes = {target: hold.cause for target, hold in by_precedence}  # The last hold of a target counts.
     coverage = []
     for line in content.coverage:

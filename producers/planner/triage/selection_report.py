@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from ledger.core.text import with_close_match
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.describe import format_object, quote_object
-from ledger.plan.manifest import Hold
+from ledger.plan.holds import Hold
 from ledger.plan.report import SelectedObject, SelectedOutcome
 from producers.planner.model import ComputedPlan, Context, Matches
 from producers.planner.triage.named_objects import NamedObject, get_line_key, iter_objects

@@ -31,7 +31,8 @@ from ledger.events.catalog import (
 from ledger.events.commit import PlanCommit, Policy, commit_id, format_utc
 from ledger.plan.canonical import canonical_json_bytes, canonical_operation_id, object_key
 from ledger.plan.coverage import is_changed, summarise_coverage
-from ledger.plan.manifest import Hold, artifact_digest, encode_checksum_body, plan_checksum
+from ledger.plan.holds import Hold
+from ledger.plan.manifest import artifact_digest, encode_checksum_body, plan_checksum
 from ledger.plan.model import PlannedOperation
 from ledger.store.inbox import CommandState
 from ledger.store.ledger import Ledger

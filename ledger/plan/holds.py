@@ -1,0 +1,107 @@
+"""Holds: why a change waits for a person, and how each cause behaves (ADR 0035).
+
+The delete of sw1 can be held both as a ``mass_delete`` and by an ``approval_rule``. The plan lists both holds, but the
+change records only the cause of the higher rank, ``approval_rule``. That cause *hides* the other one.
+
+To add a cause, name it in :data:`HoldCause`, give it a row in :data:`HOLD_CAUSES`, and explain it in
+``docs/concepts/held-changes.md``. Causes are recorded in plans and events, so older versions cannot read a new one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Literal
+
+from ledger.core.errors import SafeText
+from ledger.plan.model import StrictModel
+
+if TYPE_CHECKING:
+    from ledger.plan.coverage import CoverageAction, CoverageLine
+
+HoldCause = Literal[
+    "approval_rule",
+    "unconfirmed_delete",
+    "source_changed",
+    "incomplete_source",
+    "mass_delete",
+    "reassigned_ids",
+    "similar_key",
+    "manual_edit",
+    "ledger_behind",
+    "branch_agnostic",
+]
+"""An approval rule, or one of the planner's guards."""
+
+
+class Hold(StrictModel):
+    """One reason why changes wait. Changes that wait for the same reason have equal holds.
+
+    Attributes:
+        cause: The rule or guard. Behaviour depends only on this.
+        reason: A clause that completes "The plan is held, because ...".
+    """
+
+    cause: HoldCause
+    reason: SafeText
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CauseTraits:
+    """How the holds of one cause behave.
+
+    Attributes:
+        rank: A change with several holds records the cause of the highest rank. Later passes know only that one.
+        waiver: The option with which a later pass releases the hold. None if only a person can.
+        scope: The actions of the changes that it can hold, or "plan" if it concerns any part of its plan.
+    """
+
+    rank: int
+    waiver: Literal["prune", "allow_rowcount_drop"] | None
+    scope: tuple[CoverageAction, ...] | Literal["plan"]
+
+
+_WRITES: tuple[CoverageAction, ...] = ("create", "update", "remove")
+
+HOLD_CAUSES: Mapping[HoldCause, CauseTraits] = {
+    # Causes with a waiver rank lowest, so that they never hide a hold which needs a person.
+    "unconfirmed_delete": CauseTraits(rank=0, waiver="prune", scope=("remove",)),
+    "mass_delete": CauseTraits(rank=1, waiver="allow_rowcount_drop", scope=("create", "remove")),
+    "incomplete_source": CauseTraits(rank=2, waiver=None, scope=("remove",)),
+    "manual_edit": CauseTraits(rank=2, waiver=None, scope=("create", "update")),
+    "similar_key": CauseTraits(rank=2, waiver=None, scope=_WRITES),
+    "branch_agnostic": CauseTraits(rank=2, waiver=None, scope=_WRITES),
+    "ledger_behind": CauseTraits(rank=2, waiver=None, scope="plan"),
+    # It holds only deletes, but applying any part of its plan confirms the changed settings.
+    "source_changed": CauseTraits(rank=2, waiver=None, scope="plan"),
+    "approval_rule": CauseTraits(rank=3, waiver=None, scope=_WRITES),
+    # It ranks highest, because the next pass must recognise its rejection to match the row by key.
+    "reassigned_ids": CauseTraits(rank=4, waiver=None, scope=_WRITES),
+}
+
+
+def needs_approver(holds: Iterable[Hold]) -> bool:
+    """Return whether only an approver may decide on these holds. Otherwise anyone who may commit can."""
+    return any(hold.cause == "approval_rule" for hold in holds)
+
+
+def bypasses_proposal(holds: Iterable[Hold]) -> bool:
+    """Return whether approving these holds sends the plan to the default branch without a Proposed Change."""
+    return any(hold.cause == "branch_agnostic" for hold in holds)
+
+
+def may_apply(cause: HoldCause, lines: Collection[CoverageLine]) -> bool:
+    """Return whether a cause for which the planner held a plan may apply to the part that has these lines.
+
+    A plan does not record which causes are hidden, so this counts each one that could be.
+    """
+    traits = HOLD_CAUSES[cause]
+    if traits.scope == "plan":
+        return True
+    for line in lines:
+        if line.hold is None:
+            continue
+        could_hide = line.action in traits.scope and HOLD_CAUSES[line.hold].rank >= traits.rank
+        if line.hold == cause or could_hide:
+            return True
+    return False
