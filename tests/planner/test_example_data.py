@@ -153,7 +153,7 @@ async def test_panel_names_collide_without_transform(tmp_path: Path) -> None:
     run = await plan(edit_config(NETBOX, tmp_path, edit), FakeDestination(), tmp_path, continue_on_error=True)
     assert [finding.code for finding in list_occurrences(run.findings)] == ["DestinationIdentityCollisionError"] * 3
     assert all("DcimDevice 'PP:MDF'" in finding.message for finding in list_occurrences(run.findings))
-    assert run.counts == {"create": 3141, "update": 0, "remove": 0, "skip": 52, "none": 1}
+    assert run.counts == {"create": 3141, "update": 0, "remove": 0, "skip": 150, "none": 1}
 
 
 @pytest.mark.rules("A42", "P148")

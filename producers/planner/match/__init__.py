@@ -1,6 +1,6 @@
 """Find the node that each row of a sync describes.
 
-``references`` turns the extracted records into rows, with the help of ``identities`` and ``peers``, and ``duplicates``
-deals with rows that share an identity. ``matcher`` then pairs rows with nodes, with the help of ``row_ids`` and
-``renames``. On a branch, ``missing_nodes`` leaves out the rows whose objects it lacks.
+``references`` turns the extracted records into rows, with the help of ``identities`` and ``peers``. ``twins`` and
+``duplicates`` deal with rows that share an identity. ``matcher`` then pairs rows with nodes, with the help of
+``row_ids`` and ``renames``. On a branch, ``missing_nodes`` leaves out the rows whose objects it lacks.
 """

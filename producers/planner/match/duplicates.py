@@ -1,24 +1,27 @@
-"""Rows that share an identity: merge those that are identical, and skip the others.
+"""Rows that share an identity: merge those that are identical, and report the others.
 
 A mapping can derive a parent from a column. A thousand hosts in three zones then give a thousand zone rows, which merge
-into three. Two devices that are both called sw1 but differ in another field are an error.
+into three. Two devices that are both called sw1 but differ in another field are an error, and ``twins``
+decides which of them wait.
 """
 
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Hashable, Mapping, Sequence
+from collections.abc import Hashable, Sequence
 from itertools import islice
 
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.errors import DestinationIdentityCollisionError
 from producers.errors import InvalidRowError
-from producers.planner.extract.records import ObjectRef, describe_typed_value
+from producers.planner.extract.records import describe_typed_value
 from producers.planner.model import Context, Row
 from producers.planner.problems import Problems
 
 MAX_LISTED_ROWS = 2
 """The number of duplicates that one error lists."""
+
+_SAME_IDENTITY = "same identity"
 
 
 def merge_identical_rows(rows: Sequence[Row], problems: Problems) -> Sequence[Row]:
@@ -32,8 +35,9 @@ def merge_identical_rows(rows: Sequence[Row], problems: Problems) -> Sequence[Ro
         return rows
     groups: dict[Hashable, list[Row]] = defaultdict(list)
     for row in rows:
-        content = _encode_content(row) if uses[row.ref] > 1 else None  # Encoding is slow, and most rows are unique.
-        groups[row.ref, content, problems.is_skipped(row.record)].append(row)
+        content = encode_content(row) if uses[row.ref] > 1 else None  # Encoding is slow, and most rows are unique.
+        own_id = row.record.row_id if waits_for_twin(row, problems) else None  # The eth0 of each twin stays a row.
+        groups[row.ref, content, own_id, problems.is_skipped(row.record)].append(row)
     # If a zone kept the id of its first host, moving that host would rename the zone. The record is changed in place,
     # because ``problems`` already knows it by object identity.
     for row in _find_derived_rows(list(groups.values())):
@@ -41,7 +45,8 @@ def merge_identical_rows(rows: Sequence[Row], problems: Problems) -> Sequence[Ro
     return [group[0] for group in groups.values()]
 
 
-def _encode_content(row: Row) -> Hashable:
+def encode_content(row: Row) -> Hashable:
+    """Return a value that is equal for rows with the same fields."""
     record = row.record
     peers = frozenset(row.peers.items())
     return canonical_json_text(record.values), peers, record.null_references, row.invalid_fields
@@ -70,18 +75,8 @@ def _has_several_ids(group: Sequence[Row]) -> bool:
 
 
 def skip_duplicate_rows(context: Context, rows: Sequence[Row], problems: Problems) -> None:
-    """Skip the rows whose identity is not unique in the source or at the destination.
-
-    All rows of such a group are skipped. Picking one would silently lose the others.
-    """
-    groups: dict[ObjectRef, list[Row]] = defaultdict(list)
+    """Skip the rows whose identity is not unique at the destination."""
     for row in rows:
-        groups[row.ref].append(row)
-    duplicates = {ref: group for ref, group in groups.items() if len(group) > 1}
-    respelled = {ref: _list_respelled_identifiers(group) for ref, group in duplicates.items()}
-    for row in rows:
-        if row.ref in duplicates:
-            _report_duplicate(row, duplicates, respelled[row.ref], problems)
         nodes = context.destination.find(row.ref)
         if len(nodes) > 1:
             ids = ", ".join(node.id for node in nodes)
@@ -92,23 +87,25 @@ def skip_duplicate_rows(context: Context, rows: Sequence[Row], problems: Problem
             problems.add_error(row.record, error, "several matches")
 
 
+def report_twins(waiting: Sequence[Row], twins: Sequence[Row], problems: Problems) -> None:
+    """Add an error to each of the ``waiting`` rows, which names the other ``twins`` that have its identity."""
+    respelled = _list_respelled_identifiers(twins)
+    for row in waiting:
+        _report_twin(row, twins, respelled, problems)
+
+
+def waits_for_twin(row: Row, problems: Problems) -> bool:
+    """Return whether a row is skipped because it, or a row that it needs, has the identity of another row."""
+    cause = problems.find_root_cause(row.record) if problems.is_skipped(row.record) else None
+    return cause is not None and cause.subject == _SAME_IDENTITY
+
+
 def _list_respelled_identifiers(group: Sequence[Row]) -> list[str]:
     """Return the identifiers that normalisation has changed in any of the rows that share an identity."""
     return [name for name in group[0].ref.identity if any(name in row.record.original_values for row in group)]
 
 
-def _report_duplicate(
-    row: Row, duplicates: Mapping[ObjectRef, Sequence[Row]], respelled: Sequence[str], problems: Problems
-) -> None:
-    # Two devices of one name have interfaces of equal identities. Only the devices need correcting.
-    for name in row.ref.identity:
-        for peer in row.peers.get(name, ()):
-            if peer in duplicates:
-                parent = duplicates[peer][0]
-                reason = f"{name} refers to {parent.label}, which cannot be planned"
-                problems.skip(row.record, reason, because=parent.record)
-                return
-    group = duplicates[row.ref]
+def _report_twin(row: Row, group: Sequence[Row], respelled: Sequence[str], problems: Problems) -> None:
     others = (other for other in group if other is not row)  # With wrong identifiers, there are thousands.
     found = " and ".join(_describe_spelling(other, respelled) for other in islice(others, MAX_LISTED_ROWS))
     unlisted = len(group) - 1 - MAX_LISTED_ROWS
@@ -121,7 +118,7 @@ def _report_duplicate(
         found=found,
         next_action="add a distinguishing field to the identifiers, or filter the duplicates out",
     )
-    problems.add_error(row.record, error, "same identity")
+    problems.add_error(row.record, error, _SAME_IDENTITY)
 
 
 def _describe_spelling(row: Row, names: Sequence[str]) -> str:

@@ -12,7 +12,7 @@ A look-up returns everything that fits. The caller decides what to do if that is
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from functools import cache, partial
 from typing import Any
 
@@ -31,7 +31,8 @@ class PeerIndex:
     identity, because that may itself contain a peer which must be looked up here.
     """
 
-    def __init__(self, context: Context, records: Iterable[SourceRecord]) -> None:
+    def __init__(self, context: Context, records: Sequence[SourceRecord]) -> None:
+        self.records = records
         self._mapping = context.mapping
         self._list_concrete_kinds = cache(context.schema.concrete_kinds)
         self._get_node_index = cache(partial(_index_nodes, context))

@@ -23,6 +23,7 @@ from producers.planner.extract.records import ExcludedRow, LinkPool, Node, Objec
 from producers.planner.extract.references import Reference, RowId, UniqueId
 from producers.planner.match.identities import check_unidentified_values, identify_records
 from producers.planner.match.peers import PeerIndex, format_unique_id
+from producers.planner.match.twins import separate_twins
 from producers.planner.model import Context, Row
 from producers.planner.problems import Problems
 
@@ -35,7 +36,7 @@ class SourceRows:
 
     Attributes:
         rows: The records that have an identity, including skipped ones.
-        unidentified: The other records. All of them are skipped.
+        unidentified: The other records, and those whose identity belongs to a twin. All of them are skipped.
         referenced: The ids of the nodes that references mean, and of their ancestors, each with a referring
             ``Kind.field``. They have no row, but must not be planned as deletes.
     """
@@ -70,7 +71,8 @@ def resolve_references(context: Context, extracted: Sequence[SourceRecord], prob
         f"The source refers to {text!r}, which has been renamed to {node.label}. Update the name in the source."
         for (_, text), node in sorted(resolver.renamed_peers.items())
     ]
-    return SourceRows(rows, unidentified, resolver.referenced)
+    separated, newcomers = separate_twins(context, index, rows, problems)
+    return SourceRows(separated, [*unidentified, *newcomers], resolver.referenced)
 
 
 def _fill_default_namespace(context: Context, record: SourceRecord) -> SourceRecord:

@@ -19,6 +19,7 @@ from typing import NamedTuple
 
 from ledger.plan.claims import ClaimChange
 from producers.planner.extract.records import Node, ObjectRef
+from producers.planner.match.duplicates import waits_for_twin
 from producers.planner.model import Context, Matches, Row
 from producers.planner.problems import Problems
 from producers.planner.skipped import find_reserved_nodes
@@ -108,7 +109,8 @@ def _find_new_row_ids(context: Context, matches: Matches, problems: Problems) ->
             continue
         # The old id is wrong in any case. The new one is in doubt if several rows have the name, or if the name has
         # changed too: the match may then rest on the rename of a parent, which a person can still reject.
-        is_certain = rows_per_name[row.source_ref] == 1 and claim.identity == row.source_ref.identity
+        has_own_name = rows_per_name[row.source_ref] == 1 and not waits_for_twin(row, problems)
+        is_certain = has_own_name and claim.identity == row.source_ref.identity
         if context.sync.track_renames and is_certain and row.record.row_id is not None:
             new_ids[node] = {row.record.entry.endpoint: row.record.row_id}
         else:

@@ -1,0 +1,249 @@
+"""Twins: rows that describe different objects, but have the same identity.
+
+Device row 1 is synced as sw1. Somebody adds row 2, another sw1 at another site, with the ports eth0 and eth9. Later
+stages know an object only by its name, so they would give those ports to the node of row 1. This module runs while a
+reference still means a row, and decides which rows *wait*:
+
+* Row 1 keeps syncing, because the ledger knows its id. Row 2 waits. If the ledger knew neither, both would.
+* The ports of row 2 wait with it, and so do their own children.
+* Any other link to a waiting row is left out. So is the row that has the link, if it cannot do without.
+
+A reference by name does not say which twin it means, so it counts as one to a waiting row.
+
+Row 2 and its ports also lose their identities, which would lead to the nodes of row 1. If all twins wait, they keep
+theirs, so that the nodes with those names do not look dropped.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Hashable, Iterable, Iterator, Sequence
+from dataclasses import replace
+from functools import cached_property
+
+from producers.planner.extract.records import ObjectRef, SourceRecord
+from producers.planner.extract.references import Reference, RowId
+from producers.planner.match.duplicates import encode_content, report_twins
+from producers.planner.match.peers import PeerIndex
+from producers.planner.match.row_ids import find_nodes_with_distrusted_ids
+from producers.planner.model import Context, Row
+from producers.planner.problems import Problems
+
+_Twin = list[Row]
+"""The identical rows that describe one object. The first one stands for all."""
+
+
+def separate_twins(
+    context: Context, index: PeerIndex, rows: Sequence[Row], problems: Problems
+) -> tuple[Sequence[Row], list[SourceRecord]]:
+    """Skip the twins that must wait, with all that depends on them.
+
+    Returns:
+        The rows, without their links to waiting rows, and the records that have lost their identity.
+    """
+    if len({row.ref for row in rows}) == len(rows):
+        return rows, []
+    return _Separator(context, index, rows, problems).separate()
+
+
+class _Separator:
+    """Finds the waiting rows of one source."""
+
+    def __init__(self, context: Context, index: PeerIndex, rows: Sequence[Row], problems: Problems) -> None:
+        self._context = context
+        self._index = index
+        self._problems = problems
+        self._distrusted_nodes = find_nodes_with_distrusted_ids(context)
+        self._rows = {row.record: row for row in rows}
+        self._namesakes: dict[ObjectRef, list[SourceRecord]] = defaultdict(list)  # Parents come before children.
+        for row in sorted(rows, key=lambda row: row.ref.parents_first_key):
+            self._namesakes[row.ref].append(row.record)
+        # Each waiting record, and each name that one has, with the skipped row that stands for it.
+        self._waiting: dict[SourceRecord, Row] = {}
+        self._waiting_names: dict[ObjectRef, Row] = {}
+        # The waiting records that lose their identity, and the names that no record keeps.
+        self._unidentified: set[SourceRecord] = set()
+        self._lost_names: set[ObjectRef] = set()
+
+    def separate(self) -> tuple[list[Row], list[SourceRecord]]:
+        """Return the result of :func:`separate_twins`."""
+        # Leaving out links can reveal more twins: equal addresses on the eth0 of each sw1 look identical until then.
+        # This ends, because every round but the last makes more rows wait.
+        while True:
+            waiting_before = len(self._waiting)
+            for ref, records in self._namesakes.items():
+                self._assign_name(ref, records)
+            if len(self._waiting) == waiting_before:
+                break
+            self._rows = {record: self._drop_links(row) for record, row in self._rows.items()}
+
+        rows, unidentified = [], []
+        for record, row in self._rows.items():
+            if self._waiting.get(record, row).record is not record:  # It only repeats a waiting row.
+                continue
+            if record in self._unidentified:
+                unidentified.append(record)
+            else:
+                rows.append(row)
+        return rows, unidentified
+
+    # Which rows wait
+
+    def _assign_name(self, ref: ObjectRef, records: Sequence[SourceRecord]) -> None:
+        """Leave a name to at most one object. The names of its parents must have been assigned."""
+        for record in records:
+            self._wait_for_parents(self._rows[record])
+        contenders = [self._rows[record] for record in records if record not in self._waiting]
+        if len(contenders) > 1:
+            self._choose_among(self._group_by_object(contenders))
+
+        waiting = [record for record in records if record in self._waiting]
+        if len(waiting) < len(records):
+            self._unidentified.update(waiting)
+        elif self._unidentified.issuperset(records):
+            self._lost_names.add(ref)
+
+    def _wait_for_parents(self, row: Row) -> None:
+        for name in row.ref.identity:
+            for reference, parent in self._find_waiting_peers(row, name).items():
+                if row.record not in self._waiting:
+                    self._problems.skip(row.record, _explain_waiting(name, parent), because=parent.record)
+                    self._wait([row])
+                means_unidentified_row = isinstance(reference, RowId) and parent.record in self._unidentified
+                if means_unidentified_row or parent.ref in self._lost_names:
+                    self._unidentified.add(row.record)
+
+    def _choose_among(self, twins: Sequence[_Twin]) -> None:
+        if len(twins) == 1:
+            return
+        known = [twin for twin in twins if self._find_known_nodes(twin)]
+        if len(known) > 1:  # One was renamed to the name of another, which keeps it.
+            known = [twin for twin in known if self._has_claimed_name(twin)]
+        chosen = known[0] if len(known) == 1 else None
+        waiting = [twin for twin in twins if twin is not chosen]
+        report_twins([twin[0] for twin in waiting], [twin[0] for twin in twins], self._problems)
+        for twin in waiting:
+            self._wait(twin)
+
+    def _wait(self, twin: _Twin) -> None:
+        first = twin[0]
+        self._waiting_names.setdefault(first.ref, first)
+        for row in twin:
+            self._waiting[row.record] = first
+
+    def _find_known_nodes(self, rows: Iterable[Row]) -> set[str]:
+        node_ids = {node_id for row in rows for node_id in self._context.get_tracked_nodes(row.record)}
+        return node_ids - self._distrusted_nodes
+
+    def _has_claimed_name(self, twin: _Twin) -> bool:
+        claims = [self._context.claims.get_own_claim(node_id) for node_id in self._find_known_nodes(twin)]
+        return any(claim is not None and claim.identity == twin[0].ref.identity for claim in claims)
+
+    # Which rows are one object
+
+    def _group_by_object(self, namesakes: Sequence[Row]) -> list[_Twin]:
+        by_content: dict[Hashable, list[Row]] = defaultdict(list)
+        for row in namesakes:
+            by_content[encode_content(row), self._problems.is_skipped(row.record)].append(row)
+        return [twin for identical in by_content.values() for twin in self._split_identical(identical)]
+
+    def _split_identical(self, rows: list[Row]) -> list[_Twin]:
+        """Return identical rows as one object, unless references to their ids tell them apart.
+
+        Two devices are identical if their site is not mapped. Merging them would pool their ports or, if one of them
+        has a node already, give that node the links to the other.
+        """
+        by_id: dict[tuple[str, str], _Twin] = defaultdict(list)
+        without_id: _Twin = []
+        for row in rows:
+            record = row.record
+            if record.row_id is not None and not self._is_derived(record):
+                by_id[record.entry.endpoint, record.row_id].append(row)
+            else:
+                without_id.append(row)
+        if len(by_id) < 2:
+            return [rows]
+        referenced = self._peers_by_id if self._find_known_nodes(rows) else self._parents_by_id
+        if not any(row.record in referenced for row in rows):
+            return [rows]
+        return [twin for twin in (*by_id.values(), without_id) if twin]
+
+    def _is_derived(self, record: SourceRecord) -> bool:
+        """Return whether a record only borrows the id of another object, as the zone in the row of a host does."""
+        if record.entry.is_constant:
+            return True
+        for other in self._records_by_position[record.entry.endpoint, record.row_number]:
+            peer_kinds = self._context.mapping.kinds[other.kind].peer_kinds
+            if other is not record and any(record.kind in peer_kinds[name] for name in other.references):
+                return True
+        return False
+
+    @cached_property
+    def _records_by_position(self) -> dict[tuple[str, int], list[SourceRecord]]:
+        records = defaultdict(list)
+        for record in self._index.records:
+            records[record.entry.endpoint, record.row_number].append(record)
+        return records
+
+    @cached_property
+    def _peers_by_id(self) -> set[SourceRecord]:
+        return {peer for record in self._rows for peer in self._iter_peers_by_id(record, record.references)}
+
+    @cached_property
+    def _parents_by_id(self) -> set[SourceRecord]:
+        return {peer for row in self._rows.values() for peer in self._iter_peers_by_id(row.record, row.ref.identity)}
+
+    def _iter_peers_by_id(self, record: SourceRecord, names: Iterable[str]) -> Iterator[SourceRecord]:
+        for name in names:
+            for reference in record.references.get(name, ()):
+                if isinstance(reference, RowId):
+                    yield from self._index.find_by_row_id(record.entry.get_field(name), reference)
+
+    # Links to waiting rows
+
+    def _find_waiting_peers(self, row: Row, name: str) -> dict[Reference, Row]:
+        """Return the references in a field that may mean a waiting row, each with that row."""
+        if not any(ref in self._waiting_names for ref in row.peers.get(name, ())):
+            return {}
+        peers = {}
+        for reference in row.record.references[name]:
+            if isinstance(reference, RowId):
+                records = self._index.find_by_row_id(row.record.entry.get_field(name), reference)
+                waiting = [self._waiting[record] for record in records if record in self._waiting]
+            else:
+                refs = self._index.find_rows(self._context.mapping.kinds[row.kind].peer_kinds[name], reference.text)
+                waiting = [self._waiting_names[ref] for ref in refs if ref in self._waiting_names]
+            if waiting:
+                peers[reference] = waiting[0]
+        return peers
+
+    def _drop_links(self, row: Row) -> Row:
+        """Return a row without its links to waiting rows, other than its parents. Skip it if it needs one."""
+        record = row.record
+        for name, refs in row.peers.items():
+            lost = list(self._find_waiting_peers(row, name).values())
+            if not lost or name in row.ref.identity:
+                continue
+            reason = _explain_waiting(name, lost[0])
+            if self._context.can_drop_link(row.kind, name):
+                self._problems.skip_link(record, name, reason, because=lost[0].record)
+                # A list can have both twins, and then keeps the name for the one that does not wait.
+                others = [peer for peer in self._iter_peers_by_id(record, [name]) if peer not in self._waiting]
+                lost_refs = {peer.ref for peer in lost}.difference(map(self._index.get_ref, others))
+                row = _replace_peers(row, name, tuple(ref for ref in refs if ref not in lost_refs))
+            else:
+                self._problems.skip(record, reason, because=lost[0].record)
+                row = _replace_peers(row, name, ())
+        return row
+
+
+def _replace_peers(row: Row, name: str, refs: tuple[ObjectRef, ...]) -> Row:
+    peers = {**row.peers, name: refs}
+    if refs:
+        return replace(row, peers=peers)
+    del peers[name]  # An empty tuple would remove the existing links.
+    return replace(row, peers=peers, invalid_fields=row.invalid_fields | {name})
+
+
+def _explain_waiting(name: str, peer: Row) -> str:
+    return f"{name} refers to {peer.label}, which cannot be planned"

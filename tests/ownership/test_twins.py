@@ -1,0 +1,122 @@
+"""A reference to one of two rows with the same identity never reaches the node of the other."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from ledger.plan import read_saved_plan
+from ledger.plan.describe import format_name
+from producers.planner.result import Plan
+from tests.support.harness.lab import Inventory, Lab
+from tests.support.harness.pipeline import operations
+from tests.support.plans.planning import entry, mapped, write_config
+
+pytestmark = pytest.mark.slow
+
+TRACKED: dict[str, Any] = {"config": {"track_renames": True}, "continue_on_error": True}
+PRUNE: dict[str, Any] = {"prune": True, "allow_rowcount_drop": True}
+
+
+def port(row_id: int, name: str, host_id: int) -> dict[str, dict[str, Any]]:
+    return {f"port{row_id}": {"id": row_id, "name": name, "host": {"id": host_id}}}
+
+
+def build_north() -> Inventory:
+    return {"Host": {"sw1": {"id": 1, "note": "north"}}, "Port": port(1, "eth0", 1)}
+
+
+def build_twins(**south: Any) -> Inventory:
+    """Return two hosts named sw1. The newcomer comes first, so that the order cannot decide for the other."""
+    north = build_north()
+    return {
+        "Host": {"south": {"id": 2, "name": "sw1", "note": "south", **south}} | north["Host"],
+        "Port": port(2, "eth0", 2) | port(3, "eth9", 2) | north["Port"],
+    }
+
+
+def list_changes(run: Plan) -> list[str]:
+    planned = [operation for part in (run, run.held) if part for operation in operations(part)]
+    return sorted(f"{operation.action} {format_name(operation.identity)}" for operation in planned)
+
+
+@pytest.mark.parametrize("south", [{}, {"note": "north"}, {"mtu": "large"}], ids=["different", "identical", "invalid"])
+async def test_known_row_keeps_syncing_and_newcomer_waits_for_a_name(lab: Lab, south: dict[str, Any]) -> None:
+    await lab.sync("a", build_north(), **TRACKED)
+    inventory = build_twins(**south)
+    inventory["Port"] |= port(4, "eth1", 1)
+    run = await lab.sync("a", inventory, **TRACKED)
+    assert (list_changes(run), run.counts["skip"]) == (["create sw1 / eth1"], 3)
+    assert (await lab.get_state("eth0")).claims["a"].rows == {"Port": "1"}
+
+    inventory["Host"]["south"] = {"id": 2, "name": "sw2"}
+    run = await lab.plan("a", inventory, **TRACKED)
+    assert list_changes(run) == ["create sw2", "create sw2 / eth0", "create sw2 / eth9"]
+
+
+@pytest.mark.parametrize("note", ["south", "north"], ids=["different", "identical"])
+async def test_unknown_twins_both_wait_with_their_children(lab: Lab, note: str) -> None:
+    lab.pipeline.add("LabPort", name="eth0", host=lab.pipeline.add("LabHost", name="sw1"))
+    run = await lab.plan("a", build_twins(note=note), **TRACKED)
+    assert (list_changes(run), run.counts["skip"]) == ([], 5)
+
+
+@pytest.mark.parametrize("options", [{}, PRUNE], ids=["plain", "prune"])
+async def test_row_renamed_to_the_name_of_another_waits_and_keeps_its_nodes(lab: Lab, options: dict[str, Any]) -> None:
+    await lab.sync("a", build_twins(name="sw2"), **TRACKED)
+    inventory = build_twins()
+    inventory["Host"]["sw1"]["note"] = "changed"
+    run = await lab.plan("a", inventory, **TRACKED, **options)
+    assert list_changes(run) == ["update sw1"]
+    assert [change.node for change in read_saved_plan(run.run_dir).claims or ()] == [lab.find("sw1").id]
+
+
+async def test_optional_links_reach_only_the_known_twin(lab: Lab) -> None:
+    await lab.sync("a", build_north(), **TRACKED)
+    inventory = build_twins()
+    inventory["Host"]["other"] = {"id": 3, "twin": {"id": 2}}
+    inventory["Tag"] = {"both": {"hosts": [{"id": 1}, {"id": 2}]}, "new": {"hosts": [{"id": 2}, {"id": 3}]}}
+    await lab.sync("a", inventory, **TRACKED)
+    assert lab.get_peers("other", "twin") == set()
+    assert (lab.get_peers("both", "hosts"), lab.get_peers("new", "hosts")) == ({"sw1"}, {"other"})
+
+
+async def test_rows_that_differ_only_in_the_twin_that_they_link_to_are_twins(lab: Lab) -> None:
+    known = {"red": {"id": 1, "hosts": [{"id": 1}]}}
+    await lab.sync("a", build_north() | {"Tag": known}, **TRACKED)
+    tags: Inventory = {"Tag": {"new": {"id": 2, "name": "red", "hosts": [{"id": 2}]}, **known}}
+    await lab.sync("a", build_twins() | tags, **TRACKED)
+    assert (await lab.get_state("red")).claims["a"].rows == {"Tag": "1"}
+
+
+async def test_reference_by_name_waits_because_it_could_mean_either_twin(lab: Lab) -> None:
+    await lab.sync("a", build_north(), **TRACKED)
+    inventory = build_twins() | {"Port": {"eth0": {"host": "sw1"}, "eth9": {"host": "sw1"}}}
+    assert list_changes(await lab.plan("a", inventory, **TRACKED, **PRUNE)) == []
+
+
+async def test_grandchildren_wait_with_the_newcomer(lab: Lab) -> None:
+    known = build_north() | {"Campus": {"ams": {"id": 1}}}
+    known["Host"]["sw1"]["place"] = {"id": 1}
+    await lab.sync("a", known, by_place=True, **TRACKED)
+    inventory = build_twins(note="north", place={"id": 2})
+    inventory["Host"] |= known["Host"]
+    inventory["Campus"] = {"ams": {"id": 1}, "new": {"id": 2, "name": "ams"}}
+    run = await lab.plan("a", inventory, by_place=True, **TRACKED)
+    assert (list_changes(run), run.counts["skip"]) == ([], 4)
+
+
+async def test_twin_from_another_entry_waits(lab: Lab) -> None:
+    await lab.sync("a", build_north(), **TRACKED)
+    inventory = build_twins()
+    rows = {
+        "Host": [{"id": 1, "name": "sw1", "note": "changed"}],
+        "Guest": [inventory["Host"]["south"]],
+        "Port": list(inventory["Port"].values()),
+    }
+    mapping = [entry("LabHost", name, ["name"], mapped("name"), mapped("note")) for name in ("Host", "Guest")]
+    mapping.append(entry("LabPort", "Port", ["host", "name"], mapped("host", reference="LabHost"), mapped("name")))
+    loaded = write_config(lab.pipeline.folder, rows, mapping, name="a", track_renames=True)
+    run = await lab.pipeline.plan_loaded(loaded, ownership=await lab.read_ownership(), continue_on_error=True)
+    assert list_changes(run) == ["update sw1"]
