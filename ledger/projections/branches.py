@@ -40,7 +40,7 @@ class BaseBehindError(Exception):
 
 async def read_base(session: Session, binding_id: int, position: int | None = None) -> Base | None:
     """Return what a branch built on at a position of its log, or else builds on now. A default branch has no base."""
-    row = await session.fetch_one("base_at", binding_id, position)
+    row = await session.fetch_optional("base_at", binding_id, position)
     if row is None:
         return None
     return Base(row["binding_id"], None if position is None else row["position"])

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from pydantic import ValidationError
 
@@ -21,7 +21,7 @@ from ledger.plan.claims import Claim
 from ledger.projections.branches import Base, read_base
 from ledger.projections.names import Name, NodeIndex
 from ledger.projections.page import Transaction
-from ledger.store.database import Session
+from ledger.store.database import Record, Session
 
 
 class StoredOwnership(Mapping[str, ObjectOwnership]):
@@ -33,7 +33,7 @@ class StoredOwnership(Mapping[str, ObjectOwnership]):
         inherited: On a branch, the nodes whose rows are those of the default branch.
     """
 
-    def __init__(self, rows: Sequence[Any], base_rows: Sequence[Any] = ()) -> None:
+    def __init__(self, rows: Sequence[Record], base_rows: Sequence[Record] = ()) -> None:
         self.inherited = {row["node_id"] for row in base_rows} - {row["node_id"] for row in rows}
         visible = [row for row in rows if not row["is_empty"]]
         visible += [row for row in base_rows if row["node_id"] in self.inherited]
@@ -71,7 +71,7 @@ async def read_nodes(
 
 async def read_precedence(session: Session, binding_id: int, position: int | None = None) -> Precedence:
     """Return the precedence that was in force at a position, or else the last recorded one."""
-    row = await session.fetch_one("policy_at", binding_id, position)
+    row = await session.fetch_optional("policy_at", binding_id, position)
     return Precedence() if row is None else PolicyChanged.model_validate_json(row["body"]).precedence
 
 

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 from ledger.core.errors import TamperingError
 from ledger.events.catalog import BODIES, SCHEMA_VERSION, Body, StoredEvent
 from ledger.events.chain import GENESIS
-from ledger.store.database import PinnedSession, Session
+from ledger.store.database import Connection, PinnedSession, Record, Session
 from ledger.store.log import BindingQueries, parse_event
 from ledger.store.plans import PlanQueries
 
@@ -74,7 +74,7 @@ class Cursor(NamedTuple):
 class Transaction(BindingQueries, PlanQueries):
     """The transaction in which a page is folded. It can read the log and the plans, and run named queries."""
 
-    def __init__(self, connection: Any, binding_id: int) -> None:
+    def __init__(self, connection: Connection, binding_id: int) -> None:
         self.binding_id = binding_id
         self.session = self._session = PinnedSession(connection)
         self._connection = connection
@@ -105,7 +105,7 @@ def parse_body(event: StoredEvent) -> Body | None:
         raise _malformed_error(event, "body") from exc
 
 
-def _load_event(row: Any) -> LoadedEvent:
+def _load_event(row: Record) -> LoadedEvent:
     event = parse_event(row[: len(StoredEvent._fields)])
     lines = None
     if row["line"] is not None:

@@ -10,14 +10,14 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
-from typing import Any, NamedTuple, TypeVar
+from typing import NamedTuple, TypeVar
 
 from ledger.core.errors import TamperingError
 from ledger.projections.branches import BaseBehindError
 from ledger.projections.node_fold import fold_nodes
 from ledger.projections.page import PAGE_SIZE, Cursor, Transaction, build_mismatch_error, follow_chain, read_page
 from ledger.projections.run_fold import fold_runs
-from ledger.store.database import Session, transaction
+from ledger.store.database import Connection, Session, transaction
 
 T = TypeVar("T")
 _LOCK_POLL_SECONDS = 0.05
@@ -113,7 +113,7 @@ class Projector:
         Raises:
             TamperingError: The log does not have the cursor's event.
         """
-        row = await self._session.fetch_one("projection_progress", binding_id)
+        row = await self._session.fetch_optional("projection_progress", binding_id)
         if row is None or row["head_position"] == 0:
             return 0, 0
         if row["position"] is None:  # Locking the cursor needs its row.
@@ -123,10 +123,10 @@ class Projector:
         return row["head_position"], row["position"] or 0
 
     async def _run_locked(self, binding_id: int, func: Callable[[Transaction, Cursor], Awaitable[T]]) -> T:
-        async def run(connection: Any) -> T:
+        async def run(connection: Connection) -> T:
             async with transaction(connection):
                 tx = Transaction(connection, binding_id)
-                row = await tx.session.fetch_one("try_lock_cursor", binding_id)
+                row = await tx.session.fetch_optional("try_lock_cursor", binding_id)
                 if row is None:
                     raise _BusyError
                 return await func(tx, Cursor(*row))

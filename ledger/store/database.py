@@ -19,13 +19,19 @@ from dataclasses import dataclass
 from functools import cache
 from inspect import get_annotations
 from pathlib import Path
-from typing import Any, Self, TypeVar
+from typing import Any, Self, TypeAlias, TypeVar
 from urllib.parse import parse_qs, urlsplit
 
 import asyncpg
 
 from ledger.core.errors import ConfigurationError
 from ledger.store.errors import DRIVER_ERRORS, LedgerSetupError, LedgerUnavailableError, is_transient, translate_errors
+
+Record: TypeAlias = asyncpg.Record
+"""A row of a query. Other packages import it from here, because only the store may import the driver."""
+
+Connection: TypeAlias = "asyncpg.Connection[Record] | asyncpg.pool.PoolConnectionProxy[Record]"
+"""A connection of its own, or one that the pool has lent."""
 
 # The bundled SQL files: the schema, its migrations and the named queries
 
@@ -112,7 +118,7 @@ class Timeouts:
         return self.statement + self.grace
 
 
-async def open_connection(dsn: str, *, application_name: str, timeouts: Timeouts) -> Any:
+async def open_connection(dsn: str, *, application_name: str, timeouts: Timeouts) -> Connection:
     """Open a connection. Driver errors are not translated, so that the caller can retry."""
     settings = build_session_settings(application_name, timeouts)
     return await asyncpg.connect(validate_dsn(dsn), timeout=timeouts.connect, server_settings=settings)
@@ -170,7 +176,7 @@ def build_session_settings(application_name: str, timeouts: Timeouts) -> dict[st
     }
 
 
-async def check_server(connection: Any, *, allow_unsafe_fsync: bool) -> None:
+async def check_server(connection: Connection, *, allow_unsafe_fsync: bool) -> None:
     """Check the server's version, encoding, durability settings (G4) and schema.
 
     ``allow_unsafe_fsync`` is for test clusters, which run without fsync.
@@ -181,7 +187,7 @@ async def check_server(connection: Any, *, allow_unsafe_fsync: bool) -> None:
     # Run the query twice to detect a pooler that loses prepared statements. It would otherwise fail between a write and
     # the recording of its outcome.
     await connection.fetchrow(get_query("server_settings"))
-    settings = await connection.fetchrow(get_query("server_settings"))
+    [settings] = await connection.fetch(get_query("server_settings"))
 
     if settings["server_version"] < MIN_SERVER_VERSION:
         raise LedgerSetupError(
@@ -205,7 +211,7 @@ async def check_server(connection: Any, *, allow_unsafe_fsync: bool) -> None:
     await check_schema(connection)
 
 
-async def check_schema(connection: Any) -> None:
+async def check_schema(connection: Connection) -> None:
     """Raise ``LedgerSetupError`` unless the database has exactly the schema of this version."""
     pending = await find_pending_migrations(connection, load_migrations())
     if pending:
@@ -215,7 +221,7 @@ async def check_schema(connection: Any) -> None:
         )
 
 
-async def find_pending_migrations(connection: Any, migrations: Sequence[Migration]) -> list[Migration]:
+async def find_pending_migrations(connection: Connection, migrations: Sequence[Migration]) -> list[Migration]:
     """Return the migrations that the database lacks.
 
     Raises:
@@ -223,7 +229,8 @@ async def find_pending_migrations(connection: Any, migrations: Sequence[Migratio
     """
     if not await connection.fetchval(get_query("has_migrations")):
         return list(migrations)
-    applied = dict(await connection.fetch(get_query("applied_migrations")))
+    rows = await connection.fetch(get_query("applied_migrations"))
+    applied = {row["version"]: row["checksum"] for row in rows}
 
     if BASE_VERSION not in applied:
         raise LedgerSetupError(
@@ -272,7 +279,7 @@ async def retry_transient(seconds: float, func: Callable[..., Awaitable[T]], *ar
 
 
 @asynccontextmanager
-async def transaction(connection: Any) -> AsyncIterator[None]:
+async def transaction(connection: Connection) -> AsyncIterator[None]:
     """Run a transaction, preserving the original error if the rollback fails too.
 
     The driver's context manager would replace it with the rollback's error on a lost connection.
@@ -293,18 +300,24 @@ class Session(ABC):
     """Runs named queries."""
 
     @abstractmethod
-    async def run(self, func: Callable[[Any], Awaitable[T]], *, action: str) -> T:
+    async def run(self, func: Callable[[Connection], Awaitable[T]], *, action: str) -> T:
         """Call ``func`` with a connection. ``action`` completes the error message "Could not ..."."""
 
-    async def fetch_all(self, name: str, *arguments: Any) -> list[Any]:
+    async def fetch_all(self, name: str, *arguments: Any) -> list[Record]:
         """Return all rows of a named query."""
         text = get_query(name)
         return await self.run(lambda connection: connection.fetch(text, *arguments), action=describe_query(name))
 
-    async def fetch_one(self, name: str, *arguments: Any, action: str | None = None) -> Any:
-        """Return the first row of a named query, or None. ``action`` overrides its description in errors."""
+    async def fetch_one(self, name: str, *arguments: Any, action: str | None = None) -> Record:
+        """Return the row of a named query that has exactly one. ``action`` overrides its description in errors."""
         text, description = get_query(name), action or describe_query(name)
-        return await self.run(lambda connection: connection.fetchrow(text, *arguments), action=description)
+        [row] = await self.run(lambda connection: connection.fetch(text, *arguments), action=description)
+        return row
+
+    async def fetch_optional(self, name: str, *arguments: Any) -> Record | None:
+        """Return the first row of a named query, or None."""
+        text = get_query(name)
+        return await self.run(lambda connection: connection.fetchrow(text, *arguments), action=describe_query(name))
 
     async def fetch_value(self, name: str, *arguments: Any) -> Any:
         """Return the first column of the first row of a named query, or None."""
@@ -315,7 +328,7 @@ class Session(ABC):
 class PooledSession(Session):
     """Named queries on a connection pool."""
 
-    def __init__(self, pool: Any, timeouts: Timeouts, retry_for: float) -> None:
+    def __init__(self, pool: asyncpg.Pool[Record], timeouts: Timeouts, retry_for: float) -> None:
         self._pool = pool
         self._timeouts = timeouts
         self._retry_for = retry_for
@@ -363,17 +376,17 @@ class PooledSession(Session):
         except OSError:  # A timeout, or a server that has gone away.
             self._pool.terminate()
 
-    async def run(self, func: Callable[[Any], Awaitable[T]], *, action: str) -> T:
+    async def run(self, func: Callable[[Connection], Awaitable[T]], *, action: str) -> T:
         """Call ``func`` with a connection. Retry transient errors and raise others as ``StoreError``."""
         with translate_errors(action):
             return await retry_transient(self._retry_for, self._run_once, func)
 
-    async def _run_once(self, func: Callable[[Any], Awaitable[T]]) -> T:
+    async def _run_once(self, func: Callable[[Connection], Awaitable[T]]) -> T:
         async with self._acquire() as connection:
             return await func(connection)
 
     @asynccontextmanager
-    async def _acquire(self) -> AsyncIterator[Any]:
+    async def _acquire(self) -> AsyncIterator[Connection]:
         task = asyncio.current_task()
         cancellations = 0 if task is None else task.cancelling()
         connection = await self._pool.acquire(timeout=self._timeouts.acquire)
@@ -389,19 +402,19 @@ class PooledSession(Session):
 class PinnedSession(Session):
     """Named queries on one connection, inside :meth:`PooledSession.run`, which retries and translates errors."""
 
-    def __init__(self, connection: Any) -> None:
+    def __init__(self, connection: Connection) -> None:
         self._connection = connection
 
-    async def run(self, func: Callable[[Any], Awaitable[T]], *, action: str) -> T:  # noqa: ARG002
+    async def run(self, func: Callable[[Connection], Awaitable[T]], *, action: str) -> T:  # noqa: ARG002
         """Call ``func`` with the connection."""
         return await func(self._connection)
 
 
-async def _skip_reset(_connection: Any) -> None:
+async def _skip_reset(_connection: Connection) -> None:
     """Skip the reset of a released connection."""
 
 
-def build_record(record_type: type[T], row: Mapping[str, Any], **converted: Any) -> T:
+def build_record(record_type: type[T], row: Record, **converted: Any) -> T:
     """Build a record from the columns that are named like its fields. ``converted`` gives the other values."""
     columns = {name: row[name] for name in get_annotations(record_type) if name not in converted}
     return record_type(**columns, **converted)

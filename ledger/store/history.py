@@ -12,7 +12,7 @@ from pydantic import Field, computed_field
 
 from ledger.core.models import Position, View
 from ledger.plan.canonical import object_key
-from ledger.store.database import Session, build_record
+from ledger.store.database import Record, Session, build_record
 
 END_OF_LOG = 2**62
 """A position after every event."""
@@ -298,7 +298,7 @@ class HistoryQueries:
 
     async def find_branch_end(self, binding_id: int, run_id: str) -> BranchEnd | None:
         """Return what became of the branch on which a run started, or None if it is open or is no branch."""
-        row = await self._session.fetch_one("branch_of_run", binding_id, run_id)
+        row = await self._session.fetch_optional("branch_of_run", binding_id, run_id)
         return None if row is None or row["merged"] is None else BranchEnd(**row)
 
     async def list_merges(self, binding_id: int, positions: Collection[int] | None = None) -> list[RecordedMerge]:
@@ -364,10 +364,10 @@ def _decode(text: str | None) -> Any:
     return None if text is None else json.loads(text)
 
 
-def _parse_node(row: Any) -> Node:
+def _parse_node(row: Record) -> Node:
     return Node.model_validate({**row, "identity": json.loads(row["identity"])})
 
 
-def _parse_write(row: Any) -> FieldWrite:
+def _parse_write(row: Record) -> FieldWrite:
     values = {**row, "old": _decode(row["old"]), "new": _decode(row["new"])}
     return FieldWrite(**values, is_old_known=row["old"] is not None)

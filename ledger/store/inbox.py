@@ -21,7 +21,7 @@ from ledger.core.text import shorten_text
 from ledger.events.catalog import PlanRefused, derive_event_id, new_event
 from ledger.events.commit import MAX_ACTOR_BYTES, MAX_REASON_BYTES, PlanCommit, Policy
 from ledger.plan.canonical import canonical_json_text
-from ledger.store.database import Timeouts, build_record, open_connection
+from ledger.store.database import Connection, Record, Timeouts, build_record, open_connection
 from ledger.store.errors import DRIVER_ERRORS, CommandRefusedError, StoreError, UnreadableValueError
 from ledger.store.log import BindingQueries, BindingRow
 
@@ -164,12 +164,12 @@ class InboxQueries(BindingQueries):
 
     async def get_pending_stop(self, binding_id: int, run_id: str) -> RunCommand | None:
         """Return the open stop command of a run, or None."""
-        row = await self._session.fetch_one("pending_stop", binding_id, run_id)
+        row = await self._session.fetch_optional("pending_stop", binding_id, run_id)
         return None if row is None else parse_command(row)
 
     async def get_command(self, binding_id: int, command_id: uuid.UUID) -> RunCommand | None:
         """Return a command in any state, or None."""
-        row = await self._session.fetch_one("command_by_id", binding_id, command_id)
+        row = await self._session.fetch_optional("command_by_id", binding_id, command_id)
         return None if row is None else parse_command(row)
 
     async def get_run_commit(self, binding_id: int, run_id: str) -> PlanCommit | None:
@@ -275,7 +275,7 @@ def parse_commit(body: str, run_id: str) -> PlanCommit:
         ) from None  # The validation error would quote stored values.
 
 
-def parse_command(row: Any) -> RunCommand:
+def parse_command(row: Record) -> RunCommand:
     """Convert an inbox row to a command."""
     return build_record(RunCommand, row, body=json.loads(row["body"]))
 
@@ -323,8 +323,8 @@ class CommandListener:
         finally:
             connection.terminate()
 
-    def _handle_notification(self, _connection: Any, _process: int, _channel: str, payload: str) -> None:
+    def _handle_notification(self, _connection: Connection, _process: int, _channel: str, payload: object) -> None:
         """Wake the binding's subscriber. Any role can send any payload, so ignore unknown ones."""
-        event = self._events.get(payload)
+        event = self._events.get(str(payload))
         if event is not None:
             event.set()

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import json
-from collections.abc import AsyncIterator, Collection, Sequence
+from collections.abc import AsyncIterator, Collection, Iterable, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Any
 
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import NewEvent, StoredEvent
-from ledger.store.database import PAGE_SIZE, Session, build_record
+from ledger.store.database import PAGE_SIZE, Record, Session, build_record
 
 UNREGISTERED_ID = 0
 """An id that no binding has. Queries treat it as an empty log."""
@@ -199,18 +199,18 @@ class BindingQueries:
         return [row["name"] for row in await self._session.fetch_all("unguarded_tables")]
 
 
-def _parse_binding(row: Any) -> BindingRow:
+def _parse_binding(row: Record) -> BindingRow:
     return build_record(BindingRow, row, in_flight=parse_in_flight(row))
 
 
-def parse_in_flight(row: Any) -> InFlight | None:
+def parse_in_flight(row: Record) -> InFlight | None:
     """Return the in-flight marker of a binding or lease row, if it is set."""
     if row["in_flight_run"] is None:
         return None
     return InFlight(row["in_flight_run"], row["in_flight_ordinal"], row["in_flight_attempt"])
 
 
-def parse_event(row: Any) -> StoredEvent:
+def parse_event(row: Iterable[Any]) -> StoredEvent:
     """Convert a row whose columns are in ``StoredEvent`` field order."""
     *columns, body, prev_hash, event_hash = row
     return StoredEvent._make((*columns, body.encode(), prev_hash, event_hash))

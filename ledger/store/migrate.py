@@ -14,10 +14,10 @@ from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
 from ledger.store.database import (
     BASE_VERSION,
+    Connection,
     Timeouts,
     find_pending_migrations,
     get_query,
@@ -86,7 +86,7 @@ async def set_role_passwords(admin_dsn: str, passwords: Mapping[str, str]) -> No
 
 
 @asynccontextmanager
-async def _connect(dsn: str, action: str) -> AsyncIterator[Any]:
+async def _connect(dsn: str, action: str) -> AsyncIterator[Connection]:
     with translate_errors("connect to the ledger database"):
         connection = await open_connection(dsn, application_name="apply-ledger migrate", timeouts=_TIMEOUTS)
     with translate_errors(action):

@@ -159,7 +159,7 @@ class PlanQueries:
 
     async def get_artifact(self, binding_id: int, run_id: str) -> StoredArtifact | None:
         """Return the stored manifest of a run, or None if the run was never verified."""
-        row = await self._session.fetch_one("artifact", binding_id, run_id)
+        row = await self._session.fetch_optional("artifact", binding_id, run_id)
         if row is None:
             return None
         return StoredArtifact(

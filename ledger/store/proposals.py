@@ -72,7 +72,7 @@ class ProposalQueries(PlanQueries):
         binding = commit.binding
         if binding.branch != get_branch_name(commit.run_id):
             return None
-        row = await self._session.fetch_one("last_delivery", binding.url, binding.branch, commit.run_id)
+        row = await self._session.fetch_optional("last_delivery", binding.url, binding.branch, commit.run_id)
         if row is None:
             return None
         started = DeliveryStarted.model_validate_json(row["body"])

@@ -29,6 +29,7 @@ from ledger.projections.run import (
     RunState,
 )
 from ledger.projections.run_fold import advance_runs, decode_run, encode_runs
+from ledger.store.database import Record
 from ledger.store.history import END_OF_LOG
 from ledger.store.log import BindingRow
 from ledger.store.plans import PlanQueries
@@ -224,7 +225,7 @@ class RunQueries(Projector, PlanQueries, WorkerQueries):
         return run.model_copy(update={"applied_operations": applied, "skipped_delete_operations": skipped})
 
 
-def _add_activity(run: Run, activity: Any, binding: BindingRow, workers: Sequence[LiveWorker]) -> Run:
+def _add_activity(run: Run, activity: Record | None, binding: BindingRow, workers: Sequence[LiveWorker]) -> Run:
     is_served = binding.has_live_lease or any(worker.covers(binding.binding) for worker in workers)
     fields: dict[str, Any] = {"served": is_served}
     if activity is not None:
@@ -248,7 +249,7 @@ def _select_ordinals(run: Run, filters: OperationFilter) -> list[int] | None:
     return [ordinal for ordinal in ordinals if filters.ordinals is None or ordinal in filters.ordinals]
 
 
-def _parse_operation(row: Any) -> Operation:
+def _parse_operation(row: Record) -> Operation:
     record = json.loads(row["line"])
     derived = {
         "name": format_name(record["identity"]),

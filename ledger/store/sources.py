@@ -33,7 +33,7 @@ class SourceQueries:
 
     async def get_last_policy(self, binding_id: int) -> tuple[int, PolicyChanged]:
         """Return the position and body of the last ``policy.changed``, or 0 and the defaults."""
-        row = await self._session.fetch_one("policy_at", binding_id, None)
+        row = await self._session.fetch_optional("policy_at", binding_id, None)
         if row is None:
             return 0, PolicyChanged(precedence=Precedence())
         return row["position"], PolicyChanged.model_validate_json(row["body"])

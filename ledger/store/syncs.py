@@ -19,6 +19,7 @@ from ledger.projections.run import Run, RunState
 from ledger.projections.run_fold import decode_run, encode_runs
 from ledger.proposals import Proposal
 from ledger.retries import MIN_REPEATS, Attempts, FailedWrite, UnstableWrite, build_repeat_key
+from ledger.store.database import Record
 from ledger.store.proposals import ProposalQueries
 from ledger.store.runs import RunQueries
 
@@ -261,7 +262,8 @@ class SyncQueries(RunQueries, ProposalQueries):
 
     async def find_final_runs(self, run_ids: list[str]) -> dict[str, bool]:
         """Return for each committed run among ``run_ids`` whether it can never start again."""
-        return dict(await self._session.fetch_all("final_runs", run_ids))
+        rows = await self._session.fetch_all("final_runs", run_ids)
+        return {row["run_id"]: row["is_final"] for row in rows}
 
 
 def _parse_problems(document: str) -> tuple[OpenProblem, ...]:
@@ -271,7 +273,7 @@ def _parse_problems(document: str) -> tuple[OpenProblem, ...]:
         return ()
 
 
-def _parse_attempts(row: Any) -> Attempts:
+def _parse_attempts(row: Record) -> Attempts:
     return Attempts(
         count=row["attempts"],
         position=row["position"],

@@ -70,7 +70,7 @@ class TokenQueries:
 
     async def get_token(self, token_id: str) -> StoredToken | None:
         """Return a token, even if it is revoked or expired, or None."""
-        row = await self._session.fetch_one("api_token", token_id)
+        row = await self._session.fetch_optional("api_token", token_id)
         return None if row is None else StoredToken(**row)
 
     async def list_tokens(self) -> list[StoredToken]:

@@ -88,7 +88,7 @@ class WorkerQueries(BindingQueries):
 
     async def read_outbox(self, receiver: str) -> tuple[int, str, bool]:
         """Return the version and JSON of a receiver's outbox, and whether it is locked. A new one has version 0."""
-        version, outbox, locked = await self._session.fetch_one("read_outbox", receiver) or (0, "", False)
+        version, outbox, locked = await self._session.fetch_optional("read_outbox", receiver) or (0, "", False)
         return version, outbox, locked
 
     async def save_outbox(self, receiver: str, version: int, outbox: str, lock_seconds: int = 0) -> bool:

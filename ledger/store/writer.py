@@ -17,7 +17,15 @@ from tenacity import AsyncRetrying, retry_if_exception, stop_after_attempt, wait
 
 from ledger.core.cancellation import run_shielded
 from ledger.events.catalog import NewEvent, WriterOpened, new_event
-from ledger.store.database import Timeouts, check_server, describe_query, get_query, open_connection, retry_transient
+from ledger.store.database import (
+    Connection,
+    Timeouts,
+    check_server,
+    describe_query,
+    get_query,
+    open_connection,
+    retry_transient,
+)
 from ledger.store.errors import EPOCH_MOVED, LeaseHeldError, StoreError, translate_errors
 from ledger.store.inbox import CommandState
 from ledger.store.log import AppendResult, InFlight, Lease, encode_events, parse_in_flight
@@ -40,7 +48,7 @@ class WriterStore:
         self._retry_for = retry_for
         self._allow_unsafe_fsync = allow_unsafe_fsync
         self._lock = asyncio.Lock()
-        self._connection: Any = None
+        self._connection: Connection | None = None
 
     @classmethod
     async def open(
@@ -181,7 +189,7 @@ class WriterStore:
         finally:
             timer.cancel()
 
-    async def _connect(self) -> Any:
+    async def _connect(self) -> Connection:
         if self._connection is not None and not self._connection.is_closed():
             return self._connection
         connection = await open_connection(self._dsn, application_name="apply-ledger writer", timeouts=self._timeouts)
@@ -193,7 +201,7 @@ class WriterStore:
         self._connection = connection
         return connection
 
-    async def _check_server(self, connection: Any) -> None:
+    async def _check_server(self, connection: Connection) -> None:
         """Check the server in a separate task, so that a cancellation does not reach the driver."""
         task = asyncio.ensure_future(check_server(connection, allow_unsafe_fsync=self._allow_unsafe_fsync))
         done, _ = await asyncio.wait({task}, timeout=self._timeouts.command)

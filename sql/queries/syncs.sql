@@ -195,7 +195,7 @@ join ledger.binding b on b.id = $1;
 -- because the projections may be behind. Nobody needs to resume a scheduled run, because the next pass replaces it.
 select i.run_id, bool_and((r.state in ('applied', 'proposed', 'rejected', 'superseded')
                            or r.actor = 'scheduler' and r.state in ('refused', 'failed', 'interrupted')
-                              and not r.running) is true)
+                              and not r.running) is true) as is_final
 from ledger.binding b
 join ledger.inbox i on i.binding_id = b.id and i.kind = 'commit' and i.run_id = any($1::text[])
 left join ledger.run r on r.binding_id = b.id and r.run_id = i.run_id
