@@ -273,8 +273,8 @@ MUTANTS = (
     ),
     Mutant(
         "an object is created after the changes to its template",
-        "producers/planner/run.py",
-        "computed = order_after_templates(context, computed)",
+        "producers/planner/pipeline.py",
+        "computed = await in_thread(order_after_templates, context, computed)",
         "pass",
         "tests/planner/test_templates.py::test_object_follows_changes_to_its_template",
     ),

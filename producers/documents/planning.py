@@ -25,7 +25,7 @@ from producers.planner.declared_planner import (
     DeclaredPlan,
     WantedDeletes,
     assume_deleted,
-    compute_declared_plan,
+    decide_declared_plan,
     observe_destination,
     read_deletes,
 )
@@ -34,8 +34,8 @@ from producers.planner.order.graph import Ordering
 from producers.planner.order.template_order import find_circular_creates
 from producers.planner.request import PlanRequest
 from producers.planner.result import Plan
-from producers.planner.run import Run, open_run
-from producers.planner.templates import check_unlisted_copies
+from producers.planner.run import PlanningRun, open_run
+from producers.planner.templates import may_copy_unlisted
 
 
 async def make_document_plan(
@@ -61,7 +61,7 @@ async def make_document_plan(
         return await run.plan_incrementally(partial(_plan, run, document, tenant_relationship))
 
 
-async def _plan(run: Run, document: Document, tenant_relationship: str | None) -> Plan:
+async def _plan(run: PlanningRun, document: Document, tenant_relationship: str | None) -> Plan:
     schema = await run.request.reader.schema()
     fields = select_fields(document.operations, schema)  # What to read from the destination, by kind.
     add_template_fields(schema, fields)
@@ -81,30 +81,43 @@ async def _plan(run: Run, document: Document, tenant_relationship: str | None) -
     compiler = WriteCompiler(graph)
     objects = await run.reporter.run_in_thread(compiler.compile, writes)
     last_deletes = await read_deletes(run, remaining, compiler.deletes.list_origins(), compiler.deletes.explain_kept)
-    plan = await run.reporter.run_in_thread(compute_declared_plan, remaining, first_deletes, objects, last_deletes)
 
     findings = [*destroy_findings, *compiler.findings]
     if tenant_relationship:
         findings += check_tenants(graph, tenant_relationship, tenant_links, last_deletes.origins)
-    findings += _locate_findings(plan, compiler)
-    findings += plan.computed.problems.list_blocks()  # A sync would go on without these objects.
-    findings += _list_circular_creates(remaining, plan.computed)
+    finish = partial(_finish_plan, remaining, writes, compiler, findings)
+    decided = await decide_declared_plan(run, remaining, first_deletes, objects, last_deletes, finish)
+    return await run.save(remaining, decided, source_snapshot=[], config_version=document.digest)
+
+
+def _finish_plan(
+    context: Context,
+    writes: Sequence[Operation],
+    compiler: WriteCompiler,
+    earlier: Sequence[Finding],
+    plan: DeclaredPlan,
+) -> ComputedPlan:
+    """Return the plan with a document's claims. Refuse it if it has findings, or if there are ``earlier`` ones."""
+    computed = plan.computed
+    findings = [*earlier, *_locate_findings(plan, compiler)]
+    findings += computed.problems.list_blocks()  # A sync would go on without these objects.
+    findings += _list_circular_creates(context, computed)
     if findings:
         raise DocumentRefusedError(findings)
 
-    computed = plan.computed
     reconciles = [operation for operation in writes if operation.action == "reconcile"]
     reconciled_kinds = {kind for operation in reconciles for kind in operation.selector.kinds}
-    check_unlisted_copies(remaining, computed.drafts, reconciled_kinds, computed.problems)
+    if may_copy_unlisted(context, computed.drafts, reconciled_kinds):
+        computed = replace(computed, needs_second_pass=True)
     if computed.claims is not None:
         # A document that only destroys says nothing about the source's other objects, so it must not release them.
         claims = _drop_claims_on_copies(plan, compiler.copies.implicit) if writes else []
         computed = replace(computed, claims=claims)
-    return await run.save(remaining, computed, source_snapshot=[], config_version=document.digest)
+    return computed
 
 
 async def _read_destroys(
-    run: Run, observed: Context, destroys: Sequence[Operation]
+    run: PlanningRun, observed: Context, destroys: Sequence[Operation]
 ) -> tuple[WantedDeletes, list[Finding]]:
     """Return what the destroys delete, and their errors. Their warnings go to the run."""
     graph = await run.reporter.run_in_thread(Graph, observed.mapping, observed.destination)

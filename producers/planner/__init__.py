@@ -1,7 +1,8 @@
 """The planner compares what a source wants with what the destination has, and saves the difference as a plan.
 
-It never writes to the destination. Start with ``sync``, the entry point, and ``pipeline``, which lists the stages.
-``model`` has the types that they pass on, and ``problems`` collects what they leave out.
+It never writes to the destination. Start with ``sync``, the entry point. ``pipeline`` decides the plan, and ``run``
+saves it. ``model`` has the types that the stages pass on, and ``problems`` has the rows and links that they leave out.
+The stages from ``ownership`` to ``order`` repeat if an optional link turns out to lead to a skipped row.
 
 ==============  ==============================================
 Stage           Question
@@ -14,7 +15,6 @@ Stage           Question
 ``order``       In which order, and with which deletes?
 ``coverage``    What happens to each object, and why?
 ``triage``      What is applied now, held, or left out?
-``run``         How is the plan saved?
 ==============  ==============================================
 
 Documents and reverts enter through ``declared_planner``. They know their nodes, so ``declared`` replaces ``extract``

@@ -6,7 +6,7 @@ Reviews are built from it. The freshness check and reverts rely on the observed 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from typing import Any
 
 from ledger.plan.canonical import canonical_value
@@ -28,6 +28,7 @@ from producers.planner.model import Context, DesiredObject, Draft, Matches
 from producers.planner.order.changes import OrderedChanges
 from producers.planner.order.deletes import DeletePlan
 from producers.planner.order.tiers import Edge, assign_tiers
+from producers.planner.ownership.drift import UndoneEdits
 from producers.planner.problems import Problems
 
 SOURCE_ID = "_source_id"
@@ -36,13 +37,16 @@ DESTINATION_ID = "_destination_id"
 
 
 def build_coverage(
-    context: Context, diff: Diff, ordered: OrderedChanges, problems: Problems
+    context: Context, diff: Diff, ordered: OrderedChanges, undone: UndoneEdits, problems: Problems
 ) -> tuple[list[CoverageLine], list[UnchangedLine]]:
     """Return ``coverage`` and ``unchanged`` of a ``ComputedPlan``, in no particular order."""
     builder = _LineBuilder(context, problems)
     # The operations of drafts and deletes have provisional tiers. These have the final ones.
     final = {operation.operation_id: operation for operation in ordered.operations}
-    lines = [builder.cover_write(draft, final[draft.operation_id].tier) for draft in ordered.drafts]
+    lines = [
+        builder.cover_write(draft, final[draft.operation_id].tier, undone.notes.get(draft.record, ()))
+        for draft in ordered.drafts
+    ]
     unchanged = []
     for item in diff.unchanged:
         if problems.is_skipped(item.record):
@@ -132,10 +136,10 @@ class _LineBuilder:
 
     # Rows
 
-    def cover_write(self, draft: Draft, tier: int) -> CoverageLine:
+    def cover_write(self, draft: Draft, tier: int, undone: Collection[str]) -> CoverageLine:
         """Return the line of a create or an update. It shows the final values, also if a step writes them."""
         update_fields = {} if draft.node is None else self._describe_update(draft, draft.node)
-        undone_edits = sorted(self._problems.undone_edits.get(draft.record, ()))
+        undone_edits = sorted(undone)
         notes = [f"undoes a manual edit: {', '.join(undone_edits)}"] if undone_edits else []
         if remaining := self._explain_remaining_difference(draft.desired):
             notes.append(remaining)

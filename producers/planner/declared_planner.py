@@ -12,7 +12,7 @@ A caller takes these steps::
     first = await read_deletes(run, observed, first_origins, explain_kept)
     remaining = await assume_deleted(run, observed, first)
     last = await read_deletes(run, remaining, last_origins, explain_kept)
-    plan = await run.reporter.run_in_thread(compute_declared_plan, remaining, first, objects, last)
+    decided = await decide_declared_plan(run, remaining, first, objects, last, finish)
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ from ledger.infrahub.cascades import DeleteGraph, read_graph_for_review
 from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.canonical import canonical_operation_id
 from ledger.plan.coverage import Providers
+from ledger.plan.manifest import PlanManifest
 from ledger.plan.model import PlannedOperation, RemovedObject
 from producers.errors import PlanningError
 from producers.planner.coverage import cover_blocked_deletes, cover_delete
@@ -36,8 +37,8 @@ from producers.planner.match.missing_nodes import add_default_branch
 from producers.planner.model import ComputedPlan, Context, Draft, Row, shift_tiers
 from producers.planner.order.deletes import DeletePlan, plan_deletes
 from producers.planner.order.needs import list_referrer_needs
-from producers.planner.pipeline import compute_plan
-from producers.planner.run import Run
+from producers.planner.pipeline import DecidedPlan, decide_plan
+from producers.planner.run import PlanningRun
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,7 +81,7 @@ class DeclaredPlan:
         return self.computed.problems.get_errors(self.rows[object_id].record)
 
 
-async def observe_destination(run: Run, fields: Mapping[str, Collection[str]], *, provider: str) -> Context:
+async def observe_destination(run: PlanningRun, fields: Mapping[str, Collection[str]], *, provider: str) -> Context:
     """Read all objects of some kinds, with the given fields by kind, and the keys of their peers."""
     mapping = build_mapping(await run.request.reader.schema(), fields)
     progress = run.reporter.bind_phase("reading destination")
@@ -93,7 +94,10 @@ async def observe_destination(run: Run, fields: Mapping[str, Collection[str]], *
 
 
 async def read_deletes(
-    run: Run, context: Context, origins: Mapping[str, str], explain_kept: Callable[[str, RemovedObject], str | None]
+    run: PlanningRun,
+    context: Context,
+    origins: Mapping[str, str],
+    explain_kept: Callable[[str, RemovedObject], str | None],
 ) -> WantedDeletes:
     """Read what deleting some nodes would affect.
 
@@ -122,7 +126,7 @@ async def read_deletes(
     return WantedDeletes(origins, graph, kept_reasons, removed_ids, observed_nodes)
 
 
-async def assume_deleted(run: Run, observed: Context, first: WantedDeletes) -> Context:
+async def assume_deleted(run: PlanningRun, observed: Context, first: WantedDeletes) -> Context:
     """Return the context for the writes: its destination lacks all that the first deletes remove."""
     if not first.removed_ids:
         return observed
@@ -131,15 +135,47 @@ async def assume_deleted(run: Run, observed: Context, first: WantedDeletes) -> C
     return replace(remaining, default_only=observed.default_only, find_taken_keys=observed.find_taken_keys)
 
 
-def compute_declared_plan(
-    remaining: Context, first: WantedDeletes, objects: Sequence[DeclaredObject], last: WantedDeletes
-) -> DeclaredPlan:
-    """Return the whole plan. ``remaining`` is the result of :func:`assume_deleted`. This blocks, so use a thread.
+async def decide_declared_plan(
+    run: PlanningRun,
+    remaining: Context,
+    first: WantedDeletes,
+    objects: Sequence[DeclaredObject],
+    last: WantedDeletes,
+    finish: Callable[[DeclaredPlan], ComputedPlan],
+    *,
+    reverts: PlanManifest | None = None,
+) -> DecidedPlan:
+    """Pass the three parts through ``decide_plan``. ``remaining`` is the result of :func:`assume_deleted`.
 
-    Objects that cannot be written and deletes that are blocked are left out, and listed in the plan's ``findings``.
-    Do not save a plan that lacks one of its first deletes, because its writes rely on them.
+    ``finish`` is called in a thread, to check and amend the whole plan before triage. Objects that cannot be written
+    and deletes that are blocked are left out of that plan, and listed in its ``findings``. ``finish`` must refuse a
+    plan that lacks one of its first deletes, because the writes rely on them.
+
+    ``reverts`` is the manifest of the run that a revert undoes.
     """
-    writes = compute_plan(remaining, Declaration(objects, first.observed_nodes))
+
+    def complete(writes: ComputedPlan) -> ComputedPlan:
+        return finish(_join_parts(remaining, first, objects, writes, last))
+
+    declaration = Declaration(objects, first.observed_nodes)
+    return await decide_plan(
+        remaining,
+        declaration,
+        run.request,
+        run.reporter,
+        lineage=reverts.lineage if reverts else None,
+        complete=complete,
+        is_revert=reverts is not None,
+    )
+
+
+def _join_parts(
+    remaining: Context,
+    first: WantedDeletes,
+    objects: Sequence[DeclaredObject],
+    writes: ComputedPlan,
+    last: WantedDeletes,
+) -> DeclaredPlan:
     rows = {item.id: row for item, row in zip(objects, writes.matches.rows, strict=True)}
     if not first.origins and not last.origins:
         return DeclaredPlan(writes, rows)

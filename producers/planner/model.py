@@ -26,6 +26,7 @@ from ledger.infrahub.nodes import NodeKey, PeerPointer
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.claims import ClaimChange
 from ledger.plan.coverage import CoverageLine, FieldConflict, Providers, UnchangedLine
+from ledger.plan.holds import Hold
 from ledger.plan.keys import is_usable
 from ledger.plan.model import NODE_ID, PlannedOperation
 from producers.config.model import DriftPolicy
@@ -187,6 +188,23 @@ class Row:
         return f"{self.label} (plan reference #{client_id})" if client_id else self.label
 
 
+@dataclass(frozen=True, slots=True)
+class StageHolds:
+    """The holds that a stage has found. Their changes are planned as usual, and triage sets them aside.
+
+    Attributes:
+        writes: Why the write of a row must wait for a person.
+        deletes: Why any delete that removes a node must wait, by node id.
+    """
+
+    writes: Mapping[SourceRecord, Hold] = field(default_factory=dict)
+    deletes: Mapping[str, Hold] = field(default_factory=dict)
+
+    def merge(self, later: StageHolds) -> StageHolds:
+        """Return the holds of both. A row or a node that is held twice keeps its earlier hold."""
+        return StageHolds({**later.writes, **self.writes}, {**later.deletes, **self.deletes})
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Matches:
     """The result of matching: which row describes which node.
@@ -201,6 +219,9 @@ class Matches:
             name, unless that name passes to another object.
         displaced: The ids of those unmatched nodes whose key a renamed row takes. They must be deleted first.
         referenced: The nodes that rows refer to without describing them, each with a referring ``Kind.field``.
+        holds: Those of the new keys that look accidental.
+        warnings: One for each former name by which the source still refers to a node.
+        needs_second_pass: Whether a row refers to an object that Infrahub has yet to copy from a template.
     """
 
     destination: DestinationSide
@@ -212,6 +233,9 @@ class Matches:
     unmatched: Sequence[Node] = ()
     displaced: Set[str] = frozenset()
     referenced: Mapping[str, str] = field(default_factory=dict)
+    holds: StageHolds = field(default_factory=StageHolds)
+    warnings: Sequence[str] = ()
+    needs_second_pass: bool = False
 
     def get_node(self, row: Row) -> Node | None:
         """Return the node of a row, or None if the row has no match."""
@@ -369,7 +393,7 @@ class Need(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ComputedPlan:
-    """A plan before it is saved.
+    """All changes that a source wants and that can be made, before triage.
 
     Attributes:
         coverage: The lines of the coverage report that later stages may look at or change.
@@ -377,6 +401,8 @@ class ComputedPlan:
         claims: The claims that change, or None if ownership is unknown.
         findings: The errors of invalid rows and, for a document or a revert, of blocked deletes.
         needs: Which operations cannot be applied without which others.
+        holds: Those that the stages have found. Triage adds the holds of guards and approval rules.
+        needs_second_pass: Whether some of the source can be planned only after Infrahub has copied a template.
         matches, drafts, problems: How the plan came about, for callers that add to it or explain it.
     """
 
@@ -387,6 +413,8 @@ class ComputedPlan:
     findings: Sequence[Finding]
     warnings: Sequence[str]
     needs: Sequence[Need]
+    holds: StageHolds
+    needs_second_pass: bool
     matches: Matches
     drafts: Sequence[Draft]
     problems: Problems

@@ -1,14 +1,20 @@
-"""The stages of planning, in order. Syncs, documents and reverts all pass through :func:`compute_plan`.
+"""All of planning, in order. Syncs, documents and reverts pass through :func:`decide_plan`, which writes nothing.
 
-Every stage can add to ``problems``, and reads there which rows the earlier stages have skipped. So their order matters
-even where one does not take the result of another.
+Its first step, :func:`compute_plan`, works on rows, and finds all changes that can be made. Those stages record in
+``problems`` which rows and links they leave out, and read there what the others have left out. Their order therefore
+matters even where one does not take the result of another. Whatever else a stage finds is in its result.
+
+The later steps work on those changes, and decide which are applied now, which are held, and which are left out.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import replace
+from collections.abc import Callable, Sequence, Set
+from dataclasses import dataclass, replace
 
+from ledger.plan.coverage import UnchangedLine
+from ledger.plan.manifest import Lineage
+from ledger.plan.report import Problem, SelectedObject
 from producers.planner.checks import (
     check_drafts,
     warn_about_kind_order,
@@ -19,6 +25,7 @@ from producers.planner.coverage import build_coverage
 from producers.planner.declared import Declaration, match_declared_objects
 from producers.planner.diff import Diff, compute_diff
 from producers.planner.extract.records import SourceRecord
+from producers.planner.lineage import mark_branch_agnostic, mark_protected
 from producers.planner.match.duplicates import merge_identical_rows, skip_duplicate_rows
 from producers.planner.match.matcher import match_rows
 from producers.planner.match.missing_nodes import block_default_only_rows, block_renames_to_taken_keys
@@ -26,58 +33,177 @@ from producers.planner.match.references import resolve_references
 from producers.planner.match.row_ids import update_ids_of_skipped_rows
 from producers.planner.model import ComputedPlan, Context, Matches
 from producers.planner.order.changes import order_changes
-from producers.planner.order.needs import list_first_delete_needs
-from producers.planner.ownership.claims import build_claim_changes
-from producers.planner.ownership.drift import keep_edits, report_undone_edits
+from producers.planner.order.needs import list_first_delete_needs, record_needs
+from producers.planner.order.template_order import order_after_templates
+from producers.planner.ownership.claims import build_claim_changes, warn_about_unseen_nodes
+from producers.planner.ownership.drift import find_undone_edits, keep_edits
 from producers.planner.ownership.resolution import Resolution, resolve_ownership
+from producers.planner.problem_report import list_problems, require_no_conflicts, require_valid_rows
 from producers.planner.problems import Problems
+from producers.planner.request import PlanRequest, ProgressReporter
 from producers.planner.skipped import drop_unreachable_peers
-from producers.planner.templates import check_templated_creates, check_unlisted_copies
+from producers.planner.templates import check_templated_creates, may_copy_unlisted, note_copied_components
+from producers.planner.triage.division import Triage, triage_changes
+from producers.planner.triage.parts import PlanPart
 from producers.planner.triage.rejected_values import drop_rejected_values
+from producers.planner.triage.selection import Selection
+from producers.planner.triage.selection_report import explain_selection
+
+_TEMPLATE_WARNING = (
+    "This plan needs a second pass for what Infrahub copies from templates. "
+    "Plan again after it is applied, unless `sync` does so at once."
+)
 
 
-def compute_plan(context: Context, extracted: Sequence[SourceRecord] | Declaration) -> ComputedPlan:
+Extracted = Sequence[SourceRecord] | Declaration
+"""The records of a sync, or the objects of a document or a revert."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DecidedPlan:
+    """The result of planning, ready to be saved.
+
+    Attributes:
+        parts: A safe plan, a held plan, or both in that order.
+        unchanged: The further coverage lines of the first part, for objects that equal their rows.
+        problems: What cannot be applied until something changes, by root cause.
+        selected: The result for each object that ``--only`` names.
+        needs_second_pass: Whether there may be more to plan once Infrahub has copied a template.
+    """
+
+    parts: Sequence[PlanPart]
+    unchanged: Sequence[UnchangedLine]
+    problems: Sequence[Problem]
+    selected: Sequence[SelectedObject]
+    warnings: Sequence[str]
+    needs_second_pass: bool
+
+
+async def decide_plan(
+    context: Context,
+    extracted: Extracted,
+    request: PlanRequest,
+    reporter: ProgressReporter,
+    *,
+    lineage: Lineage | None = None,
+    complete: Callable[[ComputedPlan], ComputedPlan] | None = None,
+    is_revert: bool = False,
+) -> DecidedPlan:
+    """Return the one or two plans of a pass. This reads from the destination, and writes nothing anywhere.
+
+    Args:
+        context: The destination, the mapping, the claims and the options.
+        extracted: What the source wants.
+        request: Has the reader, the clock and the retry policy.
+        reporter: Runs the steps in a thread, because each can take seconds.
+        lineage: The source and the owner that the plan gives to its values.
+        complete: Adds the deletes and claims of a document or a revert to its writes, or raises an error to refuse it.
+        is_revert: Whether to keep the plan in one piece.
+
+    Raises:
+        PlanRefusedError: The plan has invalid rows or open conflicts, and the options do not allow any.
+        UsageError: A term of ``--only`` fits several unrelated objects.
+    """
+    in_thread, options = reporter.run_in_thread, context.options
+
+    # Which changes can be made? Match the rows, then repeat ownership, diff, checks and order until no link is lost.
+    computed = await in_thread(compute_plan, context, extracted)
+    if complete is not None:
+        computed = await in_thread(complete, computed)
+
+    # Does a problem refuse the plan? With --only, just those of the selected objects count.
+    selection, reported = None, computed
+    if options.only:
+        selection = await in_thread(Selection, context, computed.matches)
+        reported = await in_thread(selection.narrow_problems, computed)
+    if not options.continue_on_error:
+        await in_thread(require_valid_rows, context.source, reported)
+    if options.on_conflict == "fail":
+        await in_thread(require_no_conflicts, context.source, reported.coverage)
+    problems = await in_thread(list_problems, context.source, reported)
+
+    # What else must a reviewer know?
+    coverage = await mark_protected(computed.coverage, request.reader, context.destination, lineage)
+    coverage = await mark_branch_agnostic(coverage, computed.operations, request.reader)
+    computed = await in_thread(note_copied_components, context, replace(computed, coverage=coverage))
+
+    # Which changes need which others?
+    computed = await in_thread(order_after_templates, context, computed)
+    wanted = await in_thread(record_needs, context, computed)
+
+    # Which are applied now, held, or left out?
+    if is_revert:  # Half a revert is of no use, so it waits as a whole if a rule applies.
+        triage = Triage([PlanPart(wanted)], problems=[], warnings=[])
+    else:
+        triage = await in_thread(triage_changes, context, computed, wanted, request, selection)
+    selected = []
+    if selection is not None:
+        selected = await in_thread(explain_selection, context, computed, selection, triage.parts)
+
+    warnings = [*triage.warnings, *computed.warnings]
+    if computed.needs_second_pass:
+        warnings.append(_TEMPLATE_WARNING)
+    return DecidedPlan(
+        parts=triage.parts,
+        unchanged=computed.unchanged,
+        problems=[*problems, *triage.problems],
+        selected=selected,
+        warnings=warnings,
+        needs_second_pass=computed.needs_second_pass,
+    )
+
+
+def compute_plan(context: Context, extracted: Extracted) -> ComputedPlan:
     """Return the plan that takes the destination to what a source wants. This blocks, so call it in a thread.
 
     Objects that cannot be planned are left out, with everything that needs them. Check the plan's ``findings``.
 
-    Args:
-        context: The destination, the mapping, the claims and the options.
-        extracted: The records of a sync, or the objects of a document or a revert.
+    Which rows are skipped is known only after ordering. If a tag is among them, a device must be planned again without
+    its optional link to that tag. Each further round has fewer links than the one before, so the loop ends.
     """
     problems = Problems()
 
     source_matches = _match(context, extracted, problems)  # Which node does each row describe?
     block_default_only_rows(context, source_matches, problems)
+
+    # A round does not find again what led an earlier one to skip a row, so these add up.
+    holds = source_matches.holds
+    needs_second_pass = source_matches.needs_second_pass
+    blocked_replacements: Set[SourceRecord] = frozenset()
     while True:
-        resolution, diff = _find_differences(context, source_matches, problems)
-        check_drafts(context, diff.drafts, problems)  # Does the schema accept them?
+        resolution, diff = _find_differences(context, source_matches, problems)  # What may be written, and differs?
+        check_drafts(context, diff.drafts, problems)  # Does the schema accept it?
         block_renames_to_taken_keys(context, diff.drafts, problems)
-        check_templated_creates(context, diff.matches, diff.drafts, problems)  # Can their templates be copied yet?
-        ordered = order_changes(context, diff, problems)  # In which order, and with which deletes?
-        # Only now is it known which rows are skipped. Plan again without the optional links to those, if there are any.
+        needs_second_pass |= check_templated_creates(context, diff.matches, diff.drafts, problems)
+        ordered = order_changes(context, diff, problems, blocked_replacements)  # In which order, with which deletes?
+        holds = holds.merge(ordered.holds)
+        blocked_replacements = ordered.blocked_replacements
+
         # ``diff.matches`` will not do for this: there, a row that may not change its key has the name of its node.
         reduced = drop_unreachable_peers(context, source_matches, problems)
         if reduced is None:
             break
         source_matches = reduced
+    problems.freeze()
 
+    undone = find_undone_edits(context, diff.matches, ordered.drafts)
+    needs = [*ordered.needs, *undone.needs]
     if isinstance(extracted, Declaration):
-        other_needs = list_first_delete_needs(context, diff, extracted.deleted_first)
+        needs += list_first_delete_needs(context, diff, extracted.deleted_first)
     else:
-        other_needs = report_undone_edits(context, diff.matches, ordered.drafts, problems)
-        check_unlisted_copies(context, ordered.drafts, context.mapping.kinds, problems)
+        needs_second_pass |= may_copy_unlisted(context, ordered.drafts, context.mapping.kinds)
     claims = build_claim_changes(context, resolution, ordered.untouched, problems)
     if context.is_sync and claims is not None:
         claims = update_ids_of_skipped_rows(context, diff.matches, claims, problems)
     warnings = [
-        *problems.warnings,
+        *source_matches.warnings,
+        *warn_about_unseen_nodes(context, resolution, problems),
         *ordered.warnings,
         *warn_about_kind_order(context.mapping),
         *warn_about_unwritable(resolution.written.values(), problems),
         *warn_about_untracked_renames(context, diff.matches, ordered.drafts),
     ]
-    coverage, unchanged = build_coverage(context, diff, ordered, problems)
+    coverage, unchanged = build_coverage(context, diff, ordered, undone, problems)
     return ComputedPlan(
         operations=ordered.operations,
         claims=claims,
@@ -85,7 +211,9 @@ def compute_plan(context: Context, extracted: Sequence[SourceRecord] | Declarati
         unchanged=unchanged,
         findings=problems.list_errors(),
         warnings=warnings,
-        needs=[*ordered.needs, *other_needs],
+        needs=needs,
+        holds=holds.merge(undone.holds),
+        needs_second_pass=needs_second_pass,
         matches=diff.matches,
         drafts=ordered.drafts,
         problems=problems,
@@ -105,7 +233,7 @@ def _find_differences(context: Context, matches: Matches, problems: Problems) ->
     return resolution, compute_diff(context, resolution, problems)
 
 
-def _match(context: Context, extracted: Sequence[SourceRecord] | Declaration, problems: Problems) -> Matches:
+def _match(context: Context, extracted: Extracted, problems: Problems) -> Matches:
     if isinstance(extracted, Declaration):
         return match_declared_objects(context, extracted)
     source = resolve_references(context, extracted, problems)

@@ -14,7 +14,6 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Set
 from typing import NamedTuple, TypeVar
 
 from ledger.core.errors import ApplyLedgerError, Finding
-from ledger.plan.holds import Hold
 from producers.errors import PlanningError
 from producers.planner.extract.records import SourceRecord
 
@@ -60,7 +59,7 @@ class _Skip(NamedTuple):
 
 
 class Problems:
-    """The errors, skipped rows, holds and warnings of one computation. Every stage adds to them.
+    """The rows and links that are left out of one plan, each with its reason.
 
     A row is left out in one of three ways:
 
@@ -71,23 +70,11 @@ class Problems:
     A bad link that a row can do without costs only that link: see :meth:`add_link_error` and :meth:`skip_link`.
 
     Nothing is ever taken back, so a later stage may find more rows skipped than an earlier one, but never fewer.
-
-    Attributes:
-        holds: Why the write of a row must wait for a person. The row is planned as usual, and set aside at the end.
-        delete_holds: Why the delete of a node must wait, if the plan has one, by node id.
-        blocked_replacements: The rows that are skipped because the node that they replace cannot be deleted.
-        needs_second_pass: Whether some of the source can be planned only after Infrahub has copied a template.
-        warnings: What the user should know, although nothing is left out because of it.
-        undone_edits: What the write of a row undoes that a person has done: fields, or the deletion.
+    After :meth:`freeze`, nothing can be added either.
     """
 
     def __init__(self) -> None:
-        self.warnings: list[str] = []
-        self.needs_second_pass = False
-        self.holds: dict[SourceRecord, Hold] = {}
-        self.delete_holds: dict[str, Hold] = {}
-        self.blocked_replacements: set[SourceRecord] = set()
-        self.undone_edits: dict[SourceRecord, set[str]] = {}
+        self._is_frozen = False
         # The rows that are left out. A row can be in several of these, and then the first one explains it.
         self._errors: dict[SourceRecord, list[Fault]] = {}
         self._blocked: dict[SourceRecord, Fault] = {}
@@ -100,6 +87,7 @@ class Problems:
 
     def add_error(self, record: SourceRecord, error: ApplyLedgerError, subject: str = "") -> None:
         """Leave out an invalid row. ``subject`` is that of the ``RootCause``, and defaults to the error's field."""
+        self._require_unfrozen()
         fault = _build_fault(record, error, subject)
         faults = self._errors.setdefault(record, [])
         if fault not in faults:  # Stages run again if links are left out.
@@ -107,6 +95,7 @@ class Problems:
 
     def block(self, record: SourceRecord, error: ApplyLedgerError, subject: str) -> None:
         """Leave out a valid row that cannot be applied until the destination changes. The first error is kept."""
+        self._require_unfrozen()
         self._blocked.setdefault(record, _build_fault(record, error, subject))
 
     def skip(self, record: SourceRecord, reason: str, *, because: SourceRecord | RootCause | None = None) -> None:
@@ -114,28 +103,27 @@ class Problems:
 
         ``because`` is the skipped row or the cause that holds this row back. It is None if a setting excludes the row.
         """
+        self._require_unfrozen()
         self._skips.setdefault(record, _Skip(reason, because))
 
     def add_link_error(self, record: SourceRecord, error: ApplyLedgerError, subject: str = "") -> None:
         """Plan a row without an invalid link in the field of the error. Like any error, this can refuse the plan."""
+        self._require_unfrozen()
         self._link_errors.setdefault(record, []).append(_build_fault(record, error, subject))
         self.skip_link(record, error.field, error.message.rstrip("."), because=None)
 
     def skip_link(self, record: SourceRecord, name: str, reason: str, *, because: SourceRecord | None) -> None:
         """Plan a row without a link in the field ``name``. ``because`` is the peer's row, if that is skipped."""
+        self._require_unfrozen()
         self._incomplete_fields.setdefault(record, {}).setdefault(name, _Skip(reason, because))
 
-    def hold(self, record: SourceRecord, hold: Hold) -> None:
-        """Make the write of a row wait for a person's decision. The first hold is kept."""
-        self.holds.setdefault(record, hold)
+    def freeze(self) -> None:
+        """Make any further recording raise ``RuntimeError``. A row that was left out now would keep its operation."""
+        self._is_frozen = True
 
-    def hold_delete(self, node_id: str, hold: Hold) -> None:
-        """Make any delete that removes a node wait for a person's decision. The first hold is kept."""
-        self.delete_holds.setdefault(node_id, hold)
-
-    def note_undone_edit(self, record: SourceRecord, edit: str) -> None:
-        """Tell the reviewer that the write of a row undoes a manual edit."""
-        self.undone_edits.setdefault(record, set()).add(edit)
+    def _require_unfrozen(self) -> None:
+        if self._is_frozen:
+            raise RuntimeError("A row or link cannot be left out after the operations have been ordered.")
 
     # Questions about one row
 
@@ -196,6 +184,7 @@ class Problems:
         narrowed._skips = _select(self._skips, visited)
         narrowed._link_errors = _select(self._link_errors, visited)
         narrowed._incomplete_fields = _select(self._incomplete_fields, visited)
+        narrowed.freeze()
         return narrowed
 
     def list_errors(self, among: Set[SourceRecord] | None = None) -> list[Finding]:

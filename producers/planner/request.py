@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, TypeVar, TypeVarTuple
 
 from ledger.events.catalog import ApprovalPolicy
 from ledger.events.commit import Delivery
@@ -24,6 +24,7 @@ from ledger.proposals import Proposal
 from ledger.retries import FailedWrite, RetryPolicy, UnstableWrite
 
 _Argument = TypeVar("_Argument")
+_Arguments = TypeVarTuple("_Arguments")
 _Result = TypeVar("_Result")
 _STEP = 250
 """Number of objects between two reports."""
@@ -194,7 +195,7 @@ class ProgressReporter:
         """Return a progress callback for one phase."""
         return partial(self.report, name)
 
-    async def run_in_thread(self, work: Callable[..., _Result], *arguments: Any) -> _Result:
+    async def run_in_thread(self, work: Callable[[*_Arguments], _Result], *arguments: *_Arguments) -> _Result:
         """Run blocking work in a thread. On cancellation, stop it at its next report and wait for it."""
         future = self._loop.run_in_executor(None, partial(work, *arguments))
         try:

@@ -19,7 +19,7 @@ from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.core.text import escape_text
 from ledger.plan.coverage import CoverageLine, Providers, UnchangedLine, count_by_action
 from ledger.plan.files import DESTINATION_SIDE, SOURCE_SIDE, write_durably
-from ledger.plan.manifest import Lineage, PlanHeader
+from ledger.plan.manifest import PlanHeader
 from ledger.plan.model import collect_removed
 from ledger.plan.report import EndpointRows, Problem, SelectedObject, list_occurrences
 from ledger.plan.table import write_plan_table
@@ -29,20 +29,13 @@ from producers.config.model import FULL_RESYNC_EVERY
 from producers.planner.extract.cache import CachingReader
 from producers.planner.extract.destination import DestinationSide
 from producers.planner.extract.mapping import CompiledMapping, compute_schema_hash
-from producers.planner.lineage import mark_branch_agnostic, mark_protected
-from producers.planner.model import ComputedPlan, Context
-from producers.planner.order.needs import record_needs
-from producers.planner.order.template_order import order_after_templates
+from producers.planner.model import Context
 from producers.planner.ownership.claim_index import ClaimIndex
-from producers.planner.problem_report import list_problems, require_no_conflicts
+from producers.planner.pipeline import DecidedPlan
 from producers.planner.request import PlanRequest, ProgressReporter
 from producers.planner.result import Plan
-from producers.planner.templates import note_copied_components
 from producers.planner.triage.decisions import group_by_run
-from producers.planner.triage.division import triage_changes
 from producers.planner.triage.parts import PlanPart
-from producers.planner.triage.selection import Selection
-from producers.planner.triage.selection_report import explain_selection
 from producers.run_directory import (
     SHORTCUT_FILE,
     RunRecord,
@@ -59,11 +52,6 @@ _log = structlog.get_logger(__name__)
 _GC_THRESHOLDS = (200_000, 20, 100)
 _gc_lock = threading.Lock()
 _saved_gc_thresholds: list[tuple[int, int, int]] = []
-
-_TEMPLATE_WARNING = (
-    "This plan needs a second pass for what Infrahub copies from templates. "
-    "Plan again after it is applied, unless `sync` does so at once."
-)
 
 
 @contextmanager
@@ -98,7 +86,7 @@ class RunDetails:
     source_rows: dict[str, EndpointRows] = field(default_factory=dict)
 
 
-class Run:
+class PlanningRun:
     """One planning run of the source ``name``.
 
     Attributes:
@@ -172,31 +160,26 @@ class Run:
             progress=self.reporter.report,
         )
 
-    async def save(
-        self, context: Context, computed: ComputedPlan, *, lineage: Lineage | None = None, **header: Any
-    ) -> Plan:
-        """Triage a plan, and write its parts. ``header`` has the fields of ``PlanHeader`` that only the caller knows.
+    async def save(self, context: Context, decided: DecidedPlan, **header: Any) -> Plan:
+        """Write the parts of a plan as they are. ``header`` has the fields of ``PlanHeader`` that only callers know.
 
         Raises:
-            PlanRefusedError: The plan has open conflicts, and the options do not allow any.
-            FullReadRequiredError: The plan executes deletes, but a side was read incrementally.
+            FullReadRequiredError: The plan executes deletes, but a side was read incrementally. Nothing was written.
         """
-        coverage = await mark_protected(computed.coverage, self.request.reader, context.destination, lineage)
-        coverage = await mark_branch_agnostic(coverage, computed.operations, self.request.reader)
+        self._require_full_read_for_deletes(decided.parts)
+        self.warnings += decided.warnings
         plan_header = PlanHeader(
             source=self.name,
             source_revision=self.request.ledger.revision,
             destination_binding=self.request.reader.binding,
             delete_operations_computed=context.records_deletes,
             partial_updates=True,
-            lineage=lineage,
             only=[escape_text(term) for term in self.request.options.only] or None,
             **header,
         )
-        total = len(computed.operations)
+        total = sum(len(part.content.operations) for part in decided.parts)
         self.reporter.report("saving the plan", 0, total)
-        computed = replace(computed, coverage=coverage)
-        planned = await self.reporter.run_in_thread(self._write_plans, context, computed, plan_header)
+        planned = await self.reporter.run_in_thread(self._write_plans, context.mapping, decided, plan_header)
         self.reporter.report("saving the plan", total, total)
         return planned
 
@@ -229,37 +212,21 @@ class Run:
         write_run_record(directory, record)
         return record
 
-    def _write_plans(self, context: Context, computed: ComputedPlan, header: PlanHeader) -> Plan:
-        """Divide a plan into the one or two plans of a pass, and write them."""
-        computed = note_copied_components(context, computed)
-        computed = order_after_templates(context, computed)
-        wanted = record_needs(context, computed)
-        selection = Selection(context, computed.matches) if header.only else None
-        reported = computed if selection is None else selection.narrow_problems(computed)
-        if self.request.options.on_conflict == "fail":
-            require_no_conflicts(self.name, reported.coverage)
-        problems = list_problems(self.name, reported)
-        if header.reverts:  # Half a revert is of no use, so it waits as a whole if a rule applies.
-            parts = [PlanPart(wanted)]
-        else:
-            parts, write_problems, warnings = triage_changes(context, computed, wanted, self.request, selection)
-            problems += write_problems
-            self.warnings += warnings
+    def _require_full_read_for_deletes(self, parts: Sequence[PlanPart]) -> None:
         # A cache can miss a change. The next full read repairs a wrong update, but not a wrong delete.
         is_incremental = "incremental" in (self.source_mode, self.destination_cache.mode)
         if is_incremental and any(collect_removed(part.content.operations) for part in parts):
             raise FullReadRequiredError("the plan deletes objects")
-        selected = [] if selection is None else explain_selection(context, computed, selection, parts)
 
-        # Nothing has been written so far, so that the run could start again.
-        self.warnings += computed.warnings
-        if computed.problems.needs_second_pass:
-            self.warnings.append(_TEMPLATE_WARNING)
-        self._write_sidecars(context.mapping)
+    def _write_plans(self, mapping: CompiledMapping, decided: DecidedPlan, header: PlanHeader) -> Plan:
+        parts = decided.parts
+        self._write_sidecars(mapping)
         created_at = self.request.clock()  # The same for both plans, so that neither makes the other stale.
-        _log_problems(problems)
-        first = self._write_plan(self.directory, header, parts[0], created_at, problems, computed.unchanged, selected)
-        first = first.model_copy(update={"needs_second_pass": computed.problems.needs_second_pass})
+        _log_problems(decided.problems)
+        first = self._write_plan(
+            self.directory, header, parts[0], created_at, decided.problems, decided.unchanged, decided.selected
+        )
+        first = first.model_copy(update={"needs_second_pass": decided.needs_second_pass})
         if len(parts) == 1:
             return first
         held_directory = create_run_directory(self.directory.parent, created_at)
@@ -340,7 +307,7 @@ class Run:
 
 
 @contextmanager
-def open_run(name: str, request: PlanRequest) -> Iterator[Run]:
+def open_run(name: str, request: PlanRequest) -> Iterator[PlanningRun]:
     """Lock the directory of a source and yield a new run in it. An error in the block marks the run as failed.
 
     Raises:
@@ -350,7 +317,7 @@ def open_run(name: str, request: PlanRequest) -> Iterator[Run]:
     with reduce_gc_frequency(), lock_sync_directory(sync_dir):
         # This run may find a change that no revision shows, and may never be applied. The next pass must look too.
         (sync_dir / SHORTCUT_FILE).unlink(missing_ok=True)
-        run = Run(name, request, create_run_directory(sync_dir, request.clock()))
+        run = PlanningRun(name, request, create_run_directory(sync_dir, request.clock()))
         try:
             yield run
         except ApplyLedgerError as exc:

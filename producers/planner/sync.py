@@ -28,13 +28,11 @@ from producers.planner.extract.source import SourceSide
 from producers.planner.lineage import resolve_lineage
 from producers.planner.match.missing_nodes import add_default_branch
 from producers.planner.model import Context, SyncContext
-from producers.planner.pipeline import compute_plan
-from producers.planner.problem_report import require_valid_rows
+from producers.planner.pipeline import decide_plan
 from producers.planner.request import LedgerState, PlanRequest, make_blocking
 from producers.planner.result import Plan
-from producers.planner.run import Run, open_run
+from producers.planner.run import PlanningRun, open_run
 from producers.planner.triage.fingerprints import compute_fingerprints, compute_issuer
-from producers.planner.triage.selection import Selection
 from producers.sources import Source, close_source, get_location, open_configured_source
 from producers.sources.cache import CachingSource
 from producers.sources.context import InfrahubConnector, SourceContext
@@ -76,7 +74,7 @@ async def make_plan(
         return await run.plan_incrementally(partial(_open_and_plan, run, loaded, source_context), full_resync_every)
 
 
-async def _open_and_plan(run: Run, loaded: LoadedConfiguration, source_context: SourceContext) -> Plan:
+async def _open_and_plan(run: PlanningRun, loaded: LoadedConfiguration, source_context: SourceContext) -> Plan:
     source = open_configured_source(loaded, source_context, await run.request.reader.schema(), run.warnings.append)
     try:
         return await _plan(run, loaded, source, source_context.environ)
@@ -84,7 +82,7 @@ async def _open_and_plan(run: Run, loaded: LoadedConfiguration, source_context: 
         close_source(source)
 
 
-async def _plan(run: Run, loaded: LoadedConfiguration, source: Source, environ: Mapping[str, str]) -> Plan:
+async def _plan(run: PlanningRun, loaded: LoadedConfiguration, source: Source, environ: Mapping[str, str]) -> Plan:
     config, request, options = loaded.config, run.request, run.request.options
     run.details.source_location = get_location(source)
     # A source may complete its settings from the environment, such as its address.
@@ -114,16 +112,13 @@ async def _plan(run: Run, loaded: LoadedConfiguration, source: Source, environ: 
         run.details.source_rows = extracted.rows
 
         context = await _build_context(run, config, mapping, extracted, destination, fingerprints)
-        computed = await run.reporter.run_in_thread(compute_plan, context, extracted.records)
-        if computed.findings and not options.continue_on_error:
-            reported = Selection(context, computed.matches).narrow_problems(computed) if options.only else computed
-            require_valid_rows(config.name, reported)
+        decided = await decide_plan(context, extracted.records, request, run.reporter, lineage=lineage)
         source_snapshot = await run.reporter.run_in_thread(snapshots.close)
 
     run.warnings += extracted.collect_warnings(mapping)
     return await run.save(
         context,
-        computed,
+        decided,
         lineage=lineage,
         config_version=loaded.config_version,
         source_snapshot=source_snapshot,
@@ -143,7 +138,7 @@ def _require_prunable(ledger: LedgerState, config: SyncConfiguration) -> None:
 
 
 async def _build_context(
-    run: Run,
+    run: PlanningRun,
     config: SyncConfiguration,
     mapping: CompiledMapping,
     extracted: SourceSide,

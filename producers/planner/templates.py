@@ -7,7 +7,6 @@ created from a device template that has the interface template eth0, then sw1 ge
 * The interface is not at the destination while the plan is made. What needs to see it waits for a *second pass*.
 * The plan has no operation for the interface, so the review gets a note.
 
-These functions take the planned writes, called *drafts*, and record their results in ``Problems``.
 ``template_order`` puts the create after the changes to its template.
 """
 
@@ -20,7 +19,7 @@ from dataclasses import replace
 from ledger.core.schema import TEMPLATE_FIELD, Kind
 from ledger.plan.describe import format_object
 from ledger.plan.split import find_reachable
-from producers.planner.model import ComputedPlan, Context, Draft, Matches, ObjectId
+from producers.planner.model import ComputedPlan, Context, Draft, Matches, ObjectId, Row
 from producers.planner.problems import Problems
 
 
@@ -59,35 +58,39 @@ class TemplateTree:
         return find_reachable(self._parents, object_ids)
 
 
-def check_templated_creates(context: Context, matches: Matches, drafts: Sequence[Draft], problems: Problems) -> None:
-    """Skip the creates that would copy an incomplete template, and leave what needs the copies to a second pass."""
-    skip_incomplete_copies(context, matches, drafts, problems)
+def check_templated_creates(context: Context, matches: Matches, drafts: Sequence[Draft], problems: Problems) -> bool:
+    """Skip the creates that would copy an incomplete template or repeat a copy. Return whether a second pass is due."""
+    for draft, row in find_incomplete_copies(context, matches, drafts, problems).items():
+        problems.skip(draft.record, explain_incomplete_copy(row), because=row.record)
     creates = [draft for draft in list_templated_creates(drafts) if not problems.is_skipped(draft.record)]
     if not creates:
-        return
-    for draft in _list_duplicate_components(creates, drafts):
+        return False
+    duplicates = _list_duplicate_components(creates, drafts)
+    for draft in duplicates:
         problems.skip(draft.record, "a template may create it, so it waits for a second pass")
-        problems.needs_second_pass = True
-    if any(map(_has_null_peer, creates)):
-        # A create cannot send that null, so the object gets the template's peer, which the next pass removes.
-        problems.needs_second_pass = True
+    # A create cannot send a null peer, so the object gets the template's peer, which the next pass removes.
+    return bool(duplicates) or any(map(_has_null_peer, creates))
 
 
-def skip_incomplete_copies(context: Context, matches: Matches, drafts: Sequence[Draft], problems: Problems) -> bool:
-    """Skip the creates whose template, or a component of it, has a skipped row. Return whether there were any."""
+def find_incomplete_copies(
+    context: Context, matches: Matches, drafts: Sequence[Draft], problems: Problems
+) -> dict[Draft, Row]:
+    """Return the creates whose template, or a component of it, has a skipped row, each with that row."""
     creates = list_templated_creates(drafts)
     if not creates:
-        return False
+        return {}
     tree = TemplateTree(context, matches)
     skipped_row_by_template = {}
     for object_id, row in tree.rows_by_id.items():
         if problems.is_skipped(row.record):
             skipped_row_by_template.update(dict.fromkeys(tree.find_templates([object_id]), row))
     incomplete = [draft for draft in creates if get_template_id(draft) in skipped_row_by_template]
-    for draft in incomplete:
-        row = skipped_row_by_template[get_template_id(draft)]
-        problems.skip(draft.record, f"its template needs {row.label}, which is left out", because=row.record)
-    return bool(incomplete)
+    return {draft: skipped_row_by_template[get_template_id(draft)] for draft in incomplete}
+
+
+def explain_incomplete_copy(skipped: Row) -> str:
+    """Return why a create is left out along with a row of its template."""
+    return f"its template needs {skipped.label}, which is left out"
 
 
 def _list_duplicate_components(creates: Sequence[Draft], drafts: Sequence[Draft]) -> list[Draft]:
@@ -111,14 +114,13 @@ def _has_null_peer(draft: Draft) -> bool:
     return any(not peers and relationships[name].cardinality == "one" for name, peers in draft.desired.peers.items())
 
 
-def check_unlisted_copies(context: Context, drafts: Sequence[Draft], kinds: Iterable[str], problems: Problems) -> None:
-    """Ask for a second pass if Infrahub may copy components that the source does not list.
+def may_copy_unlisted(context: Context, drafts: Sequence[Draft], kinds: Iterable[str]) -> bool:
+    """Return whether Infrahub may copy components that the source does not list, which takes a second pass.
 
     ``kinds`` are those whose objects the source lists completely, so that the next pass finds such a copy unwanted.
     """
     templated_kinds = {draft.row.kind for draft in list_templated_creates(drafts)}
-    if context.schema.find_component_kinds(templated_kinds).intersection(kinds):
-        problems.needs_second_pass = True
+    return not context.schema.find_component_kinds(templated_kinds).isdisjoint(kinds)
 
 
 def note_copied_components(context: Context, computed: ComputedPlan) -> ComputedPlan:

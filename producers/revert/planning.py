@@ -17,16 +17,17 @@ from producers.errors import PlanRefusedError
 from producers.planner.declared import DeclaredObject
 from producers.planner.declared_planner import (
     DeclaredPlan,
+    WantedDeletes,
     assume_deleted,
-    compute_declared_plan,
+    decide_declared_plan,
     observe_destination,
     read_deletes,
 )
-from producers.planner.model import Context
+from producers.planner.model import ComputedPlan, Context
 from producers.planner.order.deletes import find_outer_causes
 from producers.planner.ownership.claim_index import ClaimIndex
 from producers.planner.result import Plan
-from producers.planner.run import Run
+from producers.planner.run import PlanningRun
 from producers.revert.changes import read_changes
 from producers.revert.claims import list_forced_fields, restore_claims
 from producers.revert.deletes import CreatedObjects, find_blocked_deletes, find_last_deletes, inspect_created_objects
@@ -38,7 +39,7 @@ from producers.revert.report import add_omissions, explain_skipped_creates
 _DELETE_ORIGIN = "created by the run"
 
 
-async def make_revert_plan(run: Run, stored: StoredRun, history: OwnershipHistory) -> Plan:
+async def make_revert_plan(run: PlanningRun, stored: StoredRun, history: OwnershipHistory) -> Plan:
     """Save the plan that undoes ``stored``.
 
     The request of ``run`` must have ``continue_on_error``, because a revert restores what it can. It must have no
@@ -70,19 +71,23 @@ async def make_revert_plan(run: Run, stored: StoredRun, history: OwnershipHistor
     inverse = compute_inverse(context, undeletable=blocked)
     objects = [inverse.objects[node] for node in sorted(inverse.objects)]
     deletable = {node.id for node in created.nodes.values() if node not in blocked}
-    remaining, plan = await _plan_operations(run, observed, created, deletable, objects)
-    claims = restore_claims(context, plan)
+    first, remaining, last = await _divide_deletes(run, observed, created, deletable, objects)
 
-    # What is left out?
-    conflicts = [*created.edits, *inverse.conflicts, *list_forced_fields(claims, present_claims)]
-    notes = [*changes.notes, *inverse.notes, *explain_skipped_creates(context, plan)]
-    outer_causes = find_outer_causes(graph, dict.fromkeys(node.id for node in blocked))
-    computed = add_omissions(context, observed, plan, conflicts, notes, blocked, outer_causes)
+    def finish(plan: DeclaredPlan) -> ComputedPlan:
+        """Add the restored claims, and the report of what is left out."""
+        _require_first_deletes(first, plan)
+        claims = restore_claims(context, plan)
+        conflicts = [*created.edits, *inverse.conflicts, *list_forced_fields(claims, present_claims)]
+        notes = [*changes.notes, *inverse.notes, *explain_skipped_creates(context, plan)]
+        outer_causes = find_outer_causes(graph, dict.fromkeys(node.id for node in blocked))
+        computed = add_omissions(context, observed, plan, conflicts, notes, blocked, outer_causes)
+        return replace(computed, claims=claims)
 
     run.details.reverts = manifest.run_id
+    decided = await decide_declared_plan(run, remaining, first, objects, last, finish, reverts=manifest)
     return await run.save(
         remaining,
-        replace(computed, claims=claims),
+        decided,
         source_snapshot=[],
         config_version=manifest.config_version,
         lineage=manifest.lineage,
@@ -105,10 +110,10 @@ def _select_fields(
     return fields
 
 
-async def _plan_operations(
-    run: Run, observed: Context, created: CreatedObjects, deletable: Set[str], objects: Sequence[DeclaredObject]
-) -> tuple[Context, DeclaredPlan]:
-    """Return the planner's context after the first deletes, and the plan of all deletes and writes."""
+async def _divide_deletes(
+    run: PlanningRun, observed: Context, created: CreatedObjects, deletable: Set[str], objects: Sequence[DeclaredObject]
+) -> tuple[WantedDeletes, Context, WantedDeletes]:
+    """Return the first deletes, the planner's context after them, and the last deletes."""
 
     def explain_kept(_root: str, member: RemovedObject) -> str | None:
         return created.explain_kept(member.id)
@@ -118,10 +123,11 @@ async def _plan_operations(
     first = await read_deletes(run, observed, dict.fromkeys(sorted(first_ids), _DELETE_ORIGIN), explain_kept)
     remaining = await assume_deleted(run, observed, first)
     last = await read_deletes(run, remaining, dict.fromkeys(sorted(last_ids), _DELETE_ORIGIN), explain_kept)
-    plan = await run.reporter.run_in_thread(compute_declared_plan, remaining, first, objects, last)
+    return first, remaining, last
 
+
+def _require_first_deletes(first: WantedDeletes, plan: DeclaredPlan) -> None:
     # The writes were planned as if these nodes were gone, so their deletes cannot be left out like other things.
     if not first.removed_ids <= collect_removed(plan.computed.operations).keys():
         message = "The revert must delete an object before its writes, but that delete is blocked."
         raise PlanRefusedError(message, findings=plan.computed.findings, next_action="correct them and plan again")
-    return remaining, plan

@@ -54,13 +54,14 @@ def match_rows(context: Context, source: SourceRows, problems: Problems) -> Matc
         rows_by_node=matcher.rows_by_node,
         unidentified=source.unidentified,
         referenced=source.referenced,
+        warnings=source.warnings,
+        needs_second_pass=source.needs_second_pass,
     )
 
     renames = find_renames(matches, matcher.find_by_key, problems)
     displaced = free_new_keys(context, matches, renames, problems)
     matches = replace(matches, displaced=displaced, unmatched=_list_unmatched_nodes(context, matches, displaced))
-    hold_doubtful_keys(context, matches, new_rows, renames, problems)
-    return matches
+    return replace(matches, holds=hold_doubtful_keys(context, matches, new_rows, renames))
 
 
 class _Matcher:

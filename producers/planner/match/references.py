@@ -39,11 +39,14 @@ class SourceRows:
         unidentified: The other records, and those whose identity belongs to a twin. All of them are skipped.
         referenced: The ids of the nodes that references mean, and of their ancestors, each with a referring
             ``Kind.field``. They have no row, but must not be planned as deletes.
+        warnings, needs_second_pass: As in ``Matches``.
     """
 
     rows: Sequence[Row]
     unidentified: Sequence[SourceRecord]
     referenced: Mapping[str, str]
+    warnings: Sequence[str]
+    needs_second_pass: bool
 
 
 def resolve_references(context: Context, extracted: Sequence[SourceRecord], problems: Problems) -> SourceRows:
@@ -67,12 +70,12 @@ def resolve_references(context: Context, extracted: Sequence[SourceRecord], prob
         else:
             rows.append(_build_row(record, ref, links.share(peers)))
 
-    problems.warnings += [
+    warnings = [
         f"The source refers to {text!r}, which has been renamed to {node.label}. Update the name in the source."
         for (_, text), node in sorted(resolver.renamed_peers.items())
     ]
     separated, newcomers = separate_twins(context, index, rows, problems)
-    return SourceRows(separated, [*unidentified, *newcomers], resolver.referenced)
+    return SourceRows(separated, [*unidentified, *newcomers], resolver.referenced, warnings, resolver.needs_second_pass)
 
 
 def _fill_default_namespace(context: Context, record: SourceRecord) -> SourceRecord:
@@ -122,7 +125,7 @@ class _Resolver:
     """Finds the peers of records. Each ``_resolve`` method returns the peer, or records a problem and returns None.
 
     Attributes:
-        referenced: As in ``SourceRows``, for the references so far.
+        referenced, needs_second_pass: As in ``SourceRows``, for the references so far.
         renamed_peers: The nodes that were found by a former unique id, by their kind and that id.
     """
 
@@ -131,6 +134,7 @@ class _Resolver:
     ) -> None:
         self.referenced: dict[str, str] = {}
         self.renamed_peers: dict[tuple[str, str], Node] = {}
+        self.needs_second_pass = False
         self._context = context
         self._index = index
         self._templated_parents = templated_parents
@@ -181,7 +185,7 @@ class _Resolver:
             return self._resolve_among_rows(link, refs)
         nodes = self._index.find_nodes(link.peer_kinds, text)
         if not nodes and _may_come_from_template(link, self._templated_parents):
-            self._problems.needs_second_pass = True
+            self.needs_second_pass = True
             self._skip(link, f"its {link.field.name} comes from a template, so it waits for a second pass", None)
             return None
         if len(nodes) != 1:

@@ -17,7 +17,7 @@ from ledger.plan.holds import Hold
 from producers.errors import PlanningError
 from producers.planner.extract.records import Node, SourceRecord
 from producers.planner.match.row_ids import IssuedIds, find_former_addresses
-from producers.planner.model import Context, Matches, Row
+from producers.planner.model import Context, Matches, Row, StageHolds
 from producers.planner.problems import Problems
 from producers.planner.skipped import find_reserved_nodes
 from producers.planner.triage.guards import hold_similar_keys
@@ -129,20 +129,20 @@ def _block_rename(rename: Rename, holder: Node, sources: Sequence[str], problems
 
 
 def hold_doubtful_keys(
-    context: Context, matches: Matches, new_rows: Sequence[Row], renames: Sequence[Rename], problems: Problems
-) -> None:
-    """Hold the renames and creates that look accidental, and the deletes that would follow from them."""
+    context: Context, matches: Matches, new_rows: Sequence[Row], renames: Sequence[Rename]
+) -> StageHolds:
+    """Return the holds of the renames and creates that look accidental, and of the deletes that follow from them."""
     # Only a key that has changed in the source is in doubt. If a row still has the key that it claimed, it merely
     # undoes a rename by hand or by another source.
     renamed_by_source = [
         rename for rename in renames if rename.node.id not in context.claims.find_renamed(rename.row.ref)
     ]
-    _hold_reassigned_ids(context, matches, renamed_by_source, problems)
-    hold_similar_keys(context, [*new_rows, *(rename.row for rename in renamed_by_source)], problems)
-    _hold_deletes_of_children(matches, problems)  # Last, because it extends the holds of the others.
+    reassigned = _hold_reassigned_ids(context, matches, renamed_by_source)
+    similar = hold_similar_keys(context, [*new_rows, *(rename.row for rename in renamed_by_source)])
+    return _hold_deletes_of_children(matches, reassigned.merge(similar))
 
 
-def _hold_reassigned_ids(context: Context, matches: Matches, renames: Sequence[Rename], problems: Problems) -> None:
+def _hold_reassigned_ids(context: Context, matches: Matches, renames: Sequence[Rename]) -> StageHolds:
     """Hold the renames that may follow from reassigned row ids, and the deletes of the nodes whose keys they take.
 
     A source that is rebuilt, or replaced by another system, gives its ids to other rows. Each node would then take
@@ -150,9 +150,11 @@ def _hold_reassigned_ids(context: Context, matches: Matches, renames: Sequence[R
     """
     by_id = [rename for rename in renames if rename.node.id in context.get_tracked_nodes(rename.row.record)]
     if not by_id:
-        return
+        return StageHolds()
     former_addresses = find_former_addresses(context, matches)
     mass_rename = _explain_mass_rename(context, matches, by_id)
+    writes: dict[SourceRecord, Hold] = {}
+    deletes: dict[str, Hold] = {}
     for rename in by_id:
         kind, issuer = rename.node.kind, context.claims.issuers[rename.node.id]
         if issuer != context.sync.issuer and IssuedIds(kind, issuer) not in former_addresses:
@@ -164,9 +166,10 @@ def _hold_reassigned_ids(context: Context, matches: Matches, renames: Sequence[R
         else:
             continue
         hold = Hold(cause="reassigned_ids", reason=f"{sign} (reject the renames to match these rows by key)")
-        problems.hold(rename.row.record, hold)
+        writes[rename.row.record] = hold
         for node in (rename.node, *rename.holders):
-            problems.hold_delete(node.id, hold)
+            deletes.setdefault(node.id, hold)
+    return StageHolds(writes, deletes)
 
 
 def _explain_mass_rename(context: Context, matches: Matches, renames: Sequence[Rename]) -> str | None:
@@ -194,15 +197,17 @@ def _is_in_chain(matches: Matches, rename: Rename) -> bool:
     return takes_from_renamed or gives_to_renamed or takes_and_gives
 
 
-def _hold_deletes_of_children(matches: Matches, problems: Problems) -> None:
+def _hold_deletes_of_children(matches: Matches, holds: StageHolds) -> StageHolds:
     """Extend the hold on the delete of a node to its descendants that have no row.
 
     If a device has been matched wrongly, its interfaces only seem to be dropped: their rows are under another device.
     """
-    if not problems.delete_holds:
-        return
+    if not holds.deletes:
+        return holds
+    deletes = dict(holds.deletes)
     parents_first = sorted(matches.unmatched, key=lambda node: node.ref.parents_first_key if node.ref else 0)
     for node in parents_first:
         for parent_id in node.parent_ids:
-            if hold := problems.delete_holds.get(parent_id):
-                problems.hold_delete(node.id, hold)
+            if hold := deletes.get(parent_id):
+                deletes.setdefault(node.id, hold)
+    return StageHolds(holds.writes, deletes)

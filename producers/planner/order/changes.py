@@ -1,33 +1,38 @@
 """Ordering: decide which changes can be made together, and give each operation its tier.
 
-This takes the diff and gives :class:`OrderedChanges`. Leaving one change out has consequences. If the row of a new site
-is skipped, a device cannot move there. That device then blocks the delete of its old site, and so another site cannot
-take the old one's name. The stage therefore repeats until nothing more is left out.
+Leaving one change out can make another impossible. Suppose that device sw1 moves from site ams to the new
+site fra, and that site lon takes a unique value of ams, which the source has dropped. If the row of fra is invalid:
 
-A row is *skipped* once ``Problems`` has been given an error, a block or a reason to skip it. That is never taken back.
+1. sw1 needs fra, so it is skipped before the first attempt.
+2. That attempt finds that sw1 stays in ams, which blocks the delete of ams. The write of lon waits for that delete, so
+   the attempt returns this *obstacle* instead of an order.
+3. lon is skipped, with all rows that need it. The second attempt orders the rest.
+
+:func:`_attempt_order` changes nothing, and :func:`order_changes` has the loop. The loop ends because every obstacle
+belongs to a remaining draft, which is then skipped for good. Each attempt thus has fewer drafts than the one before.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Sequence, Set
+from collections.abc import Iterator, Sequence, Set
 from dataclasses import dataclass, replace
 
 from ledger.plan.model import PlannedOperation
 from producers.errors import InvalidRowError
 from producers.planner.checks import check_collisions, warn_about_lookalikes
 from producers.planner.diff import Diff, RecordedDelete
-from producers.planner.extract.records import Node, ObjectRef
-from producers.planner.model import Context, Draft, Matches, Need, Row
+from producers.planner.extract.records import Node, ObjectRef, SourceRecord
+from producers.planner.model import Context, Draft, Matches, Need, Row, StageHolds
 from producers.planner.order.deletes import DeletePlan
 from producers.planner.order.dependencies import Dependencies, find_dependencies
 from producers.planner.order.graph import Ordering, order_operations
 from producers.planner.order.needs import list_referrer_needs
-from producers.planner.order.prune import Prune, explain_changes_of_kind, plan_prune, prepare_prune
+from producers.planner.order.prune import Prune, hold_replacements, plan_prune, prepare_prune
 from producers.planner.order.template_order import find_circular_creates
-from producers.planner.problems import Problems, get_blocked_delete_cause
+from producers.planner.problems import Problems, RootCause, get_blocked_delete_cause
 from producers.planner.skipped import explain_unreachable, find_skipped_nodes, is_unreachable
-from producers.planner.templates import skip_incomplete_copies
+from producers.planner.templates import explain_incomplete_copy, find_incomplete_copies
 
 _RowField = tuple[Row, str]
 """A row and the name of one of its fields."""
@@ -44,6 +49,9 @@ class OrderedChanges:
         delete_plan: The deletes that are executed or blocked.
         needs: Which operations cannot be applied without which others.
         untouched: The nodes that stay as they are, claims included, because a change to them is left out.
+        holds: Those of the deletes that make room for a write.
+        blocked_replacements: The rows that are skipped, in this round or an earlier one, because the node that they
+            replace cannot be deleted.
     """
 
     operations: Sequence[PlannedOperation]
@@ -52,13 +60,51 @@ class OrderedChanges:
     delete_plan: DeletePlan
     needs: Sequence[Need]
     untouched: Set[str]
+    holds: StageHolds
+    blocked_replacements: Set[SourceRecord]
     warnings: Sequence[str]
 
 
-def order_changes(context: Context, diff: Diff, problems: Problems) -> OrderedChanges:
-    """Return the operations in tiers, and skip the rows that no order of writes can serve."""
+@dataclass(frozen=True, slots=True)
+class _Order:
+    """The result of an attempt that has found a place for every draft."""
+
+    ordering: Ordering
+    delete_plan: DeletePlan
+
+
+@dataclass(frozen=True, slots=True)
+class _UnmetNeed:
+    """A draft that needs a change which the plan does not make."""
+
+    draft: Draft
+    reason: str
+    because: SourceRecord | RootCause
+    needs_delete: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class _CircularNeed:
+    """A draft that waits for itself through other changes. ``subject`` is that of its ``RootCause``."""
+
+    draft: Draft
+    error: InvalidRowError
+    subject: str
+    refuses_plan: bool = True
+
+
+_Obstacle = _UnmetNeed | _CircularNeed
+
+
+def order_changes(
+    context: Context, diff: Diff, problems: Problems, blocked_replacements: Set[SourceRecord] = frozenset()
+) -> OrderedChanges:
+    """Return the operations in tiers, and skip the rows that no order of writes can serve.
+
+    If the pipeline repeats this stage, ``blocked_replacements`` are those of its previous result.
+    """
     context.progress("ordering operations", 0, len(diff.drafts))
-    prune = prepare_prune(context, diff, problems)
+    prune = prepare_prune(context, diff, blocked_replacements, problems)
     # The deletes of the candidates are executed or blocked. The others are only recorded.
     recorded = [delete for delete in diff.deletes if delete.node.id not in prune.candidates]
 
@@ -66,8 +112,18 @@ def order_changes(context: Context, diff: Diff, problems: Problems) -> OrderedCh
     assumed_gone = _find_assumed_gone(context, diff, prune, problems)
     key_index = check_collisions(context, diff.matches, diff.drafts, assumed_gone, problems)
     dependencies = find_dependencies(context, diff, assumed_gone, problems)
-    explain_changes_of_kind(context, dependencies, problems)
-    ordering, delete_plan = _skip_until_ordered(context, diff, prune, dependencies, recorded, problems)
+
+    obstacles: list[_Obstacle] = []
+    while True:
+        _skip_dependants(context, diff.matches, dependencies, problems)
+        attempt = _attempt_order(context, diff, prune, dependencies, recorded, problems)
+        if isinstance(attempt, _Order):
+            break
+        for obstacle in attempt:
+            _skip_draft(obstacle, problems)
+        obstacles += attempt
+    ordering = attempt.ordering
+    newly_blocked = {item.draft.record for item in obstacles if isinstance(item, _UnmetNeed) and item.needs_delete}
 
     # A node that a skipped row may describe is not missing from the source, so its delete is not even recorded.
     untouched = find_skipped_nodes(context, diff.matches, problems)
@@ -76,9 +132,11 @@ def order_changes(context: Context, diff: Diff, problems: Problems) -> OrderedCh
         operations=[operation for operation in ordering.operations if operation.operation_id not in omitted_ids],
         drafts=diff.list_planned_drafts(problems),
         recorded=[delete for delete in recorded if delete.node.id not in untouched],
-        delete_plan=delete_plan,
+        delete_plan=attempt.delete_plan,
         needs=ordering.needs,
         untouched=untouched,
+        holds=hold_replacements(context, prune, dependencies),
+        blocked_replacements=blocked_replacements | newly_blocked,
         warnings=warn_about_lookalikes(key_index, diff.drafts, problems),
     )
 
@@ -95,40 +153,55 @@ def _find_assumed_gone(context: Context, diff: Diff, prune: Prune, problems: Pro
     return delete_plan.removed.keys() | displaced | blocked
 
 
-def _skip_until_ordered(
+def _attempt_order(
     context: Context,
     diff: Diff,
     prune: Prune,
     dependencies: Dependencies,
     recorded: Sequence[RecordedDelete],
     problems: Problems,
-) -> tuple[Ordering, DeletePlan]:
-    """Skip rows until the remaining changes have an order, and return that with the executed deletes.
+) -> _Order | Sequence[_Obstacle]:
+    """Return an order for the drafts that are not skipped, or else at least one obstacle. This only reads ``problems``.
 
-    This ends, because it starts over only after it has skipped one of the remaining drafts.
+    Each step assumes that all drafts have passed the steps before it, so the first to find obstacles ends the attempt.
     """
     matches = diff.matches
-    while True:
-        _skip_dependants(context, matches, dependencies, problems)
-        drafts = diff.list_planned_drafts(problems)
-        if skip_incomplete_copies(context, matches, drafts, problems):
-            continue
-        delete_plan = plan_prune(context, diff, prune, problems)  # A row that is skipped no longer unlinks anything.
-        if _skip_writes_after_blocked_deletes(drafts, dependencies, delete_plan, problems):
-            continue
-        ordering = order_operations(context, matches, drafts, dependencies, recorded, delete_plan)
-        if ordering.cycles:
-            for cycle in ordering.cycles:
-                _skip_cycle(cycle, matches, dependencies, problems)
-            continue
-        referrer_needs = list_referrer_needs(prune.graph, delete_plan.operations)
-        ordering = replace(ordering, needs=[*ordering.needs, *referrer_needs])
-        # A document's deletes are still missing here, so its planner looks for circular creates once it has them.
-        circular = find_circular_creates(context, matches, drafts, ordering) if context.is_sync else {}
-        if not circular:
-            return ordering, delete_plan
-        for draft, error in circular.items():
-            problems.add_error(draft.record, error, "needed by its template")
+    drafts = diff.list_planned_drafts(problems)
+
+    incomplete = find_incomplete_copies(context, matches, drafts, problems)
+    if incomplete:
+        return [_UnmetNeed(draft, explain_incomplete_copy(row), row.record) for draft, row in incomplete.items()]
+
+    delete_plan = plan_prune(context, diff, prune, problems)  # A row that is skipped no longer unlinks anything.
+    waiting = _find_writes_after_blocked_deletes(drafts, dependencies, delete_plan)
+    if waiting:
+        return waiting
+
+    ordering = order_operations(context, matches, drafts, dependencies, recorded, delete_plan)
+    if ordering.cycles:
+        return [obstacle for cycle in ordering.cycles for obstacle in _diagnose_cycle(cycle, matches, dependencies)]
+
+    referrer_needs = list_referrer_needs(prune.graph, delete_plan.operations)
+    ordering = replace(ordering, needs=[*ordering.needs, *referrer_needs])
+    # A document's deletes are still missing here, so its planner looks for circular creates once it has them.
+    circular = find_circular_creates(context, matches, drafts, ordering) if context.is_sync else {}
+    if circular:
+        return [_CircularNeed(draft, error, "needed by its template") for draft, error in circular.items()]
+
+    return _Order(ordering, delete_plan)
+
+
+# Skipping rows
+
+
+def _skip_draft(obstacle: _Obstacle, problems: Problems) -> None:
+    record = obstacle.draft.record
+    if isinstance(obstacle, _UnmetNeed):
+        problems.skip(record, obstacle.reason, because=obstacle.because)
+    elif obstacle.refuses_plan:
+        problems.add_error(record, obstacle.error, obstacle.subject)
+    else:
+        problems.block(record, obstacle.error, obstacle.subject)
 
 
 def _skip_dependants(context: Context, matches: Matches, dependencies: Dependencies, problems: Problems) -> None:
@@ -164,31 +237,31 @@ def _index_referrers(matches: Matches) -> dict[ObjectRef, list[_RowField]]:
     return referrers
 
 
-def _skip_writes_after_blocked_deletes(
-    drafts: Sequence[Draft], dependencies: Dependencies, delete_plan: DeletePlan, problems: Problems
-) -> bool:
-    """Skip the writes that wait for a delete which the plan does not make, and return whether there were any."""
-    has_skipped = False
+# Finding obstacles
+
+
+def _find_writes_after_blocked_deletes(
+    drafts: Sequence[Draft], dependencies: Dependencies, delete_plan: DeletePlan
+) -> list[_UnmetNeed]:
+    obstacles = []
     for draft in drafts:
         for node, name in dependencies.awaited_deletes.get(draft, {}).items():
             if node.id not in delete_plan.removed:
                 reason = _explain_missing_release(name, node.label)
                 cause = delete_plan.outer_causes.get(node.id) or get_blocked_delete_cause(node.kind)
-                problems.skip(draft.record, reason, because=cause)
-                problems.blocked_replacements.add(draft.record)
-                has_skipped = True
-    return has_skipped
+                obstacles.append(_UnmetNeed(draft, reason, cause, needs_delete=True))
+    return obstacles
 
 
 def _explain_missing_release(name: str, holder: str) -> str:
     return f"{name} must first be released by {holder}, which is left out"
 
 
-def _skip_cycle(cycle: Sequence[Draft], matches: Matches, dependencies: Dependencies, problems: Problems) -> None:
-    """Skip the rows of writes that wait for each other, each with an error that says what to do."""
+def _diagnose_cycle(cycle: Sequence[Draft], matches: Matches, dependencies: Dependencies) -> Iterator[_CircularNeed]:
+    """Yield an error that says what to do for each of some writes that wait for each other."""
     path = " -> ".join(draft.row.label for draft in [*cycle, cycle[0]])
     has_only_creates = all(draft.node is None for draft in cycle)
-    doubts_row_ids = any(_rests_on_doubted_id(draft, matches, problems) for draft in cycle)
+    doubts_row_ids = any(_rests_on_doubted_id(draft, matches) for draft in cycle)
     replaced = _find_replaced_in_cycle(cycle, dependencies)
     for draft in cycle:
         if has_only_creates:
@@ -196,21 +269,21 @@ def _skip_cycle(cycle: Sequence[Draft], matches: Matches, dependencies: Dependen
                 f"{draft.row.label} is part of a cycle of mandatory references: {path}.",
                 next_action="make a reference optional in the schema, or remove one of them",
             )
-            problems.add_error(draft.record, error, "cycle of creates")
+            yield _CircularNeed(draft, error, "cycle of creates")
         elif doubts_row_ids:
             error = InvalidRowError(
                 f"{draft.row.label} swaps its key with another object: {path}.",
                 next_action="if the source has reassigned its ids, sync once with track_renames: false; "
                 "otherwise give one of the objects a temporary key in Infrahub",
             )
-            # ``add_error`` would refuse the plan, so that nobody could reject the renames that probably cause this.
-            problems.block(draft.record, error, "swap")
+            # If the plan were refused, nobody could reject the renames that probably cause this.
+            yield _CircularNeed(draft, error, "swap", refuses_plan=False)
         elif replaced is not None:
             error = InvalidRowError(
                 f"{replaced.label} is still in use, so it cannot be deleted before its replacement is written: {path}.",
                 next_action="in Infrahub, change the key or unique value that its replacement takes, and plan again",
             )
-            problems.add_error(draft.record, error, "replaced while in use")
+            yield _CircularNeed(draft, error, "replaced while in use")
         else:
             names = sorted({name for name, other in dependencies.awaited_writes.get(draft, ()) if other in cycle})
             swapped = f"its {' and '.join(names)}" if names else "a unique value or a peer"
@@ -218,10 +291,10 @@ def _skip_cycle(cycle: Sequence[Draft], matches: Matches, dependencies: Dependen
                 f"{draft.row.label} swaps {swapped} with another object, and neither can be left empty: {path}.",
                 next_action="give one of the objects a temporary value in Infrahub, and plan again",
             )
-            problems.add_error(draft.record, error, "swap")
+            yield _CircularNeed(draft, error, "swap")
 
 
-def _rests_on_doubted_id(draft: Draft, matches: Matches, problems: Problems) -> bool:
+def _rests_on_doubted_id(draft: Draft, matches: Matches) -> bool:
     """Return whether a reassigned row id may have mismatched a draft's row, a peer that it writes, or an ancestor.
 
     If two devices are matched the wrong way round, their interfaces seem to swap their unique values too.
@@ -233,7 +306,7 @@ def _rests_on_doubted_id(draft: Draft, matches: Matches, problems: Problems) -> 
         row = matches.get_row(matches.get_id(pending.pop()))
         if row is None:
             continue
-        hold = problems.holds.get(row.record)
+        hold = matches.holds.writes.get(row.record)
         if hold is not None and hold.cause == "reassigned_ids":
             return True
         pending += row.parents

@@ -26,7 +26,8 @@ from ledger.infrahub.cascades import DeleteGraph, Link
 from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.holds import Hold
 from producers.planner.diff import Diff, is_removable
-from producers.planner.model import Context, Draft, ReadCascades
+from producers.planner.extract.records import SourceRecord
+from producers.planner.model import Context, Draft, ReadCascades, StageHolds
 from producers.planner.order.deletes import DeletePlan, plan_deletes
 from producers.planner.order.dependencies import Dependencies, find_dependencies
 from producers.planner.problems import Problems
@@ -52,8 +53,12 @@ class Prune:
     candidates: Set[str] = frozenset()
 
 
-def prepare_prune(context: Context, diff: Diff, problems: Problems) -> Prune:
-    """Choose the nodes to delete, and read their cascades. Hold the deletes that replace adopted nodes."""
+def prepare_prune(context: Context, diff: Diff, blocked_replacements: Set[SourceRecord], problems: Problems) -> Prune:
+    """Choose the nodes to delete, and read their cascades.
+
+    ``blocked_replacements`` are the rows that an earlier round has skipped because of a blocked delete. The nodes that
+    they replace remain candidates, so that the plan still reports those deletes.
+    """
     nothing = Prune(DeleteGraph(context.schema))
     read_cascades = context.sync.read_cascades  # Documents and reverts have none, and plan their deletes themselves.
     may_delete = context.options.prune_mode or bool(diff.drafts)  # Without a write, nothing is replaced.
@@ -65,10 +70,9 @@ def prepare_prune(context: Context, diff: Diff, problems: Problems) -> Prune:
 
     skipped = find_skipped_nodes(context, diff.matches, problems)  # A bad row is no evidence that its object is gone.
     dropped = {node_id for node_id in without_row - skipped if _is_own(context, node_id)}
-    replaced = _find_replaced(context, read_cascades, diff, dropped, problems)
-    for node_id in replaced:
-        if _is_protected_as_adopted(context, node_id):
-            problems.hold_delete(node_id, _ADOPTED)
+    drafts = diff.list_planned_drafts(problems)
+    drafts += [draft for draft in diff.drafts if draft.record in blocked_replacements]
+    replaced = _find_replaced(context, read_cascades, diff, drafts, dropped)
 
     candidates = set(replaced)
     if context.options.prune_mode:
@@ -102,16 +106,18 @@ def plan_prune(context: Context, diff: Diff, prune: Prune, problems: Problems) -
     return plan_deletes(context, prune.graph, roots, explain_kept, diff.list_planned_drafts(problems))
 
 
-def explain_changes_of_kind(context: Context, dependencies: Dependencies, problems: Problems) -> None:
-    """Add the reason to the hold of each delete that makes room for an object with the same key but another kind."""
-    if context.options.prune_mode:  # Nothing is held then.
-        return
+def hold_replacements(context: Context, prune: Prune, dependencies: Dependencies) -> StageHolds:
+    """Return the holds of the deletes that replace an adopted node, or make room for the same key in another kind."""
+    holds = {node_id: _ADOPTED for node_id in prune.replaced if _is_protected_as_adopted(context, node_id)}
+    if context.options.prune_mode:  # It confirms all other deletes.
+        return StageHolds(deletes=holds)
     for draft, nodes in dependencies.awaited_deletes.items():
         for node in nodes:
             has_same_key = node.identity == draft.row.ref.identity
             if draft.node is None and has_same_key and node.kind != draft.row.kind:
                 reason = f"an object changes its kind from {node.kind} to {draft.row.kind}"
-                problems.hold_delete(node.id, Hold(cause="unconfirmed_delete", reason=reason))
+                holds.setdefault(node.id, Hold(cause="unconfirmed_delete", reason=reason))
+    return StageHolds(deletes=holds)
 
 
 def _is_own(context: Context, node_id: str) -> bool:
@@ -129,11 +135,8 @@ def _is_protected_as_adopted(context: Context, node_id: str) -> bool:
 
 
 def _find_replaced(
-    context: Context, read_cascades: ReadCascades, diff: Diff, dropped: Set[str], problems: Problems
+    context: Context, read_cascades: ReadCascades, diff: Diff, drafts: Sequence[Draft], dropped: Set[str]
 ) -> set[str]:
-    drafts = diff.list_planned_drafts(problems)
-    # This stage runs again if links to skipped rows are left out. It must then still report why those were skipped.
-    drafts += [draft for draft in diff.drafts if draft.record in problems.blocked_replacements]
     displaced = _find_displaced_by(context, diff, drafts)
     dropped_in_the_way = displaced.intersection(dropped) | _find_awaited_by(context, diff, drafts, dropped)
     return displaced | _include_attached(context, read_cascades, dropped_in_the_way, dropped)

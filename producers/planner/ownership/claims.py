@@ -39,19 +39,29 @@ def build_claim_changes(
     if not claims.is_known:
         return None
     planned = _PlannedClaims(context, resolution, problems)
-
-    # A branch lacks the nodes that were created on the default branch after the fork. Its merge must not release them.
-    unseen = claims.own.intersection(claims.inherited).difference(context.destination.nodes)
-    if unseen and planned.create_ids:
-        problems.warnings.append(
-            f"This branch lacks {format_count(len(unseen), 'object')} that this source has on the default "
-            "branch. Rebase it first, or the plan may create duplicates."
-        )
-
+    unseen = _find_unseen_nodes(context)  # The merge of this branch must not release them.
     objects = dict.fromkeys([*planned.list_objects(), *claims.own])
     seen = (object_id for object_id in objects if object_id not in unseen)
     changes = (_build_change(context, resolution, planned, object_id, untouched) for object_id in seen)
     return [change for change in changes if change is not None]
+
+
+def warn_about_unseen_nodes(context: Context, resolution: Resolution, problems: Problems) -> list[str]:
+    """Return a warning if the plan creates objects on a branch that lacks some of the source's own."""
+    unseen = _find_unseen_nodes(context)
+    new_objects = (item for item in resolution.claimed.values() if item.node is None)
+    if not unseen or all(problems.is_skipped(item.record) for item in new_objects):
+        return []
+    warning = (
+        f"This branch lacks {format_count(len(unseen), 'object')} that this source has on the default "
+        "branch. Rebase it first, or the plan may create duplicates."
+    )
+    return [warning]
+
+
+def _find_unseen_nodes(context: Context) -> Set[str]:
+    """Return the source's nodes that were created on the default branch after this branch was forked."""
+    return context.claims.own.intersection(context.claims.inherited).difference(context.destination.nodes)
 
 
 def _build_change(

@@ -13,14 +13,14 @@ Suppose that a person has changed the serial of device sw1 in Infrahub. ``edits`
 A ``create_only`` field of an existing object is always left alone.
 
 The pipeline calls :func:`keep_edits` to take out what is left alone and, once the writes are final,
-:func:`report_undone_edits` to note or hold the rest. An identifier cannot be taken out of a write, so ``kept_keys``
+:func:`find_undone_edits` to note or hold the rest. An identifier cannot be taken out of a write, so ``kept_keys``
 deals with those before the diff.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
-from dataclasses import replace
+from collections.abc import Iterable, Mapping, Sequence, Set
+from dataclasses import dataclass, replace
 from enum import IntEnum, auto
 from itertools import product
 from typing import Any
@@ -30,11 +30,10 @@ from ledger.plan.canonical import same_bytes
 from ledger.plan.holds import Hold
 from producers.config.model import DriftPolicy
 from producers.planner.extract.mapping import FieldMapping
-from producers.planner.extract.records import Node, ObjectRef
+from producers.planner.extract.records import Node, ObjectRef, SourceRecord
 from producers.planner.match.missing_nodes import find_recreated_nodes
-from producers.planner.model import Context, DesiredObject, Draft, Matches, Need, ObjectId, Row
+from producers.planner.model import Context, DesiredObject, Draft, Matches, Need, ObjectId, Row, StageHolds
 from producers.planner.ownership.edits import Edit, EditFinder, PeerChange
-from producers.planner.problems import Problems
 
 _HOLD = Hold(cause="manual_edit", reason="it undoes manual edits that on_drift protects")
 
@@ -46,6 +45,21 @@ class Verdict(IntEnum):
     UNDO = auto()  # It is written, and the review says that this undoes an edit.
     HOLD = auto()  # Likewise, but only after a decision.
     KEEP = auto()  # It is left alone.
+
+
+@dataclass(frozen=True, slots=True)
+class UndoneEdits:
+    """The manual edits that the writes of a sync undo.
+
+    Attributes:
+        notes: What the write of each row undoes, for the reviewer: fields, or the deletion.
+        holds: Those of the writes that ``on_drift`` does not allow without a decision.
+        needs: For each object that is created again, that the release of its old claim needs the create.
+    """
+
+    notes: Mapping[SourceRecord, Set[str]]
+    holds: StageHolds
+    needs: Sequence[Need]
 
 
 def keep_edits(context: Context, matches: Matches, drafts: Sequence[Draft]) -> dict[ObjectId, DesiredObject]:
@@ -69,27 +83,31 @@ def keep_edits(context: Context, matches: Matches, drafts: Sequence[Draft]) -> d
     return reduced
 
 
-def report_undone_edits(context: Context, matches: Matches, drafts: Sequence[Draft], problems: Problems) -> list[Need]:
-    """Note or hold the final writes of a sync that undo an edit, and return the needs that follow from that."""
+def find_undone_edits(context: Context, matches: Matches, drafts: Sequence[Draft]) -> UndoneEdits:
+    """Return the edits that the final writes undo. Only a sync has any."""
+    if not context.is_sync:
+        return UndoneEdits(notes={}, holds=StageHolds(), needs=())
+    notes: dict[SourceRecord, set[str]] = {}
+    holds: dict[SourceRecord, Hold] = {}
     judge = DriftJudge(context, matches)
     for draft in drafts:
         for name in _list_fields_to_judge(context, draft):
             verdict = judge.judge_field(draft.desired, name)
             if verdict is not Verdict.WRITE:
-                problems.note_undone_edit(draft.record, name)
+                notes.setdefault(draft.record, set()).add(name)
             # If a write still has a difference to keep, that is an identifier which could not be kept.
             if verdict in (Verdict.HOLD, Verdict.KEEP):
-                problems.hold(draft.record, _HOLD)
+                holds[draft.record] = _HOLD
 
     needs = []
     for draft, deleted_id in find_recreated_nodes(context, drafts).items():
-        problems.note_undone_edit(draft.record, "the deletion")
+        notes.setdefault(draft.record, set()).add("the deletion")
         # Even with ``keep``, a person decides, because staying deleted also stops the rows that need the object.
         if context.sync.on_drift != "overwrite":
-            problems.hold(draft.record, _HOLD)
+            holds[draft.record] = _HOLD
         # Only the claim on the old node shows the deletion, so it must not be released before the create.
         needs.append(Need(deleted_id, draft.operation_id))
-    return needs
+    return UndoneEdits(notes, StageHolds(writes=holds), needs)
 
 
 def note_kept(item: DesiredObject, name: str) -> DesiredObject:

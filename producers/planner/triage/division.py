@@ -118,7 +118,7 @@ def _find_holds(wanted: WantedPlan, earlier: EarlierChanges, content: PlanConten
 
 def _collect_stage_holds(computed: ComputedPlan) -> TargetHolds:
     """Return the holds that the stages of the pipeline have recorded for rows and nodes."""
-    by_record, by_node = computed.problems.holds, computed.problems.delete_holds
+    by_record, by_node = computed.holds.writes, computed.holds.deletes
     holds = {draft.operation.target: by_record[draft.record] for draft in computed.drafts if draft.record in by_record}
     for operation in computed.operations:
         for removed in operation.cascade or ():

@@ -17,8 +17,7 @@ from ledger.plan.holds import Hold
 from ledger.plan.model import PlannedOperation
 from ledger.plan.split import PlanContent
 from producers.planner.extract.records import ObjectRef
-from producers.planner.model import Context, Row
-from producers.planner.problems import Problems
+from producers.planner.model import Context, Row, StageHolds
 from producers.planner.triage.fingerprints import describe_changed_settings
 
 
@@ -99,7 +98,7 @@ def _count_lost_objects(
 # Keys that look alike
 
 
-def hold_similar_keys(context: Context, rows: Iterable[Row], problems: Problems) -> None:
+def hold_similar_keys(context: Context, rows: Iterable[Row]) -> StageHolds:
     """Hold each of the created or renamed ``rows`` whose key looks like another, and the delete of that other node.
 
     Keys that differ only in invisible characters, such as a space at the end, are nearly always pasting errors.
@@ -108,11 +107,13 @@ def hold_similar_keys(context: Context, rows: Iterable[Row], problems: Problems)
     for row in rows:
         if not context.destination.find(row.ref):  # Otherwise the key only passes to another object.
             by_kind[row.kind].append(row)
+    holds = StageHolds()
     for kind, new_rows in by_kind.items():
-        _hold_in_kind(context, kind, new_rows, problems)
+        holds = holds.merge(_hold_in_kind(context, kind, new_rows))
+    return holds
 
 
-def _hold_in_kind(context: Context, kind: str, rows: Sequence[Row], problems: Problems) -> None:
+def _hold_in_kind(context: Context, kind: str, rows: Sequence[Row]) -> StageHolds:
     existing = [node.ref for node in context.destination.get_nodes(kind) if node.ref is not None]
     new = [row.ref for row in rows]
     spellings: dict[str, set[ObjectRef]] = defaultdict(set)  # By the text of the key as it looks.
@@ -121,6 +122,7 @@ def _hold_in_kind(context: Context, kind: str, rows: Sequence[Row], problems: Pr
 
     reason = f"a new key of {kind} differs from another one only in invisible characters"
     hold = Hold(cause="similar_key", reason=reason)
+    writes, deletes = {}, {}
     for row in rows:
         visible = _get_visible_text(row.ref)
         others = spellings[visible] - {row.ref}
@@ -128,9 +130,10 @@ def _hold_in_kind(context: Context, kind: str, rows: Sequence[Row], problems: Pr
         # Of two new keys that look alike, the one without invisible characters is taken to be right.
         has_invisible = visible != row.ref.text
         if nodes or (others and has_invisible):
-            problems.hold(row.record, hold)
+            writes[row.record] = hold
         for node in nodes:
-            problems.hold_delete(node.id, hold)
+            deletes[node.id] = hold
+    return StageHolds(writes, deletes)
 
 
 def _get_visible_text(ref: ObjectRef) -> str:

@@ -1,0 +1,143 @@
+"""Matching and ordering, called directly on objects in memory."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from ledger.core.schema import parse_schema
+from ledger.plan.coverage import Providers
+from producers.planner.diff import compute_diff
+from producers.planner.extract.mapping import compile_mapping
+from producers.planner.extract.records import SourceRecord
+from producers.planner.extract.references import UniqueId
+from producers.planner.match.matcher import match_rows
+from producers.planner.match.references import resolve_references
+from producers.planner.model import Context, Matches
+from producers.planner.order.changes import order_changes
+from producers.planner.ownership.claim_index import ClaimIndex
+from producers.planner.ownership.resolution import resolve_ownership
+from producers.planner.pipeline import compute_plan, decide_plan
+from producers.planner.problems import Problems
+from producers.planner.request import PlanOptions, ProgressReporter
+from producers.scaffold.report import read_objects
+from tests.support.fakes.reader import FakeDestination
+from tests.support.plans.planning import build_request, entry, mapped, write_config
+from tests.support.plans.sandbox_schema import attribute, kind, relationship
+
+CELL = kind(
+    "Cell",
+    [attribute("name", optional=False, unique=True), attribute("number", "Number", optional=False, unique=True)],
+    [relationship("friend", "LabCell", "friend", direction="outbound")],
+    hfid=["name__value"],
+    constraints=[["number__value"]],
+)
+SCHEMA = parse_schema({"main": "stages", "nodes": [CELL], "generics": []})
+CELLS = entry("LabCell", "cells", ["name"], mapped("name"), mapped("number"), mapped("friend", reference="LabCell"))
+
+
+async def observe(folder: Path, **numbers: int) -> Context:
+    """Return the context of a destination that has cells with these names and numbers."""
+    reader = FakeDestination(SCHEMA, namespaces=())
+    for name, number in numbers.items():
+        reader.add("LabCell", name=name, number=number)
+    mapping = compile_mapping(write_config(folder, {}, [CELLS]).config, SCHEMA)
+    destination = await read_objects(reader, mapping)
+    return Context(
+        source="cells",
+        mapping=mapping,
+        destination=destination,
+        claims=ClaimIndex("cells", None, mapping, destination),
+        options=PlanOptions(),
+        providers=Providers(source="jsonl", destination="infrahub"),
+        progress=lambda *_: None,
+        is_sync=True,
+    )
+
+
+def build_records(context: Context, numbers: dict[str, Any]) -> list[SourceRecord]:
+    return [
+        SourceRecord(context.mapping.entries[0], position, values={"name": name, "number": number})
+        for position, (name, number) in enumerate(numbers.items(), start=1)
+    ]
+
+
+def match(context: Context, records: list[SourceRecord], problems: Problems) -> Matches:
+    return match_rows(context, resolve_references(context, records, problems), problems)
+
+
+def order(context: Context, records: list[SourceRecord], problems: Problems) -> list[str]:
+    """Return the names of the written cells, by tier."""
+    resolution = resolve_ownership(context, match(context, records, problems), problems)
+    ordered = order_changes(context, compute_diff(context, resolution, problems), problems)
+    return [item.identity["name"] for item in sorted(ordered.operations, key=lambda item: item.tier)]
+
+
+def pair_names(matches: Matches) -> dict[str, str]:
+    """Return the name of each matched row with that of its node."""
+    return {ref.identity["name"]: node.values["name"] for ref, node in matches.nodes_by_ref.items()}
+
+
+async def test_row_matches_by_its_key_before_another_unique_value(tmp_path: Path) -> None:
+    context = await observe(tmp_path, a=1, b=2)
+    matches = match(context, build_records(context, {"a": 2}), Problems())
+    assert pair_names(matches) == {"a": "a"}
+    assert [node.values["name"] for node in matches.unmatched] == ["b"]
+
+
+async def test_matching_holds_a_lookalike_key_without_skipping_its_row(tmp_path: Path) -> None:
+    context, problems = await observe(tmp_path, a=1), Problems()
+    lookalike, other = build_records(context, {"a ": 2, "b": 3})
+    holds = match(context, [lookalike, other], problems).holds
+    assert {record: hold.cause for record, hold in holds.writes.items()} == {lookalike: "similar_key"}
+    assert holds.deletes.keys() == context.destination.nodes.keys()
+    assert not problems.is_skipped(lookalike)
+
+
+async def test_unique_value_is_released_before_it_is_taken(tmp_path: Path) -> None:
+    context = await observe(tmp_path, a=1, b=2, c=3)
+    assert order(context, build_records(context, {"a": 2, "b": 3, "c": 4}), Problems()) == ["c", "b", "a"]
+
+
+async def test_skipped_row_takes_along_all_writes_that_wait_for_it(tmp_path: Path) -> None:
+    context, problems = await observe(tmp_path, a=1, b=2, c=3), Problems()
+    records = build_records(context, {"a": 2, "b": 3, "c": 4, "d": 5})
+    problems.skip(records[2], "a setting excludes it")
+    assert order(context, records, problems) == ["d"]
+    assert problems.list_errors() == []
+
+
+async def test_rest_is_ordered_after_a_cycle_is_skipped(tmp_path: Path) -> None:
+    context, problems = await observe(tmp_path, a=1, b=2, c=3, d=4), Problems()
+    records = build_records(context, {"a": 2, "b": 1, "c": 4, "d": 5})
+    assert order(context, records, problems) == ["d", "c"]
+    faults = [(record, fault.cause.subject) for record, fault in problems.iter_faults()]
+    assert faults == [(records[0], "swap"), (records[1], "swap")]
+
+
+async def test_row_is_planned_again_without_its_link_to_a_skipped_row(tmp_path: Path) -> None:
+    context = await observe(tmp_path)
+    valid, invalid = build_records(context, {"a": 1, "b": None})
+    valid.references["friend"] = (UniqueId("b"),)
+    computed = compute_plan(context, [valid, invalid])
+    assert [operation.field_values for operation in computed.operations] == [{"name": "a", "number": 1}]
+    assert list(computed.problems.get_incomplete_fields(valid)) == ["friend"]
+
+
+async def test_no_row_can_be_skipped_once_the_plan_is_computed(tmp_path: Path) -> None:
+    context = await observe(tmp_path)
+    records = build_records(context, {"a": 1})
+    computed = compute_plan(context, records)
+    with pytest.raises(RuntimeError):
+        computed.problems.skip(records[0], "too late")
+
+
+async def test_plan_is_divided_without_writing_a_file(tmp_path: Path) -> None:
+    context = await observe(tmp_path, a=1)
+    request = build_request(FakeDestination(SCHEMA, namespaces=()), tmp_path / "runs")
+    records = build_records(context, {"a": 1, "a ": 2, "b": 3})
+    decided = await decide_plan(context, records, request, ProgressReporter(None))
+    assert [[hold.cause for hold in part.holds] for part in decided.parts] == [[], ["similar_key"]]
+    assert not request.root.exists()
