@@ -11,12 +11,8 @@ from collections.abc import Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Literal
 
+from ledger.core.attribute_kinds import ATTRIBUTE_KINDS, UNKNOWN_KIND, AttributeTraits
 from ledger.core.errors import ConfigurationError
-
-NUMBER_KINDS = frozenset({"Number", "NumberPool", "Bandwidth", "Integer"})
-BOOLEAN_KINDS = frozenset({"Boolean", "Checkbox"})
-SECRET_KINDS = frozenset({"Password", "HashedPassword"})
-"""Attribute kinds whose values are never stored or shown (G12)."""
 
 TEMPLATE_PREFIX = "Template"
 """Precedes a kind's name in the name of its templates."""
@@ -84,9 +80,14 @@ class Attribute:
     is_branch_agnostic: bool = False
 
     @property
+    def traits(self) -> AttributeTraits:
+        """What follows from the attribute's kind."""
+        return ATTRIBUTE_KINDS.get(self.kind, UNKNOWN_KIND)
+
+    @property
     def is_secret(self) -> bool:
         """Whether values of this attribute must never be stored or shown (G12)."""
-        return self.kind in SECRET_KINDS
+        return self.traits.is_secret
 
 
 @dataclass(frozen=True, slots=True)

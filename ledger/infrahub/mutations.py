@@ -19,7 +19,6 @@ from ledger.infrahub.responses import Expectation
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.manifest import Lineage
 from ledger.plan.model import PartialUpdate, PlannedOperation
-from ledger.plan.values import UNINDEXED_KINDS
 
 Form = Literal["Upsert", "Create", "Update"]
 Peers = str | list[str] | None
@@ -41,7 +40,7 @@ class Mutation:
 def may_replace_large_value(kind: Kind, payload: Mapping[str, Any]) -> bool:
     """Return whether the payload sets an attribute whose current value has no size limit."""
     attributes = kind.attributes
-    return any(name in attributes and attributes[name].kind in UNINDEXED_KINDS for name in payload)
+    return any(name in attributes and not attributes[name].traits.is_indexed for name in payload)
 
 
 def build_mutation_document(kind: str, form: Form) -> str:

@@ -103,7 +103,6 @@ READ_BATCH_SIZE = 200
 """The number of nodes that one request asks for."""
 
 _MAX_NAME_DEPTH = 3
-_UNFILTERABLE_KINDS = frozenset({"JSON", "List", "Any"})
 
 _Item = TypeVar("_Item")
 NodeKey = tuple[str, Mapping[str, Any]]
@@ -302,7 +301,7 @@ class NodeLookup:
             if attribute is None:
                 if all(values):  # A filter by peer ids cannot match an object without a peer.
                     filters[name] = sorted({str(peer) for value in values for peer in self.get_peer_ids(value)})
-            elif attribute.kind not in _UNFILTERABLE_KINDS and all(isinstance(value, str | int) for value in values):
+            elif not attribute.traits.is_structured and all(isinstance(value, str | int) for value in values):
                 filters[name] = list(dict.fromkeys(normal_form(attribute, value, kind=kind.kind) for value in values))
         return filters
 

@@ -10,7 +10,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
-from ledger.core.schema import BOOLEAN_KINDS, Attribute, Kind, require_graphql_name
+from ledger.core.schema import Attribute, Kind, require_graphql_name
 from ledger.infrahub.errors import DestinationReadError, DestinationUnavailableError, IncompleteExtractionError
 from ledger.infrahub.gateway import InfrahubGateway
 from ledger.infrahub.nodes import FieldSelection, ObservedObject, PeerPointer, Protection
@@ -24,9 +24,7 @@ _BY_ID = "order: { disable: true }"
 
 def get_variable_type(attribute: Attribute) -> str:
     """Return the GraphQL type of a value that filters by an attribute."""
-    if attribute.kind in ("Number", "NumberPool", "Bandwidth"):
-        return "BigInt!"
-    return "Boolean!" if attribute.kind in BOOLEAN_KINDS else "String!"
+    return f"{attribute.traits.filter_type}!"
 
 
 def build_page_query(kind: str, fields: FieldSelection) -> str:

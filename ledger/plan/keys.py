@@ -142,7 +142,7 @@ def explain_unwritable_key(kind: Kind, path: KeyPath) -> str | None:
         return "is not in the schema"
     if attribute.read_only:
         return "is read-only"
-    return "comes from a pool" if attribute.kind == "NumberPool" else None
+    return "comes from a pool" if attribute.traits.is_from_pool else None
 
 
 def _is_implied(operation: PlannedOperation, kind: Kind, path: KeyPath) -> bool:

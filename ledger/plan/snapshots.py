@@ -21,12 +21,12 @@ from typing import IO, Any, Self
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from ledger.core.schema import BOOLEAN_KINDS, NUMBER_KINDS, Attribute
+from ledger.core.attribute_kinds import ValueType
+from ledger.core.schema import Attribute
 from ledger.plan.canonical import canonical_identity, canonical_json_bytes, canonical_json_text
 from ledger.plan.errors import InvalidPlanError, SchemaMismatchError, UnserializablePayloadValueError
 from ledger.plan.files import DurableFile, open_regular, translate_write_errors
 from ledger.plan.manifest import SourceSnapshotRecord
-from ledger.plan.values import TEXT_KINDS
 
 SOURCE_ID_COLUMN = "_source_id"
 TOMBSTONE_COLUMN = "_tombstone"
@@ -49,9 +49,9 @@ class ColumnType(Enum):
 
 
 _COLUMN_TYPES = {
-    **dict.fromkeys(NUMBER_KINDS, ColumnType.INTEGER),
-    **dict.fromkeys(BOOLEAN_KINDS, ColumnType.BOOLEAN),
-    **dict.fromkeys(TEXT_KINDS, ColumnType.TEXT),
+    ValueType.NUMBER: ColumnType.INTEGER,
+    ValueType.BOOLEAN: ColumnType.BOOLEAN,
+    ValueType.TEXT: ColumnType.TEXT,
 }
 _ARROW_TYPES = {
     ColumnType.TEXT: pa.string(),
@@ -66,7 +66,7 @@ def get_column_type(attribute: Attribute | None) -> ColumnType:
     """Return the column type of an attribute. Lists, unknown kinds and relationships (None) are stored as JSON."""
     if attribute is None:
         return ColumnType.JSON
-    return _COLUMN_TYPES.get(attribute.kind, ColumnType.JSON)
+    return _COLUMN_TYPES.get(attribute.traits.type, ColumnType.JSON)
 
 
 class _RowDigest:

@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-import ipaddress
 import json
 import re
-from collections.abc import Callable, Mapping
-from datetime import datetime
-from typing import Any, NamedTuple
-from urllib.parse import urlsplit
+from collections.abc import Mapping
+from typing import Any, NamedTuple, assert_never
 
-from ledger.core.schema import BOOLEAN_KINDS, NUMBER_KINDS, Attribute, DestinationSchema
+from ledger.core.attribute_kinds import ValueType
+from ledger.core.schema import Attribute, DestinationSchema
 from ledger.plan.canonical import Identity, canonical_identity, canonical_json_bytes, canonical_value
 from ledger.plan.describe import format_value, is_reference
 
@@ -29,14 +27,6 @@ from ledger.plan.describe import format_value, is_reference
 
 _MAX_EXACT_FLOAT = 2**53
 
-_MAC_FORMATS = (
-    (re.compile(r"[0-9A-Fa-f]{1,2}(?:(?::[0-9A-Fa-f]{1,2}){5}|(?:-[0-9A-Fa-f]{1,2}){5})"), 2),
-    (re.compile(r"[0-9A-Fa-f]{1,4}(?:(?:\.[0-9A-Fa-f]{1,4}){2}|(?::[0-9A-Fa-f]{1,4}){2}|(?:-[0-9A-Fa-f]{1,4}){2})"), 4),
-    (re.compile(r"[0-9A-Fa-f]{6}[:-][0-9A-Fa-f]{6}"), 6),
-    (re.compile(r"[0-9A-Fa-f]{12}"), 12),
-)
-"""MAC address formats, each with the width to which its groups are zero-padded."""
-
 
 def normal_form(attribute: Attribute, value: Any, *, kind: str) -> Any:
     """Return a value as the destination would store it. ``kind`` is used in error messages.
@@ -47,7 +37,7 @@ def normal_form(attribute: Attribute, value: Any, *, kind: str) -> Any:
     if value is None:
         value = attribute.default
     canonical = canonical_value(value, kind=kind, field=attribute.name)
-    if isinstance(canonical, float) and attribute.kind in NUMBER_KINDS:
+    if isinstance(canonical, float) and attribute.traits.type is ValueType.NUMBER:
         return normalise_float(canonical)
     if not isinstance(canonical, str):
         return canonical
@@ -62,8 +52,10 @@ def normalise_float(value: float) -> int | float:
 
 def normalise_text(attribute: Attribute, text: str) -> str | None:
     """Return the normal form of a text value, or None if it is invalid for the attribute's kind."""
-    normaliser = _NORMALISERS.get(attribute.kind)
-    return text if normaliser is None else normaliser(text)
+    text_format = attribute.traits.format
+    if text_format is None or text_format.normalise is None:
+        return text
+    return text_format.normalise(text)
 
 
 def normalise_peer_identity(schema: DestinationSchema, peer_kind: str, identity: Mapping[str, Any]) -> Identity:
@@ -93,59 +85,6 @@ def _normalise_field(schema: DestinationSchema, attribute: Attribute | None, val
     return value
 
 
-def _normalise_host(text: str) -> str | None:
-    try:
-        interface = ipaddress.ip_interface(text)
-    except ValueError:
-        return None
-    return f"{_format_address(interface.ip)}/{interface.network.prefixlen}"
-
-
-def _normalise_network(text: str) -> str | None:
-    try:
-        network = ipaddress.ip_network(text)
-    except ValueError:
-        return None
-    return f"{_format_with_zone(network.network_address)}/{network.prefixlen}"
-
-
-def _normalise_address(text: str) -> str | None:
-    try:
-        return _format_with_zone(ipaddress.ip_address(text))
-    except ValueError:
-        return None
-
-
-def _format_with_zone(address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> str:
-    zone = None if isinstance(address, ipaddress.IPv4Address) else address.scope_id
-    return f"{_format_address(address)}%{zone}" if zone else _format_address(address)
-
-
-def _format_address(address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> str:
-    if isinstance(address, ipaddress.IPv4Address):
-        return str(address)
-    number = int(address)
-    if number >> 32 == 0xFFFF:
-        return f"::ffff:{number >> 16 & 0xFFFF:x}:{number & 0xFFFF:x}"
-    return str(ipaddress.IPv6Address(number))
-
-
-def _normalise_mac(text: str) -> str | None:
-    for pattern, width in _MAC_FORMATS:
-        if pattern.fullmatch(text):
-            digits = "".join(group.zfill(width) for group in re.split(r"[:.-]", text)).upper()
-            return ":".join(digits[start : start + 2] for start in range(0, 12, 2))
-    return None
-
-
-_NORMALISERS: Mapping[str, Callable[[str], str | None]] = {
-    "IPHost": _normalise_host,
-    "IPNetwork": _normalise_network,
-    "IPAddress": _normalise_address,
-    "MacAddress": _normalise_mac,
-}
-
-
 # Validation of type, range, length, pattern and choices
 #
 # These checks are stricter than Infrahub only where it would silently change a value: it stores 5.7 as 5, and reads the
@@ -159,12 +98,6 @@ NUMBER_RANGE = (-(2**63), 2**63 - 1)
 
 NULL_TEXT = "NULL"
 """Infrahub's internal representation of null. As a value, it reads back as null and breaks merges."""
-
-TEXT_KINDS = frozenset(
-    {"ID", "Text", "TextArea", "String", "Dropdown", "Color", "File", "DateTime", "Email", "URL", *_NORMALISERS}
-)
-UNINDEXED_KINDS = frozenset({"TextArea", "List", "JSON"})
-"""Attribute kinds without a size limit."""
 
 _TYPE_NAMES = {bool: "boolean", int: "whole number", float: "fraction", str: "text", list: "list"}
 
@@ -183,9 +116,9 @@ def check_value(attribute: Attribute, value: Any) -> list[ValueProblem]:
     """
     if value is None:
         return [] if attribute.optional else [ValueProblem("a value, because the attribute is mandatory", "null")]
-    if is_pool_request(value) and attribute.kind not in ("JSON", "Any"):
+    if is_pool_request(value) and not attribute.traits.has_mixed_types:
         return [ValueProblem("a literal value", "a request for a value from a pool")]
-    if attribute.kind in NUMBER_KINDS and isinstance(value, float):
+    if attribute.traits.type is ValueType.NUMBER and isinstance(value, float):
         value = normalise_float(value)  # Plans of other tools are not normalised.
     type_problem = check_type(attribute, value)
     if type_problem is not None:
@@ -200,25 +133,27 @@ def is_pool_request(value: Any) -> bool:
 
 def check_type(attribute: Attribute, value: Any) -> ValueProblem | None:
     """Return the problem with the type of a non-null canonical value, if any."""
-    kind = attribute.kind
-    if kind in NUMBER_KINDS:
-        valid, description = isinstance(value, int) and not isinstance(value, bool), "a whole number"
-    elif kind in BOOLEAN_KINDS:
-        valid, description = isinstance(value, bool), "true or false"
-    elif kind in TEXT_KINDS:
-        valid, description = isinstance(value, str), "text"
-    elif kind == "List":
-        valid, description = isinstance(_decode_text(value), list), "a list"
-    elif kind == "JSON":
-        valid, description = isinstance(_decode_text(value), (list, dict)), "a list or a mapping"
-    elif kind == "Any":
-        valid, description = _is_storable(value), "text, a whole number, true, false, or a list of one of these"
-    else:
-        return None
+    match attribute.traits.type:
+        case ValueType.NUMBER:
+            valid, description = isinstance(value, int) and not isinstance(value, bool), "a whole number"
+        case ValueType.BOOLEAN:
+            valid, description = isinstance(value, bool), "true or false"
+        case ValueType.TEXT:
+            valid, description = isinstance(value, str), "text"
+        case ValueType.LIST:
+            valid, description = isinstance(_decode_text(value), list), "a list"
+        case ValueType.JSON:
+            valid, description = isinstance(_decode_text(value), (list, dict)), "a list or a mapping"
+        case ValueType.ANY:
+            valid, description = _is_storable(value), "text, a whole number, true, false, or a list of one of these"
+        case ValueType.OPAQUE:
+            return None
+        case unhandled:
+            assert_never(unhandled)
     if valid:
         return None
     type_name = _TYPE_NAMES.get(type(value), "mapping")
-    return ValueProblem(f"{description} ({kind})", f"the {type_name} {format_value(value)}")
+    return ValueProblem(f"{description} ({attribute.kind})", f"the {type_name} {format_value(value)}")
 
 
 def _decode_text(value: Any) -> Any:
@@ -243,17 +178,16 @@ def _check_text(attribute: Attribute, value: Any) -> list[ValueProblem]:
     if value == NULL_TEXT:
         problems.append(ValueProblem("any text but NULL, which the destination reads back as null", 'the text "NULL"'))
     size = len(value.encode("utf-8"))
-    if attribute.kind not in UNINDEXED_KINDS and size > MAX_TEXT_BYTES:
+    if attribute.traits.is_indexed and size > MAX_TEXT_BYTES:
         problems.append(ValueProblem(f"at most {MAX_TEXT_BYTES:,} bytes of UTF-8", f"{size:,} bytes"))
-    if attribute.kind in _FORMATS:
-        accepts, description = _FORMATS[attribute.kind]
-        if not accepts(attribute, value):
-            problems.append(ValueProblem(description, format_value(value)))
+    text_format = attribute.traits.format
+    if text_format is not None and not text_format.is_valid(value, optional=attribute.optional):
+        problems.append(ValueProblem(text_format.description, format_value(value)))
     return problems
 
 
 def _check_number(attribute: Attribute, value: Any) -> list[ValueProblem]:
-    if attribute.kind not in NUMBER_KINDS:
+    if attribute.traits.type is not ValueType.NUMBER:
         return []
     low, high = NUMBER_RANGE
     problems = []
@@ -288,7 +222,7 @@ def _check_constraints(attribute: Attribute, value: Any) -> list[ValueProblem]:
                 ValueProblem(f"at most {attribute.max_length} {unit}", f"{len(value)} in {format_value(value)}")
             )
     problems += _check_pattern(attribute, value)
-    if attribute.kind == "Dropdown" and attribute.choices is not None and value not in attribute.choices:
+    if attribute.traits.has_choices and attribute.choices is not None and value not in attribute.choices:
         problems.append(ValueProblem(f"one of {', '.join(sorted(attribute.choices))}", format_value(value)))
     if attribute.enum and not _in_enum(attribute.enum, value):
         problems.append(ValueProblem(f"one of {', '.join(map(format_value, attribute.enum))}", format_value(value)))
@@ -320,47 +254,3 @@ def matches_only_at_start(attribute: Attribute, value: Any) -> bool:
 def _in_enum(enum: tuple[Any, ...], value: Any) -> bool:
     # Compare encodings, because 1 == 1.0 == True in Python but not at the destination.
     return canonical_json_bytes(value) in {canonical_json_bytes(item) for item in enum}
-
-
-def _can_normalise(attribute: Attribute, text: str) -> bool:
-    return normalise_text(attribute, text) is not None
-
-
-def _is_url(_attribute: Attribute, text: str) -> bool:
-    try:
-        parts = urlsplit(text)
-    except ValueError:
-        return False
-    return text.startswith("/") or bool("://" in text and parts.scheme and parts.netloc)
-
-
-_DURATION = re.compile(r"\d+[smh]")
-"""Infrahub accepts any text that contains a duration as a DateTime, and stores it unchanged."""
-
-
-_ZONE_SUFFIX = re.compile(r"\[[^\[\]]+\]$")
-
-
-def _is_datetime(attribute: Attribute, text: str) -> bool:
-    if not text:
-        return attribute.optional
-    if _DURATION.search(text):
-        return True
-    timestamp = _ZONE_SUFFIX.sub("", text).upper()
-    if "W" in timestamp or (timestamp.isdigit() and len(timestamp) != len("20260101")):
-        return False  # Python parses week dates and other all-digit forms, but Infrahub does not.
-    try:
-        datetime.fromisoformat(timestamp)
-    except ValueError:
-        return False
-    return True
-
-
-_FORMATS: Mapping[str, tuple[Callable[[Attribute, str], bool], str]] = {
-    "IPHost": (_can_normalise, "an IPv4 or IPv6 address, with or without a prefix length"),
-    "IPNetwork": (_can_normalise, "an IPv4 or IPv6 network without host bits"),
-    "IPAddress": (_can_normalise, "an IPv4 or IPv6 address without a prefix length"),
-    "MacAddress": (_can_normalise, "a MAC address of 12 hexadecimal digits"),
-    "DateTime": (_is_datetime, "a date, a date with a time, or a duration such as 5m"),
-    "URL": (_is_url, "an absolute URL, or a path that begins with /"),
-}

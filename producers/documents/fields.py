@@ -8,16 +8,14 @@ import sys
 from collections.abc import Callable, Collection
 from typing import Any
 
-from ledger.core.schema import BOOLEAN_KINDS, NUMBER_KINDS, Attribute, DestinationSchema, Kind, Relationship
+from ledger.core.attribute_kinds import ValueType
+from ledger.core.schema import Attribute, DestinationSchema, Kind, Relationship
 from ledger.core.text import with_close_match
 from ledger.plan.errors import UnserializablePayloadValueError
 from ledger.plan.values import check_value, is_pool_request, normal_form
 from producers.documents.model import ClientId, FriendlyId, NodeId, ParseError, Reference
 from producers.documents.reader import Unquoted
 from producers.planner.extract.cells import parse_if_number
-
-TYPED_KINDS = NUMBER_KINDS | BOOLEAN_KINDS | {"JSON", "List", "Any"}
-"""Attribute kinds that hold something other than text."""
 
 _BOOLEANS = {"yes": True, "on": True, "no": False, "off": False}
 _NODE_ID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", re.IGNORECASE)
@@ -99,9 +97,9 @@ def _parse_value(attribute: Attribute, value: Any) -> Any:
         raise ParseError(f"Field {name!r} is a password, which a plan never stores", "remove it and set it in Infrahub")
     if value is None and (attribute.read_only or attribute.default is not None):
         return None  # Infrahub supplies the value, so null is valid even if the field is mandatory.
-    if attribute.kind in BOOLEAN_KINDS and isinstance(value, Unquoted):
+    if attribute.traits.type is ValueType.BOOLEAN and isinstance(value, Unquoted):
         value = _BOOLEANS.get(value.lower(), value)
-    if attribute.kind in TYPED_KINDS:
+    if attribute.traits.is_typed:
         value = parse_if_number(attribute, resolve_scalars(value))
     try:
         value = normal_form(attribute, value, kind="")
@@ -111,7 +109,7 @@ def _parse_value(attribute: Attribute, value: Any) -> Any:
     if problems:
         expected, found = problems[0]
         # A misplaced object may contain a password. The description of a pool request does not quote it.
-        is_described_as_pool_request = attribute.kind not in ("JSON", "Any") and is_pool_request(value)
+        is_described_as_pool_request = not attribute.traits.has_mixed_types and is_pool_request(value)
         if _contains_mapping(value) and not is_described_as_pool_request:
             found = "a list or a mapping"
         raise ParseError(f"Field {name!r} must be {expected}, but is {found}", "correct the value")

@@ -13,7 +13,8 @@ from functools import cache
 from itertools import product
 from typing import Any
 
-from ledger.core.schema import BOOLEAN_KINDS, KeyPath, Kind, Relationship
+from ledger.core.attribute_kinds import ValueType
+from ledger.core.schema import KeyPath, Kind, Relationship
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.values import normalise_text
 from producers.planner.declared import DeclaredObject, list_friendly_ids
@@ -249,7 +250,7 @@ def to_comparable(kind: Kind, name: str, value: Any) -> Hashable:
     if attribute is None:
         return tuple(sorted(value))
     value = attribute.default if value is None else value
-    is_text = isinstance(value, str) and attribute.kind not in ("JSON", "Any")
+    is_text = isinstance(value, str) and not attribute.traits.has_mixed_types
     # ``_parse_text`` relies on this: for a number, 5 and "5" have the same form, as have True and "true" for a boolean.
     return value if value is None or is_text else canonical_json_text(value)
 
@@ -259,6 +260,6 @@ def _parse_text(kind: Kind, name: str, text: str) -> str:
     attribute = kind.attributes.get(name)
     if attribute is None:
         return text
-    if attribute.kind in BOOLEAN_KINDS:
+    if attribute.traits.type is ValueType.BOOLEAN:
         return text.lower()
     return normalise_text(attribute, text) or text

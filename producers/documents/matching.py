@@ -23,7 +23,7 @@ def list_matched_fields(operation: Operation, kind: Kind) -> tuple[str, ...]:
     if key := operation.get_match_key(kind):
         return key
     writable = (item for item in kind.attributes.values() if not item.is_secret and not item.read_only)
-    return tuple(item.name for item in writable if item.kind not in ("List", "JSON", "Any"))
+    return tuple(item.name for item in writable if not item.traits.is_structured)
 
 
 def is_matched_by_value(operation: Operation, kind: Kind) -> bool:

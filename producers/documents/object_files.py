@@ -15,7 +15,7 @@ import yaml
 from pydantic import ValidationError
 
 from ledger.core.schema import Attribute, DestinationSchema, Relationship
-from producers.documents.fields import TYPED_KINDS, require_name, resolve_scalars
+from producers.documents.fields import require_name, resolve_scalars
 from producers.documents.model import ParseError, Report
 from producers.documents.reader import LocatedTable
 
@@ -105,7 +105,7 @@ class ObjectFileConverter:
                     value.location, f"Only the value of {kind}.{attribute.name} is written, not metadata."
                 )
             value = value["value"]
-        return resolve_scalars(value, yaml.safe_load) if attribute.kind in TYPED_KINDS else value
+        return resolve_scalars(value, yaml.safe_load) if attribute.traits.is_typed else value
 
     def _convert_peers(self, relationship: Relationship, value: Any, children: list[_Children]) -> dict[str, Any]:
         """Return a relationship as a field. Nested objects that need their parent go to ``children`` instead."""

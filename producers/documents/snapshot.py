@@ -373,7 +373,7 @@ def _list_losses(tables: _Tables, names: Iterable[_Name]) -> list[str]:
         if not table.is_chosen:
             continue
         for field, item in sorted(table.kind.attributes.items()):
-            if item.is_secret or item.kind == "NumberPool":
+            if item.is_secret or item.traits.is_from_pool:
                 losses.append(f"{kind}.{field} ({'a password' if item.is_secret else 'allocated from a pool'})")
         if _list_peer_kinds(table.nodes.values(), [TEMPLATE_FIELD]):
             losses.append(f"{kind}.{TEMPLATE_FIELD} (the link only; values and components are included)")

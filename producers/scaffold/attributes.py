@@ -9,11 +9,12 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from ledger.core.attribute_kinds import ValueType
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.schema import Attribute
 from ledger.plan.values import check_value
 from producers.scaffold.catalog import Column, find_synonyms, stem
-from producers.scaffold.conversions import TEXT_KINDS, Candidate, build_field, find_sample_peer
+from producers.scaffold.conversions import Candidate, build_field, find_sample_peer
 from producers.scaffold.draft import Constant, Entry, Expression, Field, UnmappableError
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.schema import Schema, is_built_in
@@ -51,7 +52,7 @@ class AttributeMapper:
     def _can_add_choices(self, entry: Entry, attribute: Attribute) -> bool:
         definer = self.schema.find_definer(entry.kind, attribute.name)
         is_own = not is_built_in(entry.kind) and not definer.startswith(("Builtin", "Core"))
-        return self.can_extend and attribute.kind == "Dropdown" and is_own
+        return self.can_extend and attribute.traits.has_choices and is_own
 
     def _find_columns(self, entry: Entry, attribute: Attribute) -> list[Column]:
         """Return the columns that have one of an attribute's names. Its very name comes first, a custom field last."""
@@ -119,7 +120,7 @@ class AttributeMapper:
 
 def _copy_name(entry: Entry, attribute: Attribute) -> None:
     """Map the table's name column, if it has one, to an attribute of free text that has no column yet."""
-    is_free_text = attribute.kind in TEXT_KINDS and not attribute.enum
+    is_free_text = attribute.traits.is_free_text and not attribute.enum
     column = next((column for column in entry.table.columns if column.is_name), None)
     if attribute.name in entry.fields or not is_free_text or column is None:
         return
@@ -131,7 +132,7 @@ def _add_stand_in(entry: Entry, attribute: Attribute, stand_in: Constant) -> Non
     field = entry.fields.get(attribute.name)
     if field is None:
         field = entry.fields[attribute.name] = Field(attribute.name, stand_in)
-    elif attribute.kind == "Any":  # The only kind that can hold 0 or false and gets another stand-in.
+    elif attribute.traits.type is ValueType.ANY:  # The only kind that can hold 0 or false and gets another stand-in.
         field.value = Expression(f"{stand_in} if {field.value} in [none, ''] else {field.value}")
     else:
         field.add_fallback(stand_in)

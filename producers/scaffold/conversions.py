@@ -12,7 +12,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from ledger.core.schema import NUMBER_KINDS, Attribute
+from ledger.core.attribute_kinds import ValueType
+from ledger.core.schema import Attribute
 from ledger.core.text import format_count
 from ledger.plan.values import check_value, normal_form
 from producers.planner.extract.cells import convert_value
@@ -23,7 +24,6 @@ from producers.scaffold.inventory import Inventory
 from producers.scaffold.schema import Schema
 from producers.sources.object_types import is_same_type
 
-TEXT_KINDS = ("Text", "TextArea")
 _PEER_NAMES = ("name", "model", "address", "cid", "display")
 _MAX_EXCEPTIONS = 20
 """The number of invalid values that an expression may list. A column with more is not mapped."""
@@ -219,7 +219,7 @@ def _convert_quantity(candidate: Candidate, value: Expression) -> _Conversion:
 
 
 def _convert_unit(candidate: Candidate, value: Expression, unit: str) -> _Conversion:
-    if candidate.attribute.kind not in NUMBER_KINDS:
+    if candidate.attribute.traits.type is not ValueType.NUMBER:
         raise UnmappableError(f"it must be converted to {unit}, but the attribute is not a number")
     column = candidate.column
     sizes = load_vocabulary().units[column.quantity]
@@ -243,9 +243,10 @@ def _convert_type(candidate: Candidate, value: Expression, *, is_fractional: boo
     """Convert numbers to text or to whole numbers. ``is_fractional`` says that later rows may have fractions."""
     types = {type(item) for item in value.evaluate(candidate.entry.rows)}
     has_fractions = is_fractional or float in types
-    if candidate.attribute.kind in TEXT_KINDS and (has_fractions or int in types):
+    traits = candidate.attribute.traits
+    if traits.is_free_text and (has_fractions or int in types):
         return _Conversion(Expression(f"none if {value} is none else {value} | string"))
-    if candidate.attribute.kind in NUMBER_KINDS and has_fractions and str not in types:  # Jinja cannot round text.
+    if traits.type is ValueType.NUMBER and has_fractions and str not in types:  # Jinja cannot round text.
         if candidate.can_stay_empty:
             comment = "Infrahub's numbers are whole, so the field stays empty for a fraction."
             return _Conversion(Expression(f"{value} if {value} == {value} | int else none"), [comment])

@@ -59,7 +59,7 @@ class Deriver:
         key = next(iter(get_candidate_keys(kind)), ())
         mandatory = [item for item in kind.attributes.values() if not item.optional and not item.read_only]
         is_key_one_attribute = len(key) == 1 and key[0].relationship is None
-        needs_only_text = all(item.kind == "Text" and not item.enum for item in mandatory)
+        needs_only_text = all(item.traits.can_hold_name and not item.enum for item in mandatory)
         if not is_key_one_attribute or not needs_only_text or depth > _MAX_DEPTH:
             return None
 

@@ -69,7 +69,7 @@ def _list_keys(entry: Entry, schema: DestinationSchema) -> list[_Key]:
 def _find_name_column(entry: Entry, field_name: str) -> Expression | None:
     """Return the column that fills a field, if the field is free text and the column is a name."""
     field, attribute = entry.fields.get(field_name), entry.kind.attributes.get(field_name)
-    if field is None or attribute is None or attribute.kind != "Text" or attribute.enum:
+    if field is None or attribute is None or not attribute.traits.can_hold_name or attribute.enum:
         return None
     return Expression.from_column(field.column) if field.column and field.column.is_name else None
 

@@ -11,7 +11,8 @@ import re
 from contextlib import suppress
 from typing import Any
 
-from ledger.core.schema import BOOLEAN_KINDS, NUMBER_KINDS, Attribute
+from ledger.core.attribute_kinds import ValueType
+from ledger.core.schema import Attribute
 from ledger.plan.values import check_value
 from producers.config.filters import CompiledFilter
 from producers.planner.extract.mapping import FieldMapping
@@ -24,7 +25,7 @@ _WHOLE_NUMBER = re.compile(r"([+-]?[0-9]{1,20})(?:\.0{1,2})?")
 def convert_value(value: Any, field: FieldMapping, *, is_cell: bool) -> Any:
     """Return a row's value as a value of the field. ``is_cell`` says that the source has no other type than text."""
     if not isinstance(value, str):
-        is_json = field.attribute is not None and field.attribute.kind == "JSON"
+        is_json = field.attribute is not None and field.attribute.traits.type is ValueType.JSON
         return value if is_json else _unwrap_choices(value)
     if field.is_transformed:
         value = _parse_rendered_text(value, field)
@@ -47,13 +48,13 @@ def _unwrap_choices(value: Any) -> Any:
 
 def _parse_rendered_text(text: str, field: FieldMapping) -> Any:
     """Return the value that a transform spells out, such as ``True`` or ``['a', 'b']``, unless the field is text."""
-    kind = None if field.attribute is None else field.attribute.kind
+    value_type = None if field.attribute is None else field.attribute.traits.type
     stripped = text.strip()
-    if kind in BOOLEAN_KINDS and stripped.lower() in _BOOLEANS:
+    if value_type is ValueType.BOOLEAN and stripped.lower() in _BOOLEANS:
         return _BOOLEANS[stripped.lower()]
-    takes_collection = kind in ("List", "JSON") or field.relationship is not None
+    takes_collection = value_type in (ValueType.LIST, ValueType.JSON) or field.relationship is not None
     is_collection = takes_collection and stripped.startswith(("[", "{"))
-    is_null = stripped == "None" and (kind in NUMBER_KINDS or kind in BOOLEAN_KINDS)
+    is_null = stripped == "None" and value_type in (ValueType.NUMBER, ValueType.BOOLEAN)
     if not is_collection and not is_null:
         return text
     with suppress(ValueError, RecursionError):  # JSON comes first, because Python reads some escapes differently.
@@ -77,19 +78,21 @@ def convert_cell(cell: str, field: FieldMapping) -> Any:
         return _parse_list(text)
     if not text or field.attribute is None:
         return text or None
-    kind = field.attribute.kind
-    if kind in NUMBER_KINDS:
+    value_type = field.attribute.traits.type
+    if value_type is ValueType.NUMBER:
         return _parse_number(text)
-    if kind in BOOLEAN_KINDS:
+    if value_type is ValueType.BOOLEAN:
         return _BOOLEANS.get(text.lower(), cell)
-    if kind == "List":
+    if value_type is ValueType.LIST:
         return _parse_list(text)
-    return _parse_json(text) if kind == "JSON" else cell
+    return _parse_json(text) if value_type is ValueType.JSON else cell
 
 
 def parse_if_number(attribute: Attribute, value: Any) -> Any:
     """Return text such as ``"5"`` as a number if the attribute holds one, as Infrahub would for any source."""
-    return _parse_number(value.strip()) if attribute.kind in NUMBER_KINDS and isinstance(value, str) else value
+    if attribute.traits.type is ValueType.NUMBER and isinstance(value, str):
+        return _parse_number(value.strip())
+    return value
 
 
 def convert_for_filter(cell: str, condition: CompiledFilter) -> Any:

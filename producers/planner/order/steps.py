@@ -149,7 +149,7 @@ def _build_temporary_rename(context: Context, draft: Draft) -> PlannedOperation 
     for name in sorted(changed_attributes & ref.identity.keys()):
         attribute = item.kind.attributes[name]
         temporary = f"{item.values[name]}-{item.id[-8:]}"
-        if attribute.kind == "Text" and not list(check_value(attribute, temporary)):
+        if attribute.traits.can_hold_name and not list(check_value(attribute, temporary)):
             row = replace(draft.row, ref=ObjectRef.build(ref.kind, {**ref.identity, name: temporary}))
             renamed = replace(item.with_field(name, temporary), row=row)
             # The plan format marks every extra operation as step 1. The temporary name gives this one its own id.

@@ -21,8 +21,9 @@ from typing import IO, Any, cast
 
 import structlog
 
+from ledger.core.attribute_kinds import ValueType
 from ledger.core.errors import ConfigurationError
-from ledger.core.schema import BOOLEAN_KINDS, NUMBER_KINDS, Attribute, DestinationSchema, Kind, Relationship
+from ledger.core.schema import Attribute, DestinationSchema, Kind, Relationship
 from producers.config.model import INTERPRETER_SETTING, SyncConfiguration
 from producers.config.settings import list_secrets, omit_public_headers, redact_secrets, reveal
 from producers.errors import SourceUnreadableError
@@ -36,11 +37,11 @@ _ADAPTER_PATHS_VARIABLE = "INFRAHUB_SYNC_ADAPTER_PATHS"
 _UNMISTAKABLE_LENGTH = 12
 _HEARTBEAT_SECONDS = 0.5
 _TYPE_NAMES = {
-    **dict.fromkeys(NUMBER_KINDS, "int"),
-    **dict.fromkeys(BOOLEAN_KINDS, "bool"),
-    "List": "list",
-    "JSON": "any",
-    "Any": "any",
+    ValueType.NUMBER: "int",
+    ValueType.BOOLEAN: "bool",
+    ValueType.LIST: "list",
+    ValueType.JSON: "any",
+    ValueType.ANY: "any",
 }
 
 _Row = dict[str, Any]
@@ -253,7 +254,7 @@ def _describe_model(kind: Kind, config: SyncConfiguration) -> dict[str, Any]:
 def _describe_field(field: Attribute | Relationship) -> dict[str, Any]:
     """Return the name of a field's type in the runner and, unless the field is required, its default."""
     if isinstance(field, Attribute):
-        type_name, default = _TYPE_NAMES.get(field.kind, "str"), field.default
+        type_name, default = _TYPE_NAMES.get(field.traits.type, "str"), field.default
     elif field.cardinality == "many":
         return {"type": "peers", "default": []}
     else:

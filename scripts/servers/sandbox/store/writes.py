@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
-from ledger.core.schema import NUMBER_KINDS
+from ledger.core.attribute_kinds import ValueType
 from scripts.servers.sandbox.model.address_space import (
     fill_namespace,
     find_delete_target,
@@ -239,7 +239,7 @@ class BranchWriter:
         for attribute in kind.attributes.values():
             if attribute.read_only and any(attribute.name in group.fields for group in kind.groups):
                 number = uuid.UUID(node_id).int % 2**53  # A placeholder, because nulls would conflict with each other.
-                draft.values[attribute.name] = number if attribute.kind in NUMBER_KINDS else str(number)
+                draft.values[attribute.name] = number if attribute.traits.type is ValueType.NUMBER else str(number)
             elif attribute.name not in draft.values:
                 draft.values[attribute.name] = attribute.default
                 draft.defaults[attribute.name] = True
