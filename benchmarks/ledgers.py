@@ -16,7 +16,7 @@ from typing import Any
 
 from benchmarks.server import open_connection
 from ledger.core.binding import DestinationBinding
-from ledger.events.catalog import OperationApplied, RunEnded, RunStarted, StoredEvent, new_event, new_outcome
+from ledger.events.catalog import EventKind, OperationApplied, RunEnded, RunStarted, StoredEvent, new_event, new_outcome
 from ledger.events.chain import event_hash
 from ledger.events.commit import PlanCommit, Policy, commit_id
 from ledger.plan.canonical import canonical_json_bytes, object_key
@@ -227,7 +227,7 @@ async def _record_run(ledger: Ledger, writer: WriterStore, admin: Any, lease: Le
     run_event = partial(new_event, url=lease.url, branch=lease.branch, run_id=commit.run_id, key=0)
     count = commit.operations_count
     started = RunStarted(plan_checksum=commit.plan_checksum, operations_count=count, policy=Policy(), source=_SOURCE)
-    head = await writer.append(lease, [run_event("run.started", started)])
+    head = await writer.append(lease, [run_event(started)])
     await _copy_outcomes(admin, lease, plan, head)
     ended = RunEnded(
         applied=count,
@@ -238,7 +238,10 @@ async def _record_run(ledger: Ledger, writer: WriterStore, admin: Any, lease: Le
         last_ordinal=count - 1,
     )
     await writer.append(
-        lease, [run_event("run.applied", ended)], in_flight=None, close_commands=[(command.inbox_id, "done")]
+        lease,
+        [run_event(ended, kind=EventKind.RUN_APPLIED)],
+        in_flight=None,
+        close_commands=[(command.inbox_id, "done")],
     )
 
 

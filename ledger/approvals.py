@@ -24,7 +24,9 @@ from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
 from ledger.core.text import shorten_text
 from ledger.events.catalog import (
+    START_KINDS,
     ApprovalRequested,
+    EventKind,
     PlanDecided,
     PlanNarrowed,
     PlanRefused,
@@ -37,14 +39,14 @@ from ledger.plan.errors import ProposalOpenError
 
 APPROVAL_KINDS = frozenset(
     {
-        "approval.requested",
-        "plan.approved",
-        "plan.rejected",
-        "plan.narrowed",
-        "plan.superseded",
-        "rejection.lifted",
-        "rejection.withdrawn",
-        "proposal.ended",
+        EventKind.APPROVAL_REQUESTED,
+        EventKind.PLAN_APPROVED,
+        EventKind.PLAN_REJECTED,
+        EventKind.PLAN_NARROWED,
+        EventKind.PLAN_SUPERSEDED,
+        EventKind.REJECTION_LIFTED,
+        EventKind.REJECTION_WITHDRAWN,
+        EventKind.PROPOSAL_ENDED,
     }
 )
 
@@ -149,9 +151,11 @@ def advance_approval(approval: Approval | None, event: StoredEvent) -> Approval 
 
 
 def _parse_request(event: StoredEvent) -> ApprovalRequested | None:
-    if event.kind == "approval.requested":
+    if event.kind == EventKind.APPROVAL_REQUESTED:
         return ApprovalRequested.model_validate_json(event.body)
-    if event.kind == "proposal.ended":  # It has a request if a person closed the proposal. ``plan.rejected`` follows.
+    if (
+        event.kind == EventKind.PROPOSAL_ENDED
+    ):  # It has a request if a person closed the proposal. ``plan.rejected`` follows.
         return ProposalEnded.model_validate_json(event.body).request
     return None
 
@@ -160,26 +164,26 @@ def _get_updates(approval: Approval, event: StoredEvent) -> dict[str, object]:
     """Return the fields that an event changes. An event that does not fit the state changes none."""
     decision = _parse_decision(event, approval.request.plan_checksum)
     match approval.state, event.kind:
-        case "waiting", "plan.approved" if decision:
+        case "waiting", EventKind.PLAN_APPROVED if decision:
             return {"state": "approved", "decision": decision}
-        case "waiting", "plan.rejected" if decision:
+        case "waiting", EventKind.PLAN_REJECTED if decision:
             return {"state": "rejected", "decision": decision}
-        case "rejected" | "withdrawn", "rejection.lifted" if decision:
+        case "rejected" | "withdrawn", EventKind.REJECTION_LIFTED if decision:
             return {"state": "lifted", "lifted": decision}
-        case "rejected", "rejection.withdrawn":
+        case "rejected", EventKind.REJECTION_WITHDRAWN:
             withdrawal = RejectionWithdrawn.model_validate_json(event.body)
             state = "rejected" if withdrawal.remaining else "withdrawn"
             return {"state": state, "withdrawn_by": [*approval.withdrawn_by, withdrawal.withdrawn_by]}
-        case "rejected", "proposal.ended":  # A person has merged the branch of the closed proposal after all.
+        case "rejected", EventKind.PROPOSAL_ENDED:  # A person has merged the branch of the closed proposal after all.
             return {"state": "withdrawn"}
-        case _, "plan.narrowed":
+        case _, EventKind.PLAN_NARROWED:
             return {"is_narrowed": True, "remainder": PlanNarrowed.model_validate_json(event.body).remainder}
-        case "waiting" | "approved", "plan.superseded":
+        case "waiting" | "approved", EventKind.PLAN_SUPERSEDED:
             successor = PlanSuperseded.model_validate_json(event.body).superseded_by
             return {"state": "superseded", "superseded_by": successor}
-        case "approved", "run.started" | "run.resumed" | "delivery.started":
+        case "approved", kind if kind in START_KINDS:
             return {"admission": "passed"}
-        case "approved", "plan.refused" if approval.admission != "passed":
+        case "approved", EventKind.PLAN_REFUSED if approval.admission != "passed":
             codes = {finding.code for finding in PlanRefused.model_validate_json(event.body).findings}
             return {"admission": "deferred" if codes == {ProposalOpenError.code} else "refused"}
     return {}
@@ -187,7 +191,7 @@ def _get_updates(approval: Approval, event: StoredEvent) -> dict[str, object]:
 
 def _parse_decision(event: StoredEvent, plan_checksum: str) -> Decision | None:
     """Return None for an event that is not a decision, or is one about another plan."""
-    if event.kind not in ("plan.approved", "plan.rejected", "rejection.lifted"):
+    if event.kind not in (EventKind.PLAN_APPROVED, EventKind.PLAN_REJECTED, EventKind.REJECTION_LIFTED):
         return None
     body = PlanDecided.model_validate_json(event.body)
     if body.plan_checksum != plan_checksum:

@@ -24,6 +24,7 @@ from ledger.events.catalog import (
     WRITER_ACTOR,
     WRITER_CANCELLED,
     WRITER_DIED,
+    EventKind,
     OperationApplied,
     OperationFailed,
     OperationUnknown,
@@ -35,9 +36,6 @@ from ledger.plan.validate import find_unsent_nulls
 from ledger.store.errors import SettlePeriodError, StoreError
 
 _log = structlog.get_logger(__name__)
-
-Ending = Literal["run.applied", "run.failed", "run.interrupted", "run.stopped", "left_open"]
-"""The kind of the run's terminal event, or ``left_open`` if it has none and the next writer continues it."""
 
 _MAX_GUARD_TRIES = 3
 """How often one attempt starts again because the lease guard blocked it before its first write."""
@@ -77,24 +75,24 @@ class ApplyLoop:
         self._started_at = read_clock()
         self._may_have_sent = False  # Whether the attempt in flight may have sent a write. An exception records this.
 
-    async def run(self) -> Ending:
+    async def run(self) -> None:
         """Send operations until the plan is complete, an operation fails or the run is stopped.
 
         Raises:
             RefusedMidway: The destination has changed during the run.
-            MergeInProgress: The run stays open.
+            MergeInProgress, ShutdownRequested: The run stays open.
             StoreError, LeaseLostError: This process cannot record anything more.
             DestinationUnavailableError, LeaseExpiringError: A check could not be made. The run stays open.
             CancelledError: An operation in flight was recorded as unknown. Without one, the run stays open.
             Exception: An unexpected error. The run has been given a terminal event.
         """
         try:
-            return await self._apply_remaining()
+            await self._apply_remaining()
         except StopRequested as stop:
-            return await self._end_on_request(stop)
+            await self._end_on_request(stop)
         except ShutdownRequested:
             await self._log.flush()
-            return "left_open"
+            raise
         except (RefusedMidway, MergeInProgress, StoreError, LeaseLostError):
             raise
         except BaseException as exception:  # Includes cancellation.
@@ -104,7 +102,7 @@ class ApplyLoop:
                 await self._end_on_exception(exception)
             raise
 
-    async def _apply_remaining(self) -> Ending:
+    async def _apply_remaining(self) -> None:
         for ordinal, operation in enumerate(self._plan.artifact.operations):
             if self._history.has_success(operation.operation_id):
                 continue
@@ -115,9 +113,10 @@ class ApplyLoop:
                 await self._check(partial(self._plan.freshness.check_batch, ordinal))
             outcome = await self._apply(self._complete_update(operation), ordinal)
             if not isinstance(outcome, OperationApplied):
-                return await self._end_on_failure(operation.operation_id, outcome)
+                await self._end_on_failure(operation.operation_id, outcome)
+                return
             self._report_progress("applying")
-        return await self._end_applied()
+        await self._end_applied()
 
     async def _apply(self, operation: PlannedOperation, ordinal: int) -> Outcome:
         """Attempt an operation as often as the policy allows, and return the last outcome, which is still queued."""
@@ -248,29 +247,26 @@ class ApplyLoop:
 
     # The end of the run
 
-    async def _end_applied(self) -> Ending:
+    async def _end_applied(self) -> None:
         planned = {operation.operation_id for operation in self._plan.artifact.operations}
         if self._history.node_ids.keys() | self._history.skipped != planned:  # G3
             raise AssertionError(f"The outcomes of run {self._history.run_id} do not match its plan.")
-        self._log.add_ending("run.applied")
+        self._log.add_ending(EventKind.RUN_APPLIED)
         await self._log.finish([self._inbox_id])
         if self._history.skipped:
             count = len(self._history.skipped)
             _log.info("recorded deletes were not executed", run_id=self._history.run_id, count=count)
-        return "run.applied"
 
-    async def _end_on_failure(self, operation_id: str, outcome: Outcome) -> Ending:
+    async def _end_on_failure(self, operation_id: str, outcome: Outcome) -> None:
         # A rejection proves nothing about an earlier attempt whose response was lost (G5).
         is_unwritten = isinstance(outcome, OperationFailed) and operation_id not in self._history.in_doubt
-        ending: Literal["run.failed", "run.interrupted"] = "run.failed" if is_unwritten else "run.interrupted"
+        ending = EventKind.RUN_FAILED if is_unwritten else EventKind.RUN_INTERRUPTED
         self._log.add_ending(ending, operation_id)
         await self._log.finish([self._inbox_id])
-        return ending
 
-    async def _end_on_request(self, stop: StopRequested) -> Ending:
-        ending = self._log.add_stop(stop.actor, stop.reason)
+    async def _end_on_request(self, stop: StopRequested) -> None:
+        self._log.add_stop(stop.actor, stop.reason)
         await self._log.finish([self._inbox_id] if stop.inbox_id is None else [self._inbox_id, stop.inbox_id])
-        return ending
 
     async def _end_on_exception(self, exception: BaseException) -> None:
         """Record an unexpected exception or a cancellation, without masking it if recording fails."""
@@ -279,7 +275,7 @@ class ApplyLoop:
         try:
             if attempt is not None:
                 self._log.add_outcome(attempt, classify_exception(exception, sent=self._may_have_sent))
-                self._log.add_ending("run.interrupted", attempt.operation_id)
+                self._log.add_ending(EventKind.RUN_INTERRUPTED, attempt.operation_id)
                 # A cancellation counts as a crash, after which an open command resumes the run.
                 resumes = is_cancelled and self._policy.on_crash == "resume"
                 await self._log.finish([] if resumes else [self._inbox_id])

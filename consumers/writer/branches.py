@@ -25,6 +25,7 @@ from ledger.events.catalog import (
     WRITER_ACTOR,
     BranchClosed,
     BranchOpened,
+    EventKind,
     PlanDecided,
     PlanSuperseded,
     ProposalEnded,
@@ -69,7 +70,7 @@ async def prepare_branch(session: WriterSession, branches: BranchClient, history
     base_id = await ledger.register_binding(binding.with_branch(branch.base))
     if life is None:
         body = BranchOpened(branch_id=branch.id, base=branch.base, branched_from=branch.branched_from)
-        await session.keeper.record("branch.opened", body, key=branch.id)
+        await session.keeper.record(body, key=branch.id)
     return base_id
 
 
@@ -89,7 +90,11 @@ def require_writable(branch: Branch) -> None:
 
 def _require_same_life(history: RunHistory, branch: Branch, life: BranchLife | None) -> None:
     """Refuse a run that started, or asked for approval, before its branch was deleted and created again."""
-    positions = [step.position for step in history.run.timeline if step.kind in ("run.started", "approval.requested")]
+    positions = [
+        step.position
+        for step in history.run.timeline
+        if step.kind in (EventKind.RUN_STARTED, EventKind.APPROVAL_REQUESTED)
+    ]
     if positions and (life is None or positions[0] < life.opened_position):
         raise RefusalError(
             f"Run {history.run_id} belongs to an earlier branch named '{branch.name}', which was deleted.",
@@ -241,7 +246,7 @@ async def _close_lives(
     for body in sorted(bodies, key=lambda closed: closed.merged_at or ""):
         if body.merged:  # This comes first, because nothing looks at a closed life again after a crash.
             await _record_late_merge(session, body.branch)
-        await session.keeper.record("branch.closed", body, key=body.branch_id)
+        await session.keeper.record(body, key=body.branch_id)
     await session.update_projections()
 
 
@@ -275,7 +280,7 @@ async def _reject_waiting_plans(session: WriterSession, life: BranchLife) -> Non
             checksum = approval.request.plan_checksum
             decision = PlanDecided(plan_checksum=checksum, actor=WRITER_ACTOR, token_id=None, reason=_BRANCH_ENDED)
             log = await branch_session.open_log(approval.run_id)
-            log.add_event("plan.rejected", decision)
+            log.add_event(decision, kind=EventKind.PLAN_REJECTED)
             await log.flush()
         await branch_session.update_projections()
 
@@ -301,7 +306,7 @@ async def _record_late_merge(session: WriterSession, branch_name: str) -> None:
             log = await session.open_log(proposal.run_id)
             approval = log.history.run.approval
             rejected = approval.request if approval and approval.rejection else None
-            log.add_event("proposal.ended", ProposalEnded(state="merged", request=rejected))
+            log.add_event(ProposalEnded(state="merged", request=rejected))
             await log.flush()
 
 
@@ -335,17 +340,17 @@ async def _end_proposal(session: WriterSession, *, run_id: str, is_merged: bool,
         return  # The previous holder of the lease was first.
 
     if is_merged:
-        log.add_event("proposal.ended", ProposalEnded(state="merged"))
+        log.add_event(ProposalEnded(state="merged"))
     elif run.proposal.withdrawal is not None:
         successor = run.proposal.withdrawal.withdrawn_by
-        log.add_event("proposal.ended", ProposalEnded(state="withdrawn"))
-        log.add_event("plan.superseded", PlanSuperseded(plan_checksum=run.plan_checksum, superseded_by=successor))
+        log.add_event(ProposalEnded(state="withdrawn"))
+        log.add_event(PlanSuperseded(plan_checksum=run.plan_checksum, superseded_by=successor))
     else:
         actor, reason = closed_by or _UNKNOWN_ACTOR, f"closed {run.proposal.url}"
         decision = PlanDecided(plan_checksum=run.plan_checksum, actor=actor, token_id=None, reason=reason)
         plan = await session.ledger.read_plan(session.binding_id, run.run_id)
         request = await asyncio.to_thread(describe_as_request, plan, run.source, run.policy)
-        log.add_event("proposal.ended", ProposalEnded(state="rejected", request=request))
-        log.add_event("plan.rejected", decision)
+        log.add_event(ProposalEnded(state="rejected", request=request))
+        log.add_event(decision, kind=EventKind.PLAN_REJECTED)
     await log.flush()
     await session.update_projections()

@@ -49,7 +49,7 @@ def is_executed(command: RunCommand, history: RunHistory) -> bool:
     A commit counts as executed once its run has ended, unless a crash of the writer ended it. No command starts a
     plan that is waiting for approval, rejected or superseded.
     """
-    if history.run.state in ("applied", "proposed", "waiting", "rejected", "superseded"):
+    if history.run.state.is_complete or history.run.state.is_unapproved:
         return True
     has_ended = bool(history.endings) and not history.run.running
     return command.kind == "commit" and has_ended and not history.interrupted_by_crash

@@ -20,8 +20,9 @@ from consumers.writer.log import RunLog
 from consumers.writer.session import WriterSession
 from consumers.writer.settings import Failpoint
 from ledger.core.errors import ApplyLedgerError, ErrorGroup, RefusalError, Remedy
-from ledger.events.catalog import WRITER_ACTOR, DeliveryFailed, RunProposed
+from ledger.events.catalog import WRITER_ACTOR, DeliveryFailed, EventKind, RunProposed
 from ledger.events.commit import NAMESPACE, PlanCommit
+from ledger.events.run_state import RunState
 from ledger.infrahub.branches import Branch, BranchClient, ProposedChange
 from ledger.infrahub.errors import DestinationUnavailableError
 from ledger.plan.errors import ProposalOpenError
@@ -131,13 +132,13 @@ class BranchDelivery:
             self._start_settle_period()
         await self._create_branch()
         run = await self._apply_on_branch(execute)
-        if run.state == "refused":
+        if run.state is RunState.REFUSED:
             raise ErrorGroup("The plan was refused on its branch.", findings=run.findings, next_action="plan again")
-        if run.state == "applied":
+        if run.state is RunState.APPLIED:
             change = await self._open_proposal()
-            self._log.add_event("run.proposed", RunProposed(proposal_id=change.id))
-        elif run.state != "stopped" and run.failure is not None:
-            self._log.add_event("delivery.failed", DeliveryFailed(**run.failure.model_dump(exclude={"sent"})))
+            self._log.add_event(RunProposed(proposal_id=change.id))
+        elif run.state is not RunState.STOPPED and run.failure is not None:
+            self._log.add_event(DeliveryFailed(**run.failure.model_dump(exclude={"sent"})))
         else:
             stop = run.timeline[-1]  # The run was stopped on its branch, which is the only ending that is left.
             self._log.add_stop(stop.actor or WRITER_ACTOR, stop.reason or "")
@@ -190,7 +191,7 @@ class BranchDelivery:
 
         run = (await branch.read_history(run_id)).run
         is_queued = await _find_command(branch, run_id) is not None
-        attempt = sum(step.kind == "delivery.started" for step in self._log.history.run.timeline)
+        attempt = sum(step.kind == EventKind.DELIVERY_STARTED for step in self._log.history.run.timeline)
         if attempt > 1 and run.is_resumable and not is_queued:
             command_id = uuid.uuid5(NAMESPACE, f"{run_id} {attempt}")
             reason = f"resumed on {commit.binding.branch}"

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from datetime import UTC, datetime
 
-from ledger.events.catalog import CRASH_ERRORS, TERMINAL_KINDS, NewEvent, OperationApplied, StoredEvent
+from ledger.events.catalog import CRASH_ERRORS, TERMINAL_KINDS, EventKind, NewEvent, OperationApplied, StoredEvent
 from ledger.projections.page import LoadedEvent, parse_body
 from ledger.projections.run import Attempt, Run, RunStep
 from ledger.projections.run_fold import apply_event
@@ -83,9 +83,9 @@ class RunHistory:
         if isinstance(body, OperationApplied):
             self.node_ids[event.operation_id] = body.node_id
             self.in_doubt.discard(event.operation_id)
-        elif event.kind == "operation.skipped":
+        elif event.kind == EventKind.OPERATION_SKIPPED:
             self.skipped.add(event.operation_id)
-        elif event.kind == "operation.unknown":
+        elif event.kind == EventKind.OPERATION_UNKNOWN:
             self.in_doubt.add(event.operation_id)
 
     def add_queued(self, event: NewEvent) -> None:

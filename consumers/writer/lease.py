@@ -134,9 +134,9 @@ class LeaseKeeper:
             self.extend_settle_period(settle)
         self.hooks.on_failpoint(Failpoint.AFTER_APPEND)
 
-    async def record(self, kind: str, body: Body, *, key: str | int, run_id: str | None = None) -> None:
+    async def record(self, body: Body, *, key: str | int, run_id: str | None = None) -> None:
         """Append one event, even if the caller is cancelled. See ``derive_event_id`` for ``key``."""
-        event = new_event(kind, body, url=self.lease.url, branch=self.lease.branch, key=key, run_id=run_id)
+        event = new_event(body, url=self.lease.url, branch=self.lease.branch, key=key, run_id=run_id)
         await run_to_completion(self.append([event]))
 
     async def close_command(self, inbox_id: int) -> None:

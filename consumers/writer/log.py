@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Literal
 
 from consumers.writer.history import RunHistory
 from consumers.writer.lease import LeaseKeeper, run_to_completion
@@ -16,11 +15,13 @@ from consumers.writer.settings import Failpoint
 from ledger.events.catalog import (
     MAX_EVENTS_PER_APPEND,
     Body,
+    EventKind,
     NewEvent,
     OperationApplied,
     OperationFailed,
     OperationSkipped,
     OperationUnknown,
+    OutcomeBody,
     RunEnded,
     RunStopped,
     new_event,
@@ -69,7 +70,7 @@ class RunLog:
         """
         await run_to_completion(self._append(attempt, ()))
 
-    def add_outcome(self, attempt: AttemptKey, outcome: Outcome | OperationSkipped) -> None:
+    def add_outcome(self, attempt: AttemptKey, outcome: OutcomeBody) -> None:
         """Queue the outcome of an attempt. A request that may still be running starts a settle period."""
         lease = self.keeper.lease
         event = new_outcome(
@@ -92,15 +93,13 @@ class RunLog:
         if len(self._queued) >= _MAX_QUEUED:
             await self.flush()
 
-    def add_event(self, kind: str, body: Body) -> None:
-        """Queue an event of the run itself."""
+    def add_event(self, body: Body, *, kind: EventKind | None = None) -> None:
+        """Queue an event of the run itself. See :func:`new_event` for ``kind``."""
         lease, history = self.keeper.lease, self.history
         key = len(history.endings)  # A resumed run repeats kinds of events, and each needs an id of its own.
-        self._queue(new_event(kind, body, url=lease.url, branch=lease.branch, run_id=history.run_id, key=key))
+        self._queue(new_event(body, kind=kind, url=lease.url, branch=lease.branch, run_id=history.run_id, key=key))
 
-    def add_ending(
-        self, kind: Literal["run.applied", "run.failed", "run.interrupted"], failed_operation: str | None = None
-    ) -> None:
+    def add_ending(self, kind: EventKind, failed_operation: str | None = None) -> None:
         """Queue a terminal event that accounts for every operation (G3)."""
         failed = 0 if failed_operation is None else 1
         body = RunEnded(
@@ -108,19 +107,18 @@ class RunLog:
             skipped=len(self.history.skipped),
             not_attempted=self.history.run.planned - self.history.done - failed,
             failed_operation=failed_operation,
-            failed_operation_wrote=False if kind == "run.failed" else None,
+            failed_operation_wrote=False if kind == EventKind.RUN_FAILED else None,
             last_ordinal=self.history.last_ordinal,
         )
-        self.add_event(kind, body)
+        self.add_event(body, kind=kind)
 
-    def add_stop(self, actor: str, reason: str) -> Literal["run.stopped", "run.interrupted"]:
-        """Queue ``run.stopped`` or, with an operation in doubt, ``run.interrupted`` (G3). Return the kind."""
+    def add_stop(self, actor: str, reason: str) -> None:
+        """Queue ``run.stopped`` or, with an operation in doubt, ``run.interrupted`` (G3)."""
         if self.history.in_doubt:
             (operation_id,) = self.history.in_doubt  # A run never gets past an operation that is in doubt.
-            self.add_ending("run.interrupted", operation_id)
-            return "run.interrupted"
-        self.add_event("run.stopped", RunStopped(actor=actor, reason=reason, last_ordinal=self.history.last_ordinal))
-        return "run.stopped"
+            self.add_ending(EventKind.RUN_INTERRUPTED, operation_id)
+        else:
+            self.add_event(RunStopped(actor=actor, reason=reason, last_ordinal=self.history.last_ordinal))
 
     async def flush(self) -> None:
         """Append the queued events, if there are any."""

@@ -52,7 +52,7 @@ async def _withdraw_from_rejection(
     rejected = {change.target for change in await ledger.list_changes(keeper.lease.binding_id, approval)}
     if rejected & targets:
         body = RejectionWithdrawn(withdrawn_by=by_run, remaining=len(rejected - targets))
-        await keeper.record("rejection.withdrawn", body, run_id=approval.run_id, key=by_run)
+        await keeper.record(body, run_id=approval.run_id, key=by_run)
 
 
 async def _withdraw_from_request(
@@ -71,7 +71,7 @@ async def _withdraw_from_request(
     await _narrow(ledger, binding_id, pending, targets)
     # This also voids an approval that arrives at the same moment.
     body = PlanSuperseded(plan_checksum=pending.request.plan_checksum, superseded_by=by_run)
-    await keeper.record("plan.superseded", body, run_id=pending.run_id, key=0)  # A run is superseded only once.
+    await keeper.record(body, run_id=pending.run_id, key=0)  # A run is superseded only once.
 
 
 async def _narrow(ledger: Ledger, binding_id: int, approval: Approval, targets: Collection[str]) -> None:

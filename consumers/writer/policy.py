@@ -50,7 +50,7 @@ async def record_policy(
     current = await ledger.read_policy(lease.binding_id, base_id)
     policy = current.model_copy(update={name: value for name, value in declared.items() if value is not None})
     if policy != recorded:
-        await keeper.record("policy.changed", policy, key=position)
+        await keeper.record(policy, key=position)
         if recorded.precedence.source_names and not policy.precedence.source_names:
             _log.warning("the recorded precedence was removed, because this writer's settings have none")
     return policy
@@ -62,4 +62,4 @@ async def record_schema(ledger: Ledger, keeper: LeaseKeeper, schema: Destination
     history = await ledger.read_field_history(keeper.lease.binding_id)
     for number, change in enumerate(history.find_changes(schema, kinds), start=history.count):
         key = f"{plan.manifest.run_id}/{number}"  # The count starts again with each new branch of the same name.
-        await keeper.record("schema.recorded", change, key=key)
+        await keeper.record(change, key=key)

@@ -68,7 +68,7 @@ async def withdraw_rival_proposals(session: WriterSession, artifact: PlanArtifac
 async def _withdraw(session: WriterSession, proposal: Proposal, withdrawal: ProposalWithdrawn) -> None:
     if proposal.withdrawal is None:  # This comes first, or a crash would make our closing look like a person's.
         log = await session.open_log(proposal.run_id)
-        log.add_event("proposal.withdrawn", withdrawal)
+        log.add_event(withdrawal)
         await log.flush()
     async with session.open_branches() as branches:
         session.keeper.hooks.on_failpoint(Failpoint.BEFORE_PROPOSAL_CLOSED)
@@ -140,5 +140,5 @@ async def _remove_branch(session: WriterSession, branches: BranchClient, proposa
         session.keeper.hooks.on_failpoint(Failpoint.AFTER_BRANCH_DELETED)
         await record_deletion(session, branches, branch)
     log = await session.open_log(proposal.run_id)
-    log.add_event("branch.removed", BranchRemoved(branch=proposal.branch))
+    log.add_event(BranchRemoved(branch=proposal.branch))
     await log.flush()

@@ -82,7 +82,7 @@ async def record_refusal(
     actor, reason = (None, None) if has_started_run(command, log.history) else get_requester(command)
     kept, truncation = await _truncate_findings(ledger, findings)
     body = PlanRefused(findings=kept, truncation=truncation, actor=actor, reason=reason, freshness=freshness)
-    log.add_event("plan.refused", body)
+    log.add_event(body)
     await log.finish([command.inbox_id], "refused")
 
 

@@ -17,11 +17,10 @@ from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Literal, cast
 
 from consumers.freshness.monitor import FreshnessMonitor
 from consumers.writer.admission import Admission, AdmittedPlan, read_committed_plan, require_valid_location
-from consumers.writer.apply import ApplyLoop, Ending, MergeInProgress, RefusedMidway
+from consumers.writer.apply import ApplyLoop, MergeInProgress, RefusedMidway
 from consumers.writer.approval import check_approval
 from consumers.writer.branches import prepare_branch
 from consumers.writer.commands import (
@@ -56,48 +55,48 @@ from ledger.events.catalog import (
     RunStarted,
 )
 from ledger.events.commit import Delivery, PlanCommit, Policy
+from ledger.events.run_state import RUN_STATES, RunState
 from ledger.infrahub.destination import OpenDestination
-from ledger.plan.errors import get_refusal_exit_code
 from ledger.plan.read import PlanArtifact, RawPlanArtifact
+from ledger.projections.run import Run
 from ledger.proposals import get_branch_name
 from ledger.store.inbox import RunCommand
 from ledger.store.log import BindingRow
 
-CommandEnding = Literal[
-    Ending, "plan.refused", "approval.requested", "plan.rejected", "plan.superseded", "run.proposed", "delivery.failed"
-]
-
-_EXIT_CODES = {
-    "run.applied": ExitCode.DONE,
-    "run.proposed": ExitCode.DONE,
-    "delivery.failed": ExitCode.STOPPED_UNWRITTEN,
-    "run.failed": ExitCode.STOPPED_UNWRITTEN,
-    "run.interrupted": ExitCode.STOPPED_MAYBE_WRITTEN,
-    "run.stopped": ExitCode.INTERRUPTED,
-    "left_open": ExitCode.INTERRUPTED,
-    "approval.requested": ExitCode.APPROVAL_MISSING,
-    "plan.rejected": ExitCode.REFUSED,
-    "plan.superseded": ExitCode.STALE,
-}
-
 
 @dataclass(frozen=True, slots=True)
 class RunOutcome:
-    """The result of a command. ``findings`` are the reasons for a refusal."""
+    """The result of a command.
+
+    Attributes:
+        run_id: The run.
+        run: Its state after the command, or None if the command was left open for the next writer.
+        findings: The reasons for a refusal.
+    """
 
     run_id: str
-    ending: CommandEnding
+    run: Run | None
     findings: tuple[Finding, ...] = ()
 
     @classmethod
     def from_history(cls, history: RunHistory) -> RunOutcome:
         """Return the recorded outcome of a run that has ended."""
-        return cls(history.run_id, cast("CommandEnding", history.endings[-1].kind), tuple(history.run.findings))
+        return cls(history.run_id, history.run, tuple(history.run.findings))
+
+    @property
+    def state(self) -> RunState:
+        """The state in which the command has left the run."""
+        return self.run.state if self.run else RunState.OPEN
+
+    @property
+    def ending(self) -> str:
+        """The kind of the run's terminal event, or ``left_open``, for logs and traces."""
+        return self.run.ending.kind if self.run and self.run.ending else "left_open"
 
     @property
     def exit_code(self) -> ExitCode:
         """The exit code of a CLI command that waited for this run."""
-        return get_refusal_exit_code(self.findings) if self.ending == "plan.refused" else _EXIT_CODES[self.ending]
+        return self.run.exit_code if self.run else RUN_STATES[RunState.OPEN].exit_code
 
 
 async def execute_command(session: WriterSession, command: RunCommand, signals: Signals) -> RunOutcome:
@@ -113,7 +112,7 @@ async def execute_command(session: WriterSession, command: RunCommand, signals: 
         # A merge can change objects, their owners and the branch itself, so the rest of the run is admitted again.
         with suppress(MergeInProgress):
             outcome = await _execute(session, command, signals)
-    if outcome.ending != "left_open":
+    if outcome.run is not None:
         if not signals.is_set():
             await remove_expired_branches(session)
         await session.update_projections()
@@ -123,7 +122,7 @@ async def execute_command(session: WriterSession, command: RunCommand, signals: 
 async def _execute(session: WriterSession, command: RunCommand, signals: Signals) -> RunOutcome:
     if command.kind == "narrow":
         await narrow_rejected(session.ledger, session.binding_id, command.run_id)
-        return RunOutcome(command.run_id, "plan.rejected")
+        return RunOutcome.from_history(await session.read_history(command.run_id))
 
     log = await session.open_log(command.run_id)
     if is_executed(command, log.history):
@@ -135,7 +134,7 @@ async def _execute(session: WriterSession, command: RunCommand, signals: Signals
         policy = parse_policy(command, commit)
     except RefusalError as error:
         await record_refusal(session.ledger, log, command, error.findings)
-        return RunOutcome(command.run_id, "plan.refused", tuple(error.findings))
+        return RunOutcome(command.run_id, log.history.run, tuple(error.findings))
 
     attributes: Attributes = {"apply_ledger.run_id": command.run_id, "apply_ledger.operations": commit.operations_count}
     with span("apply", parent=commit.traceparent, attributes=attributes) as run_span:
@@ -144,7 +143,7 @@ async def _execute(session: WriterSession, command: RunCommand, signals: Signals
         if delivery is not None and delivery.is_running:  # Once it has ended, the commit is an ordinary one.
             delivered_from, policy = delivery.binding_id, delivery.policy
         outcome = await _Run(session, command, log, signals, commit, policy, delivered_from).execute()
-        if outcome.ending not in ("run.applied", "run.proposed", "approval.requested", "plan.superseded"):
+        if outcome.run is None or outcome.state.is_resumable:
             run_span.set_error(outcome.ending)
         return outcome
 
@@ -315,7 +314,7 @@ class _Run:
             reason=reason,
             freshness=self._freshness.result,
         )
-        self._log.add_event("delivery.started", body)
+        self._log.add_event(body)
         await self._log.flush()
 
     async def _deliver(self, *, is_takeover: bool) -> RunOutcome:
@@ -334,9 +333,12 @@ class _Run:
         await self._record_start(base)
         loop = ApplyLoop(plan, self._log, self._control, self._guard, self._policy, self._command.inbox_id)
         try:
-            return RunOutcome(self._run_id, await loop.run())
+            await loop.run()
+        except ShutdownRequested:
+            return RunOutcome(self._run_id, run=None)
         except RefusedMidway as refusal:
             return await self._refuse(refusal.findings)
+        return RunOutcome.from_history(self._history)
 
     async def _record_start(self, base: BindingRow | None) -> None:
         """Record ``run.started`` or ``run.resumed``, unless the last writer left the run open."""
@@ -354,13 +356,13 @@ class _Run:
                 reason=reason,
                 freshness=freshness,
             )
-            self._log.add_event("run.started", started)
+            self._log.add_event(started)
         elif not self._history.run.running:
             if actor is None or reason is None or has_started_run(self._command, self._history):
                 actor, reason = WRITER_ACTOR, "takeover from the previous writer"  # Nobody has asked for it.
             ordinal = self._history.done
             resumed = RunResumed(actor=actor, reason=reason, from_ordinal=ordinal, policy=policy, freshness=freshness)
-            self._log.add_event("run.resumed", resumed)
+            self._log.add_event(resumed)
         await self._log.flush()
         self._keeper.hooks.on_failpoint(Failpoint.AFTER_RUN_STARTED)
 
@@ -374,12 +376,12 @@ class _Run:
         If the plan is not at fault, the command stays open instead.
         """
         if isinstance(exception, ShutdownRequested):
-            return RunOutcome(self._run_id, "left_open")
+            return RunOutcome(self._run_id, run=None)
         raise_unless_plans_fault(self._run_id, exception)
         if isinstance(exception, StopRequested) and self._history.run.running:  # Any other run has nothing to stop.
-            ending = self._log.add_stop(exception.actor, exception.reason)
+            self._log.add_stop(exception.actor, exception.reason)
             await self._finish()
-            return RunOutcome(self._run_id, ending)
+            return RunOutcome.from_history(self._history)
         outcome = await self._refuse(describe_exception(self._run_id, exception))
         is_internal_error = not isinstance(exception, (ApplyLedgerError, StopRequested))
         if is_internal_error:
@@ -388,17 +390,16 @@ class _Run:
 
     async def _refuse(self, findings: Sequence[Finding]) -> RunOutcome:
         await record_refusal(self._ledger, self._log, self._command, findings, self._freshness.result)
-        return RunOutcome(self._run_id, "plan.refused", tuple(findings))
+        return RunOutcome(self._run_id, self._history.run, tuple(findings))
 
     async def _end_at_gate(self, body: ApprovalRequested | PlanSuperseded) -> RunOutcome:
         """Close the command without starting the run, so that it blocks nobody."""
-        kind: CommandEnding = "plan.superseded" if isinstance(body, PlanSuperseded) else "approval.requested"
         was_left_open = self._history.run.running
         if was_left_open:  # Ownership takes in a run's writes only when it ends.
             self._log.add_stop(WRITER_ACTOR, "the policy has changed")
-        self._log.add_event(kind, body)
+        self._log.add_event(body)
         await self._log.finish([self._command.inbox_id])
-        return RunOutcome(self._run_id, kind)
+        return RunOutcome.from_history(self._history)
 
     async def _finish(self) -> None:
         """Append the queued ending, and close the command together with any request to stop it."""

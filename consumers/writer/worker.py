@@ -26,6 +26,7 @@ from consumers.writer.writer import BindingWriter, publish_policy
 from ledger.core.binding import ANY_BRANCH, DestinationBinding
 from ledger.core.cancellation import wait_unless_stopped
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
+from ledger.events.run_state import RunState
 from ledger.store.errors import (
     IntegrityError,
     LeaseHeldError,
@@ -239,7 +240,7 @@ class _Supervisor:
         fields = {"run_id": outcome.run_id, "ending": outcome.ending}
         if outcome.findings:
             fields["findings"] = " ".join(finding.message for finding in outcome.findings[:_MAX_LOGGED_FINDINGS])
-        if outcome.ending in ("run.applied", "run.proposed", "left_open", "plan.superseded"):
+        if outcome.state.is_complete or outcome.state in (RunState.OPEN, RunState.SUPERSEDED):
             self._log.info("run ended", **fields)
         else:
             self._log.warning("run ended", **fields)

@@ -26,6 +26,7 @@ from consumers.writer.settings import Failpoint, WriterHooks, WriterSettings
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError, RefusalError, UnavailableError
 from ledger.core.schema import DestinationSchema
+from ledger.events.catalog import EventKind
 from ledger.events.commit import PlanCommit
 from ledger.infrahub.destination import DestinationOpener
 from ledger.store.errors import IntegrityError
@@ -145,7 +146,7 @@ class BindingWriter:
                     return await execute_command(session, commands[0], signals)
                 await _require_files(session, commands[0])
                 await execute_command(session, commands[0], signals)
-        return RunOutcome(run_id, "left_open")
+        return RunOutcome(run_id, run=None)
 
 
 async def require_single_binding(
@@ -211,7 +212,7 @@ async def _take_over(session: WriterSession, marker: InFlight) -> None:
     commit, operation_id = await _find_operation(session, marker)
     log = await session.open_log(marker.run_id)
     log.add_outcome(AttemptKey(operation_id, marker.ordinal, marker.attempt), classify_crash())
-    log.add_ending("run.interrupted", operation_id)
+    log.add_ending(EventKind.RUN_INTERRUPTED, operation_id)
 
     inbox_ids = []
     for command in await session.ledger.list_open_commands(session.binding_id):

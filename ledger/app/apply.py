@@ -20,6 +20,7 @@ from ledger.app.lookup import read_manifest
 from ledger.app.settings import DestinationSettings
 from ledger.core.binding import DestinationBinding
 from ledger.core.text import shorten_text
+from ledger.events.run_state import RunState
 from ledger.infrahub.destination import InfrahubOpener
 from ledger.projections.run import Run, RunSummary
 from ledger.store.errors import FencedError, LeaseHeldError
@@ -166,9 +167,9 @@ def create_writer(context: Context, dsn: str, destination: DestinationSettings, 
 def update_run_directory(run_dir: Path, run: Run) -> None:
     """Write the result to ``run.json``, and the row counts if the run was applied."""
     summary = RunSummary.model_validate(run).model_dump()
-    status = "open" if run.is_pending else run.state
+    status = RunState.OPEN if run.is_pending else run.state
     update_run_record(run_dir, status=status, summary=summary, finished_at=datetime.now(UTC).isoformat())
-    if run.state == "applied":
+    if run.state is RunState.APPLIED:
         manifest = read_manifest(run_dir)
         if manifest.source_snapshot and not manifest.only:
             write_rowcounts(run_dir.parent, manifest.source_snapshot)

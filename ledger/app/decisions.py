@@ -20,6 +20,7 @@ from ledger.app.tokens import parse_token_id
 from ledger.approvals import Approval, Decision
 from ledger.core.errors import ConflictError, UnavailableError, UsageError
 from ledger.core.text import shorten_text, with_close_match
+from ledger.events.catalog import EventKind
 from ledger.held_changes import iter_changes
 from ledger.plan.describe import format_name, format_object, list_spellings
 from ledger.plan.model import PlannedOperation
@@ -73,7 +74,7 @@ async def approve_plan(
         context.reporter.warning(warning)
     is_lift = approval.rejection is not None and confirm_lift(approval.rejection)
     # The database refuses to approve a rejected run, also one that is rejected after this check.
-    kind = "rejection.lifted" if is_lift else "plan.approved"
+    kind = EventKind.REJECTION_LIFTED if is_lift else EventKind.PLAN_APPROVED
     checksum = _select_checksum(approval, expected_checksum)
     await ledger.decide_plan(row.id, run_id, kind, checksum, reason=reason, by=_get_decider(context, token))
     return await _get_approval(ledger, row, run_id)
@@ -103,7 +104,9 @@ async def reject_plan(
     targets = _resolve_names(only, await ledger.read_plan(row.id, run_id), run) if only else []
     checksum = _select_checksum(approval, expected_checksum)
     decider = _get_decider(context, token)
-    await ledger.decide_plan(row.id, run_id, "plan.rejected", checksum, reason=reason, by=decider, targets=targets)
+    await ledger.decide_plan(
+        row.id, run_id, EventKind.PLAN_REJECTED, checksum, reason=reason, by=decider, targets=targets
+    )
     # Splitting off the changes that go on waiting needs the writer's role. A committer's login leaves it to a worker.
     if targets and not ledger.is_committer:
         await narrow_rejected(ledger, row.id, run_id)

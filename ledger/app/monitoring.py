@@ -13,7 +13,7 @@ import asyncio
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import Literal, get_args
+from typing import Literal, assert_never, get_args
 
 import structlog
 from prometheus_client import CONTENT_TYPE_LATEST, Metric, generate_latest
@@ -25,6 +25,7 @@ from starlette.routing import Route
 
 from ledger.core.cancellation import wait_unless_stopped
 from ledger.core.errors import ApplyLedgerError, UnavailableError
+from ledger.events.catalog import EVENT_KINDS, RUN_END_KINDS, EventKind, EventRole
 from ledger.store.ledger import Ledger
 from ledger.store.syncs import SyncState
 from ledger.store.workers import BindingState
@@ -125,19 +126,19 @@ METRICS = {
     "refused_messages_total": MetricType("counter", (), "Messages on the commit topic that were refused."),
 }
 
-_COUNTED_EVENTS = {
-    ("operations_total", "applied"): ("operation.applied",),
-    ("operations_total", "skipped"): ("operation.skipped",),
-    ("operations_total", "failed"): ("operation.failed",),
-    ("operations_total", "unknown"): ("operation.unknown",),
-    ("runs_total", "applied"): ("run.applied",),
-    ("runs_total", "proposed"): ("run.proposed",),
-    ("runs_total", "failed"): ("run.failed", "delivery.failed"),
-    ("runs_total", "interrupted"): ("run.interrupted",),
-    ("runs_total", "stopped"): ("run.stopped",),
-    ("runs_total", "refused"): ("plan.refused",),
-}
-"""The kinds of events that a counter adds up, by its name and the value of its last label."""
+
+def _get_counter(kind: EventKind) -> tuple[str, str] | None:
+    """Return the name and the last label of the counter that includes a kind of event, if one does."""
+    definition = EVENT_KINDS[kind]
+    match definition.role:
+        case EventRole.OUTCOME:
+            return "operations_total", kind.removeprefix("operation.")
+        case EventRole.ENDING:
+            return ("runs_total", str(definition.state)) if kind in RUN_END_KINDS else None
+        case EventRole.BINDING | EventRole.START | EventRole.STEP:
+            return None
+        case _:
+            assert_never(definition.role)
 
 
 class _Scrape(Collector):
@@ -256,8 +257,12 @@ async def _add_counters(scrape: _Scrape, ledger: Ledger, states: Sequence[Bindin
     by_binding = {state.binding: await events.count(ledger, state) for state in states}
     scrape.add("refused_messages_total", await ledger.count_refused_messages())
     for binding, counts in by_binding.items():
-        for (name, label), kinds in _COUNTED_EVENTS.items():
-            scrape.add(name, sum(counts[kind] for kind in kinds), binding.url, binding.branch, label)
+        totals: Counter[tuple[str, str]] = Counter()
+        for kind in EVENT_KINDS:
+            if counter := _get_counter(kind):
+                totals[counter] += counts[kind]
+        for (name, label), total in totals.items():
+            scrape.add(name, total, binding.url, binding.branch, label)
 
 
 async def _add_syncs(scrape: _Scrape, ledger: Ledger) -> None:

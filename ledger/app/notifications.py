@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import AsyncIterator, Iterator, Sequence
 from datetime import UTC, datetime
 from threading import Event, Thread
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Literal, assert_never
 
 import structlog
 from pydantic import BaseModel
@@ -21,7 +21,8 @@ from ledger.approvals import Approval
 from ledger.core.cancellation import wait_unless_stopped
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
 from ledger.core.text import format_count
-from ledger.events.catalog import StoredEvent
+from ledger.events.catalog import EVENT_KINDS, EventKind, StoredEvent
+from ledger.events.run_state import RUN_STATES, RunState
 from ledger.plan.errors import OwnershipConflictError
 from ledger.projections.claims import OWNERSHIP_KINDS
 from ledger.proposals import BRANCH_PREFIX
@@ -42,13 +43,23 @@ LOCK_SECONDS = 60
 """How long a worker has the outbox to itself while it sends a message. It must exceed ``SEND_TIMEOUT``."""
 
 _MAX_LISTED_CONFLICTS = 5
-_FAILURES = {
-    "run.failed": "failed",
-    "delivery.failed": "failed",
-    "run.interrupted": "was interrupted",
-    "plan.refused": "was refused",
-}
-_KINDS = OWNERSHIP_KINDS | {*_FAILURES, "approval.requested", "run.proposed", "policy.changed"}
+
+
+def _classify_state(state: RunState | None) -> Literal["failure", "recovery"] | None:
+    """Return whether a run that reaches a state is reported, or ends the failure of its source, or neither."""
+    match state:
+        case RunState.FAILED | RunState.INTERRUPTED | RunState.REFUSED:
+            return "failure"
+        case RunState.APPLIED | RunState.PROPOSED | RunState.WAITING:
+            return "recovery"
+        case RunState.OPEN | RunState.STOPPED | RunState.REJECTED | RunState.SUPERSEDED | None:
+            return None
+        case _:
+            assert_never(state)
+
+
+_RUN_KINDS = {kind for kind, definition in EVENT_KINDS.items() if _classify_state(definition.state)}
+_KINDS = _RUN_KINDS | OWNERSHIP_KINDS | {EventKind.POLICY_CHANGED}
 """The events that can bring or end a failure, a request for approval or a conflict."""
 
 
@@ -124,20 +135,21 @@ class Outbox(BaseModel):
 
     async def _check_run(self, ledger: Ledger, row: BindingRow, event: StoredEvent) -> Message | None:
         """Report a failed run, unless the previous run of its source failed in the same way."""
-        if event.run_id is None or event.recorded_at < self.since:
+        state = EVENT_KINDS[EventKind(event.kind)].state
+        if state is None or event.run_id is None or event.recorded_at < self.since:
             return None
         commit = await ledger.get_run_commit(row.id, event.run_id)
         if commit is None:
             return None
         key = f"{row.id}/{commit.source}"
-        if event.kind in ("run.applied", "run.proposed", "approval.requested"):
+        if _classify_state(state) == "recovery":
             self.failures.pop(key, None)
-        if event.kind not in _FAILURES:
+        if _classify_state(state) != "failure":
             return None
         approval = await ledger.get_approval(row.id, event.run_id)
         if approval is not None and approval.is_deferred:  # It only waits for an earlier proposal to end.
             return None
-        failure = _describe_failure(event)
+        failure = _describe_failure(event, state)
         if self.failures.get(key) == failure:
             return None
         self.failures[key] = failure
@@ -194,10 +206,10 @@ class Outbox(BaseModel):
             yield Message(subject="new_problem", about=sync.name, text=text, path="/")
 
 
-def _describe_failure(event: StoredEvent) -> str:
+def _describe_failure(event: StoredEvent, state: RunState) -> str:
     """Return how a run ended, such as "was refused with StalePlanError"."""
     body = json.loads(event.body)
-    failure = _FAILURES[event.kind]
+    failure = RUN_STATES[state].phrase
     codes = {finding["code"] for finding in body.get("findings", ())}
     if codes:
         return f"{failure} with {', '.join(sorted(codes))}"

@@ -130,7 +130,7 @@ async def transfer_ownership(
     if confirm is not None and not confirm(transfer):
         return transfer
     await _require_idle(ledger, row)  # Again, because ``expected_head`` misses a resume, which appends no event.
-    event = new_event("ownership.transferred", body, url=row.url, branch=row.branch, key=row.head_position)
+    event = new_event(body, url=row.url, branch=row.branch, key=row.head_position)
     try:
         appended = await ledger.append_control(row.id, [event], expected_head=row.head_hash)
     except StoreError as exc:

@@ -21,6 +21,7 @@ from ledger.approvals import Approval
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, Finding, NotFoundError
 from ledger.core.text import format_count, format_duration
+from ledger.events.run_state import RunState
 from ledger.plan import SavedPlan, read_saved_plan
 from ledger.plan.manifest import APPLICABLE_FORMATS, PlanManifest
 from ledger.plan.saved import verify_stored_plan
@@ -201,4 +202,4 @@ async def find_staleness(ledger: Ledger, binding_id: int, manifest: PlanManifest
     if error is None:
         return []
     run = await ledger.get_run(binding_id, manifest.run_id)
-    return [] if run is not None and run.state == "applied" else list(error.findings)
+    return [] if run is not None and run.state is RunState.APPLIED else list(error.findings)

@@ -20,6 +20,7 @@ from consumers.writer.settings import WriterHooks
 from ledger.app.apply import create_writer
 from ledger.app.context import Context
 from ledger.app.settings import DestinationSettings
+from ledger.events.catalog import EventKind
 from ledger.plan.files import MANIFEST_FILE
 from ledger.store.errors import StoreError
 from producers.errors import RunDirectoryError
@@ -75,7 +76,7 @@ async def remove_old_branches(context: Context, destination: DestinationSettings
             return
         # Each attempt appends ``writer.opened``, so one that has removed nothing is not repeated for a day.
         *_, last = [event async for event in ledger.iter_events(row.id, after=row.head_position - 1)]
-        if last.kind == "writer.opened" and datetime.now(UTC) - last.recorded_at < timedelta(days=1):
+        if last.kind == EventKind.WRITER_OPENED and datetime.now(UTC) - last.recorded_at < timedelta(days=1):
             return
         writer = create_writer(context, (await context.get_dsns()).writer, destination, WriterHooks())
         async with writer.claim() as session:

@@ -17,6 +17,7 @@ from ledger.app.lookup import find_run_binding, find_run_directory, parse_run_id
 from ledger.app.submit import Receipt, build_receipt, commit_plan, select_run_binding
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, NotFoundError, RefusalError, UnavailableError
 from ledger.events.commit import Policy
+from ledger.events.run_state import RunState
 from ledger.projections.run import Run
 from ledger.store.inbox import MessageLocation
 from ledger.store.log import BindingRow
@@ -265,7 +266,7 @@ async def _load_run(context: Context, row: BindingRow, run_id: str) -> Run:
 
 
 def _add_review_url(context: Context, run: Run) -> Run:
-    if run.state != "waiting" and not run.duplicate_of:
+    if run.state is not RunState.WAITING and not run.duplicate_of:
         return run
     url = context.settings.build_review_url(run.binding_id, run.duplicate_of or run.run_id)
     return run.model_copy(update={"review_url": url})

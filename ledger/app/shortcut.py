@@ -31,6 +31,7 @@ from ledger.app.policy import has_unrecorded_policy
 from ledger.app.runs import get_run
 from ledger.core.errors import ApplyLedgerError
 from ledger.events.commit import Policy
+from ledger.events.run_state import RunState
 from ledger.infrahub.branches import Branch
 from ledger.infrahub.reader import InfrahubReader, open_reader
 from ledger.infrahub.revisions import Revision, Watch
@@ -247,7 +248,7 @@ class Shortcut:
         if plan.held_part is None or plan.held_part.duplicate_of is None:
             return False
         run = await get_run(self.context, plan.held_part.duplicate_of)
-        return run.state != "waiting" or run.is_pending
+        return run.state is not RunState.WAITING or run.is_pending
 
     async def _list_postponed(self) -> list[int]:
         ledger = await self.context.get_ledger()

@@ -40,6 +40,7 @@ from ledger.app.submit import Receipt, commit_plan, resume_run, validate_reason
 from ledger.core.errors import ApplyLedgerError, UsageError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
+from ledger.events.run_state import RunState
 from ledger.held_changes import fingerprint_plan
 from ledger.infrahub.errors import UnknownBranchError
 from ledger.infrahub.revisions import Watch
@@ -191,7 +192,7 @@ class _Report:
         if self.last.runs or self.last.has_new_request or self.last.is_cut_short:
             return False
         held_run = self.last.held_run  # The request of an earlier pass may have been approved and written in this one.
-        return held_run is None or (held_run.state == "waiting" and not held_run.is_pending)
+        return held_run is None or (held_run.state is RunState.WAITING and not held_run.is_pending)
 
     def build_result(self) -> SyncResult:
         return SyncResult(
@@ -227,7 +228,7 @@ class _Report:
         if last.runs and last.runs[-1].exit_code is not ExitCode.DONE:
             return last.runs[-1].exit_code
         if last.is_cut_short:  # REFUSED promises that nothing was written.
-            may_have_written = any(run.state != "refused" for run in self.runs)
+            may_have_written = any(run.state is not RunState.REFUSED for run in self.runs)
             return ExitCode.INTERRUPTED if may_have_written else ExitCode.REFUSED
         # An object that --only names can be held by the request of an earlier pass.
         is_selection_held = any(item.outcome == "held" for item in last.plan.selected)
@@ -336,7 +337,7 @@ class Pass:
         if backlog.approved_run is None or backlog.proposal is not None:
             return current
         # A safe run that is not applied has either failed, or become the open proposal.
-        if current.is_cut_short or any(run.state != "applied" for run in current.runs):
+        if current.is_cut_short or any(run.state is not RunState.APPLIED for run in current.runs):
             return current
         if not await self._may_commit():
             return replace(current, is_cut_short=True)
@@ -356,12 +357,14 @@ class Pass:
             return False
         if any(item.runs[-1].plan_checksum == run.plan_checksum for item in earlier):
             return False  # Planning again has already led back to the same plan.
-        if run.state == "applied":
+        if run.state is RunState.APPLIED:
             return current.plan.needs_second_pass
-        if run.state == "refused":
+        if run.state is RunState.REFUSED:
             return self._is_unattended and run.exit_code is ExitCode.STALE
         has_failed_write = (
-            run.state in ("failed", "interrupted") and run.failure is not None and run.failure.is_about_write
+            run.state in (RunState.FAILED, RunState.INTERRUPTED)
+            and run.failure is not None
+            and run.failure.is_about_write
         )
         return has_failed_write and self.options.continue_on_error
 
@@ -382,7 +385,7 @@ class Pass:
     async def _request_decision(self, current: _Round) -> _Round:
         """Commit the held plan unless its changes already wait, and let the person at the terminal release them."""
         held_plan = current.plan.held_part
-        has_failed = any(run.state not in ("applied", "proposed") for run in current.runs)
+        has_failed = any(not run.state.is_complete for run in current.runs)
         if held_plan is None or current.is_cut_short or has_failed:  # The held changes may need the safe ones.
             return current
         review = await review_plan(self.context, held_plan.run)
@@ -541,7 +544,7 @@ async def _adds_to_baseline(context: Context, source: ResolvedSource, saved: Sav
 
 async def _can_release(run: Run, shown: Plan) -> bool:
     """Return whether a run waits, needs no approver, and has exactly the changes that its committer was shown."""
-    if run.state != "waiting" or run.approval is None or run.approval.request.needs_approver:
+    if run.state is not RunState.WAITING or run.approval is None or run.approval.request.needs_approver:
         return False
     # The request of an earlier pass can have more changes, such as the deletes of a prune.
     return run.run_id == shown.run_id or run.approval.covers(await _compute_fingerprint(shown))

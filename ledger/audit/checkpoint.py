@@ -203,7 +203,7 @@ async def _record_checkpoint(ledger: Ledger, row: BindingRow, keys: KeyFolder) -
     checkpoint = sign_checkpoint(unsigned, keys)
     # Two processes can sign the same head. The time gives each event its own id.
     discriminator = f"{checkpoint.position} {checkpoint.signed_at}"
-    event = new_event("checkpoint.published", checkpoint, url=row.url, branch=row.branch, key=discriminator)
+    event = new_event(checkpoint, url=row.url, branch=row.branch, key=discriminator)
     await ledger.append_control(row.id, [event])
     return checkpoint
 

@@ -39,7 +39,7 @@ from ledger.audit.verify import (
     verify_log,
 )
 from ledger.core.errors import ApplyLedgerError, ConflictError, TamperingError
-from ledger.events.catalog import BranchClosed, Checkpoint, StoredEvent
+from ledger.events.catalog import BranchClosed, Checkpoint, EventKind, StoredEvent
 from ledger.events.commit import format_utc
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.files import translate_write_errors
@@ -163,7 +163,7 @@ async def _write_log(ledger: Ledger, head: LogHead, folder: Path, progress: Prog
             if commit := parse_commit(event):
                 if files := await load_plan(commit.run_id):
                     _write_plan(folder, commit.run_id, files)
-            elif event.kind == "branch.closed":
+            elif event.kind == EventKind.BRANCH_CLOSED:
                 body = parse_valid_body(event)
                 if isinstance(body, BranchClosed) and body.merged:
                     merges.append(body)

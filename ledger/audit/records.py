@@ -8,7 +8,7 @@ from typing import Any
 
 from pydantic import ValidationError
 
-from ledger.events.catalog import PlanCommitted, StoredEvent
+from ledger.events.catalog import EventKind, PlanCommitted, StoredEvent
 from ledger.events.commit import PlanCommit, format_utc
 from ledger.plan.canonical import canonical_json_bytes
 
@@ -48,7 +48,7 @@ def _try_encode(value: Any) -> bytes | None:
 
 def parse_commit(event: StoredEvent) -> PlanCommit | None:
     """Return the commit in a valid ``plan.committed`` event, or None for any other event."""
-    if event.kind != "plan.committed":
+    if event.kind != EventKind.PLAN_COMMITTED:
         return None
     try:
         return PlanCommitted.model_validate_json(event.body).commit

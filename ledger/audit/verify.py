@@ -28,7 +28,7 @@ from ledger.audit.records import is_canonical
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import NotFoundError, SafeText, TamperingError
 from ledger.events.catalog import (
-    BODIES,
+    EVENT_KINDS,
     OUTCOME_KINDS,
     SCHEMA_VERSION,
     START_KINDS,
@@ -37,10 +37,12 @@ from ledger.events.catalog import (
     BranchClosed,
     BranchOpened,
     Checkpoint,
+    EventKind,
     PlanCommitted,
     PolicyChanged,
     Precedence,
     StoredEvent,
+    parse_kind,
 )
 from ledger.events.chain import ChainVerifier
 from ledger.events.commit import PlanCommit
@@ -72,28 +74,43 @@ class _RunState(StrEnum):
     MERGED_OR_CLOSED = "merged or closed"
 
 
-_REQUIRED_RUN_STATES = {
-    "plan.committed": {_RunState.NOT_COMMITTED},
-    "run.started": {_RunState.NOT_STARTED},
-    "run.resumed": {_RunState.ENDED},
-    **{kind: {_RunState.RUNNING} for kind in (*OUTCOME_KINDS, "run.applied", "run.failed", "run.interrupted")},
-    "run.stopped": {_RunState.RUNNING, _RunState.BEING_DELIVERED},
-    "delivery.started": {_RunState.NOT_STARTED},
-    "delivery.failed": {_RunState.BEING_DELIVERED},
-    "run.proposed": {_RunState.BEING_DELIVERED},
-    "proposal.withdrawn": {_RunState.PROPOSED},
+_ONCE_COMMITTED = set(_RunState) - {_RunState.NOT_COMMITTED}
+_REQUIRED_RUN_STATES: dict[str, set[_RunState]] = {
+    EventKind.PLAN_COMMITTED: {_RunState.NOT_COMMITTED},
+    EventKind.RUN_STARTED: {_RunState.NOT_STARTED},
+    EventKind.RUN_RESUMED: {_RunState.ENDED},
+    EventKind.OPERATION_APPLIED: {_RunState.RUNNING},
+    EventKind.OPERATION_SKIPPED: {_RunState.RUNNING},
+    EventKind.OPERATION_FAILED: {_RunState.RUNNING},
+    EventKind.OPERATION_UNKNOWN: {_RunState.RUNNING},
+    EventKind.RUN_APPLIED: {_RunState.RUNNING},
+    EventKind.RUN_FAILED: {_RunState.RUNNING},
+    EventKind.RUN_INTERRUPTED: {_RunState.RUNNING},
+    EventKind.RUN_STOPPED: {_RunState.RUNNING, _RunState.BEING_DELIVERED},
+    EventKind.DELIVERY_STARTED: {_RunState.NOT_STARTED},
+    EventKind.DELIVERY_FAILED: {_RunState.BEING_DELIVERED},
+    EventKind.RUN_PROPOSED: {_RunState.BEING_DELIVERED},
+    EventKind.PROPOSAL_WITHDRAWN: {_RunState.PROPOSED},
     # The branch of a closed proposal can still be merged.
-    "proposal.ended": {_RunState.PROPOSED, _RunState.MERGED_OR_CLOSED},
-    "branch.removed": {_RunState.NOT_STARTED, _RunState.MERGED_OR_CLOSED},
+    EventKind.PROPOSAL_ENDED: {_RunState.PROPOSED, _RunState.MERGED_OR_CLOSED},
+    EventKind.BRANCH_REMOVED: {_RunState.NOT_STARTED, _RunState.MERGED_OR_CLOSED},
+    EventKind.PLAN_REFUSED: _ONCE_COMMITTED,
+    EventKind.APPROVAL_REQUESTED: _ONCE_COMMITTED,
+    EventKind.PLAN_APPROVED: _ONCE_COMMITTED,
+    EventKind.PLAN_REJECTED: _ONCE_COMMITTED,
+    EventKind.PLAN_NARROWED: _ONCE_COMMITTED,
+    EventKind.PLAN_SUPERSEDED: _ONCE_COMMITTED,
+    EventKind.REJECTION_LIFTED: _ONCE_COMMITTED,
+    EventKind.REJECTION_WITHDRAWN: _ONCE_COMMITTED,
 }
-"""The state that a run must be in for an event. Refusals and approvals can occur at any time after the commit."""
-_RUN_STATES_AFTER = {
-    "plan.committed": _RunState.NOT_STARTED,
-    "run.started": _RunState.RUNNING,
-    "run.resumed": _RunState.RUNNING,
-    "delivery.started": _RunState.BEING_DELIVERED,
-    "run.proposed": _RunState.PROPOSED,
-    "proposal.ended": _RunState.MERGED_OR_CLOSED,
+"""The state that a run must be in for an event. This is not derived from the catalog, so that it checks the writer."""
+_RUN_STATES_AFTER: dict[str, _RunState] = {
+    EventKind.PLAN_COMMITTED: _RunState.NOT_STARTED,
+    EventKind.RUN_STARTED: _RunState.RUNNING,
+    EventKind.RUN_RESUMED: _RunState.RUNNING,
+    EventKind.DELIVERY_STARTED: _RunState.BEING_DELIVERED,
+    EventKind.RUN_PROPOSED: _RunState.PROPOSED,
+    EventKind.PROPOSAL_ENDED: _RunState.MERGED_OR_CLOSED,
 }
 _RUN_STATES_AFTER_ENDING = {_RunState.RUNNING: _RunState.ENDED, _RunState.BEING_DELIVERED: _RunState.NOT_STARTED}
 """What any other terminal event makes of a state. A delivery writes nothing here, so it can start again."""
@@ -404,7 +421,7 @@ class _LogVerifier:
         """Check that each lease claim raises the epoch by one, and that only its holder appends (G2)."""
         if event.writer_epoch is None:
             return
-        is_claim = event.kind == "writer.opened"
+        is_claim = event.kind == EventKind.WRITER_OPENED
         expected = self._epoch + 1 if is_claim else self._epoch
         if event.writer_epoch != expected:
             message = f"It has writer epoch {event.writer_epoch} instead of {expected}."
@@ -419,9 +436,9 @@ class _LogVerifier:
             run.commit = body.commit
         elif event.kind in START_KINDS:
             run.policies[event.position] = self._policy
-            if event.kind == "delivery.started" and run.commit is not None:
+            if event.kind == EventKind.DELIVERY_STARTED and run.commit is not None:
                 self._deliveries.add((run_id, run.commit.plan_checksum))
-        elif event.kind == "run.applied":
+        elif event.kind == EventKind.RUN_APPLIED:
             # Only an applied run cannot be resumed. Checking it now keeps its events out of memory.
             await self._check_run(self._open_runs.pop(run_id))
 
@@ -450,10 +467,11 @@ class _LogVerifier:
 
 def parse_valid_body(event: StoredEvent) -> Body | None:
     """Return the body of an event, or None unless it is valid, canonical and of a known kind and version."""
-    if event.kind not in BODIES or event.schema_version > SCHEMA_VERSION or not is_canonical(event.body):
+    kind = parse_kind(event.kind)
+    if kind is None or event.schema_version > SCHEMA_VERSION or not is_canonical(event.body):
         return None
     try:
-        return BODIES[event.kind].model_validate_json(event.body)
+        return EVENT_KINDS[kind].body.model_validate_json(event.body)
     except ValidationError:
         return None
 
@@ -462,11 +480,7 @@ def _check_order(run: _RunEvents, report: VerifyReport) -> None:
     """Report the first event that cannot follow the earlier events of its run."""
     state = _RunState.NOT_COMMITTED
     for event in run.events:
-        if event.kind in _REQUIRED_RUN_STATES:
-            is_possible = state in _REQUIRED_RUN_STATES[event.kind]
-        else:
-            is_possible = state != _RunState.NOT_COMMITTED
-        if not is_possible:
+        if state not in _REQUIRED_RUN_STATES.get(event.kind, _ONCE_COMMITTED):
             # The verifier forgets a run once it is applied.
             found = "not committed, or already applied" if state == _RunState.NOT_COMMITTED else state
             report.add_problem(Check.EVENTS, event.position, f"It is {event.kind}, but run {run.id} is {found}.")
@@ -484,7 +498,10 @@ def _check_plan(
     position = run.events[0].position
     if files is None:
         # A plan is stored when it passes admission, so a refused or queued run has none.
-        if any(event.kind in ("run.started", "delivery.started", "approval.requested") for event in run.events):
+        if any(
+            event.kind in (EventKind.RUN_STARTED, EventKind.DELIVERY_STARTED, EventKind.APPROVAL_REQUESTED)
+            for event in run.events
+        ):
             report.add_problem(Check.PLANS, position, f"The plan of run {run.id} is missing.")
         return None
 
@@ -523,19 +540,19 @@ def _check_outcomes(run: _RunEvents, operations: Sequence[PlannedOperation], rep
             message = f"The next outcome of run {run.id} should be attempt {attempt} at {operation.operation_id}."
             report.add_problem(Check.OUTCOMES, event.position, message)
             return
-        is_skipped = event.kind == "operation.skipped"
+        is_skipped = event.kind == EventKind.OPERATION_SKIPPED
         if is_skipped != operation.is_recorded_delete:
             required = "skipped" if operation.is_recorded_delete else "executed"
             message = f"It is {event.kind}, but the plan of run {run.id} requires this operation to be {required}."
             report.add_problem(Check.OUTCOMES, event.position, message)
             return
-        if is_skipped or event.kind == "operation.applied":
+        if is_skipped or event.kind == EventKind.OPERATION_APPLIED:
             ordinal, attempt = ordinal + 1, 1
         else:
             attempt += 1
 
     last_event = run.events[-1]
-    if last_event.kind == "run.applied" and ordinal < len(operations):
+    if last_event.kind == EventKind.RUN_APPLIED and ordinal < len(operations):
         message = f"Run {run.id} ends as applied after only {ordinal:,} of {len(operations):,} operations."
         report.add_problem(Check.OUTCOMES, last_event.position, message)
 
@@ -564,7 +581,10 @@ def _check_approvals(
 def _check_direct_writes(run: _RunEvents, plan: PlanContent, report: VerifyReport) -> None:
     """Report each start or resumption that bypassed a required Proposed Change."""
     for index, event in enumerate(run.events):
-        if event.kind not in ("run.started", "run.resumed") or run.policies[event.position].deliver == "direct":
+        if (
+            event.kind not in (EventKind.RUN_STARTED, EventKind.RUN_RESUMED)
+            or run.policies[event.position].deliver == "direct"
+        ):
             continue
         approval = fold_approval(earlier for earlier in run.events[:index] if earlier.kind in APPROVAL_KINDS)
         if must_be_proposed(plan.operations, approval.request if approval else None):

@@ -27,6 +27,7 @@ from ledger.cli.output import (
     write_stream_header,
 )
 from ledger.core.text import escape_text
+from ledger.events.catalog import EventKind
 from ledger.plan.describe import escape_name, format_name
 
 T = TypeVar("T")
@@ -197,18 +198,18 @@ def summarize_event(kind: str, body: object) -> str:
     """Return the main values of an event body. A tampered body may have any shape."""
     if not isinstance(body, Mapping):
         return ""
-    if kind == "writer.opened":
+    if kind == EventKind.WRITER_OPENED:
         return _format_values(body, ("host", "process_id", "role"))
-    if kind == "ownership.transferred":
+    if kind == EventKind.OWNERSHIP_TRANSFERRED:
         return _format_values(body, ("source", "to", "actor", "reason"))
-    if kind == "plan.refused":
+    if kind == EventKind.PLAN_REFUSED:
         findings = body.get("findings")
         codes = [_get_text(finding, "code") for finding in findings[:3]] if isinstance(findings, list) else []
         parts = [", ".join(filter(None, codes)), _format_values(body, _ORIGIN_KEYS)]
         return "; ".join(filter(None, parts))
-    if kind == "branch.closed":
+    if kind == EventKind.BRANCH_CLOSED:
         return f"{'merged' if body.get('merged') else 'deleted'} {_format_values(body, ('branch', 'merged_by'))}"
-    if kind == "checkpoint.published":
+    if kind == EventKind.CHECKPOINT_PUBLISHED:
         return f"events up to {escape_name(str(body.get('position')))}"
     if kind.startswith(("plan.", "run.", "rejection.")):
         commit = body.get("commit")

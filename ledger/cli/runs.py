@@ -28,6 +28,7 @@ from ledger.cli.output import (
     write_rows,
 )
 from ledger.core.text import format_count, format_rate, shorten_text
+from ledger.events.run_state import RunState
 from ledger.projections.run import Run
 from ledger.proposals import BRANCH_PREFIX
 
@@ -110,7 +111,7 @@ def _print_run_table(latest: Sequence[Run], bindings: Sequence[BindingView]) -> 
         columns.remove("queued")
     print_table(rows, columns, spare=SPARE_COLUMNS)
     for run in latest:
-        if run.state == "waiting":
+        if run.state is RunState.WAITING:
             stderr.print(f"Waiting for approval: {run.review_url}")
         if run.proposal is not None and run.proposal.is_open:
             stderr.print(f"Waiting for a merge: {run.proposal.url}")
@@ -138,7 +139,7 @@ def _format_header(run: Run) -> Iterator[Text]:
     yield Text.assemble(
         (f"{shorten_text(run.title)}  ", "bold"),
         (run.status, f"bold {STATUS_STYLES[run.status]}"),
-        f" (previously {run.state})" if run.running and run.state != "open" else "",
+        f" (previously {run.state})" if run.running and run.state is not RunState.OPEN else "",
         (f"  run {run.run_id}", "dim"),
     )
     counts = [f"{getattr(run, name):,} {name.replace('_', ' ')}" for name in COUNTS]
@@ -193,7 +194,7 @@ def _format_timeline(run: Run) -> Iterator[Text]:
 def _format_problems(run: Run) -> Iterator[Text]:
     if run.review_url:
         yield Text(f"  review and approve: {run.review_url}", style="yellow")
-    if run.status == "refused" and run.started_position is not None:
+    if run.status is RunState.REFUSED and run.started_position is not None:
         refusal = "the rest of the plan was refused" if run.was_refused_midway else "this attempt wrote nothing"
         yield Text(f"  {refusal}; earlier writes remain: {run.applied:,} applied", style="yellow")
     if run.failed_operation is not None:
@@ -236,9 +237,9 @@ def print_advice(run: Run, name: str, plan_command: str, target: Target = Target
     print_findings(run.findings)
     if run.truncation is not None:
         stderr.print(f"These are the first {len(run.findings)} of {run.truncation.total} problems.")
-    if run.already_finished and run.state == "applied":
+    if run.already_finished and run.state is RunState.APPLIED:
         stderr.print(f"This run was already applied at {format_time(run.ended_at)}; nothing was sent again.")
-    if run.already_finished and run.state == "refused":
+    if run.already_finished and run.state is RunState.REFUSED:
         stderr.print("This is the result of the earlier commit. Use `resume` to check the plan again.")
     for command in suggest_commands(run, name, plan_command, target):
         print_next(command)
@@ -268,15 +269,15 @@ def suggest_commands(run: Run, name: str, plan_command: str, target: Target = Ta
     selection = _format_selection(name, target)
     if run.status == "running":
         return [f"apply-ledger runs show {name}   (to check progress; `apply-ledger stop {selection}` stops it)"]
-    if run.is_pending or run.state == "open":
+    if run.is_pending or run.state is RunState.OPEN:
         if run.served:
             return [f"apply-ledger runs show {name}"]
         work = "apply-ledger work   (executes all queued commands)"
         apply = format_continue_command(run, name, target)
         return [work] if apply is None else [work, f"{apply}   (applies the queue up to this run)"]
-    if run.state == "applied":
+    if run.state is RunState.APPLIED:
         return [f"apply-ledger replay --run {run.run_id}"]
-    if run.state == "proposed":
+    if run.state is RunState.PROPOSED:
         return [f"review and merge {run.proposal.url}"] if run.proposal and run.proposal.is_open else []
     if run.duplicate_of:
         return [f"apply-ledger runs show {run.duplicate_of}"]
@@ -293,7 +294,7 @@ def _suggest_recovery(run: Run, selection: str, plan_command: str) -> list[str]:
     delivery = "; apply it with --propose" if run.policy.deliver == "proposed_change" else ""
     if not run.is_resumable or run.needs_new_plan:
         return [f"{plan_command}   (to create a new plan{delivery})"]
-    if run.state in ("interrupted", "stopped"):
+    if run.state in (RunState.INTERRUPTED, RunState.STOPPED):
         return [resume]
     return [
         f"{resume}   (if the cause was fixed outside the plan)",

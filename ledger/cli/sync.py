@@ -39,6 +39,7 @@ from ledger.cli.output import (
 from ledger.cli.plan import DetailOption, PlanningOptions, SourceOptions, print_summary
 from ledger.cli.runs import print_advice, print_run
 from ledger.events.commit import Delivery, Policy
+from ledger.events.run_state import RunState
 from ledger.plan.holds import bypasses_proposal
 from ledger.projections.run import Run
 from ledger.proposals import Backlog
@@ -168,7 +169,7 @@ class _Dialogue:
 
     def _suggest_next_step(self, result: SyncResult, run: Run, target: Target) -> None:
         plan = result.plan
-        if run.state == "waiting" and run.run_id not in [part.run_id for part in plan.parts]:
+        if run.state is RunState.WAITING and run.run_id not in [part.run_id for part in plan.parts]:
             stderr.print(f"Run {run.run_id} already has the held changes, so they were not committed again.")
             if run.planned > plan.parts[-1].operations_count:
                 print_warning(f"It also has other changes. Before approving it, see `apply-ledger show {run.run_id}`.")

@@ -2,6 +2,7 @@
 
 Bodies are canonical JSON and are hashed as stored. They never depend on the time of the append, so a retry
 produces the same bytes. To change a body, add a new version here and read both in :mod:`ledger.projections.page`.
+To add a kind, follow "Add an event kind" in ``docs/development/architecture.md``.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ import uuid
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import datetime
+from enum import Enum, StrEnum, auto
 from typing import Annotated, Any, Literal, NamedTuple, Self
 
 from pydantic import BaseModel, ConfigDict, Discriminator, Field, Tag, field_validator, model_validator
@@ -17,6 +19,7 @@ from pydantic import BaseModel, ConfigDict, Discriminator, Field, Tag, field_val
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import Finding, Remedy
 from ledger.events.commit import NAMESPACE, Delivery, FreshnessMode, PlanCommit, Policy, SourceName
+from ledger.events.run_state import RunState
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.holds import Hold
 
@@ -485,56 +488,124 @@ class BranchRemoved(Body):
     branch: str
 
 
-BODIES: Mapping[str, type[Body]] = {
-    "writer.opened": WriterOpened,
-    "plan.committed": PlanCommitted,
-    "plan.refused": PlanRefused,
-    "run.started": RunStarted,
-    "run.resumed": RunResumed,
-    "operation.applied": OperationApplied,
-    "operation.skipped": OperationSkipped,
-    "operation.failed": OperationFailed,
-    "operation.unknown": OperationUnknown,
-    "run.stopped": RunStopped,
-    "run.applied": RunEnded,
-    "run.failed": RunEnded,
-    "run.interrupted": RunEnded,
-    "checkpoint.published": Checkpoint,
-    "policy.changed": PolicyChanged,
-    "schema.recorded": SchemaRecorded,
-    "ownership.transferred": OwnershipTransferred,
-    "approval.requested": ApprovalRequested,
-    "plan.approved": PlanDecided,
-    "plan.rejected": PlanDecided,
-    "plan.narrowed": PlanNarrowed,
-    "plan.superseded": PlanSuperseded,
-    "rejection.lifted": PlanDecided,
-    "rejection.withdrawn": RejectionWithdrawn,
-    "branch.opened": BranchOpened,
-    "branch.closed": BranchClosed,
-    "delivery.started": DeliveryStarted,
-    "delivery.failed": DeliveryFailed,
-    "run.proposed": RunProposed,
-    "proposal.withdrawn": ProposalWithdrawn,
-    "proposal.ended": ProposalEnded,
-    "branch.removed": BranchRemoved,
+OutcomeBody = OperationApplied | OperationSkipped | OperationFailed | OperationUnknown
+
+
+class EventKind(StrEnum):
+    """The recorded name of a kind of event. ``EVENT_KINDS`` defines each."""
+
+    APPROVAL_REQUESTED = "approval.requested"
+    BRANCH_CLOSED = "branch.closed"
+    BRANCH_OPENED = "branch.opened"
+    BRANCH_REMOVED = "branch.removed"
+    CHECKPOINT_PUBLISHED = "checkpoint.published"
+    DELIVERY_FAILED = "delivery.failed"
+    DELIVERY_STARTED = "delivery.started"
+    OPERATION_APPLIED = "operation.applied"
+    OPERATION_FAILED = "operation.failed"
+    OPERATION_SKIPPED = "operation.skipped"
+    OPERATION_UNKNOWN = "operation.unknown"
+    OWNERSHIP_TRANSFERRED = "ownership.transferred"
+    PLAN_APPROVED = "plan.approved"
+    PLAN_COMMITTED = "plan.committed"
+    PLAN_NARROWED = "plan.narrowed"
+    PLAN_REFUSED = "plan.refused"
+    PLAN_REJECTED = "plan.rejected"
+    PLAN_SUPERSEDED = "plan.superseded"
+    POLICY_CHANGED = "policy.changed"
+    PROPOSAL_ENDED = "proposal.ended"
+    PROPOSAL_WITHDRAWN = "proposal.withdrawn"
+    REJECTION_LIFTED = "rejection.lifted"
+    REJECTION_WITHDRAWN = "rejection.withdrawn"
+    RUN_APPLIED = "run.applied"
+    RUN_FAILED = "run.failed"
+    RUN_INTERRUPTED = "run.interrupted"
+    RUN_PROPOSED = "run.proposed"
+    RUN_RESUMED = "run.resumed"
+    RUN_STARTED = "run.started"
+    RUN_STOPPED = "run.stopped"
+    SCHEMA_RECORDED = "schema.recorded"
+    WRITER_OPENED = "writer.opened"
+
+
+class EventRole(Enum):
+    """What an event means for a run."""
+
+    BINDING = auto()
+    """It is about the binding, and belongs to no run."""
+    START = auto()
+    """The run is in progress from here on."""
+    OUTCOME = auto()
+    """It is the result of one attempt at an operation."""
+    ENDING = auto()
+    """The run is no longer queued or in progress, and has a new state."""
+    STEP = auto()
+    """It is any other entry in the run's timeline."""
+
+
+class KindDefinition(NamedTuple):
+    """What a kind of event means.
+
+    Attributes:
+        body: The model of its body.
+        role: Its place in a run.
+        state: The state in which an ending leaves the run. None for the other roles.
+        since: The first release that records it.
+    """
+
+    body: type[Body]
+    role: EventRole
+    state: RunState | None = None
+    since: str = "0.3.0"
+
+
+EVENT_KINDS: Mapping[EventKind, KindDefinition] = {
+    EventKind.WRITER_OPENED: KindDefinition(WriterOpened, EventRole.BINDING),
+    EventKind.CHECKPOINT_PUBLISHED: KindDefinition(Checkpoint, EventRole.BINDING),
+    EventKind.POLICY_CHANGED: KindDefinition(PolicyChanged, EventRole.BINDING),
+    EventKind.SCHEMA_RECORDED: KindDefinition(SchemaRecorded, EventRole.BINDING),
+    EventKind.OWNERSHIP_TRANSFERRED: KindDefinition(OwnershipTransferred, EventRole.BINDING),
+    EventKind.BRANCH_OPENED: KindDefinition(BranchOpened, EventRole.BINDING),
+    EventKind.BRANCH_CLOSED: KindDefinition(BranchClosed, EventRole.BINDING),
+    EventKind.RUN_STARTED: KindDefinition(RunStarted, EventRole.START),
+    EventKind.RUN_RESUMED: KindDefinition(RunResumed, EventRole.START),
+    EventKind.DELIVERY_STARTED: KindDefinition(DeliveryStarted, EventRole.START),
+    EventKind.OPERATION_APPLIED: KindDefinition(OperationApplied, EventRole.OUTCOME),
+    EventKind.OPERATION_SKIPPED: KindDefinition(OperationSkipped, EventRole.OUTCOME),
+    EventKind.OPERATION_FAILED: KindDefinition(OperationFailed, EventRole.OUTCOME),
+    EventKind.OPERATION_UNKNOWN: KindDefinition(OperationUnknown, EventRole.OUTCOME),
+    EventKind.RUN_APPLIED: KindDefinition(RunEnded, EventRole.ENDING, RunState.APPLIED),
+    EventKind.RUN_PROPOSED: KindDefinition(RunProposed, EventRole.ENDING, RunState.PROPOSED),
+    EventKind.RUN_FAILED: KindDefinition(RunEnded, EventRole.ENDING, RunState.FAILED),
+    EventKind.DELIVERY_FAILED: KindDefinition(DeliveryFailed, EventRole.ENDING, RunState.FAILED),
+    EventKind.RUN_INTERRUPTED: KindDefinition(RunEnded, EventRole.ENDING, RunState.INTERRUPTED),
+    EventKind.RUN_STOPPED: KindDefinition(RunStopped, EventRole.ENDING, RunState.STOPPED),
+    EventKind.PLAN_REFUSED: KindDefinition(PlanRefused, EventRole.ENDING, RunState.REFUSED),
+    EventKind.APPROVAL_REQUESTED: KindDefinition(ApprovalRequested, EventRole.ENDING, RunState.WAITING),
+    EventKind.PLAN_REJECTED: KindDefinition(PlanDecided, EventRole.ENDING, RunState.REJECTED),
+    EventKind.PLAN_SUPERSEDED: KindDefinition(PlanSuperseded, EventRole.ENDING, RunState.SUPERSEDED),
+    EventKind.PLAN_COMMITTED: KindDefinition(PlanCommitted, EventRole.STEP),
+    EventKind.PLAN_APPROVED: KindDefinition(PlanDecided, EventRole.STEP),
+    EventKind.PLAN_NARROWED: KindDefinition(PlanNarrowed, EventRole.STEP),
+    EventKind.REJECTION_LIFTED: KindDefinition(PlanDecided, EventRole.STEP),
+    EventKind.REJECTION_WITHDRAWN: KindDefinition(RejectionWithdrawn, EventRole.STEP),
+    EventKind.PROPOSAL_WITHDRAWN: KindDefinition(ProposalWithdrawn, EventRole.STEP),
+    EventKind.PROPOSAL_ENDED: KindDefinition(ProposalEnded, EventRole.STEP),
+    EventKind.BRANCH_REMOVED: KindDefinition(BranchRemoved, EventRole.STEP),
 }
 
-OUTCOME_KINDS = frozenset({"operation.applied", "operation.skipped", "operation.failed", "operation.unknown"})
-_OUTCOME_KIND_BY_BODY = {BODIES[kind]: kind for kind in OUTCOME_KINDS}
-UNAPPROVED_KINDS = frozenset({"approval.requested", "plan.rejected", "plan.superseded"})
-"""The terminal events after which a resume command cannot start a run."""
-TERMINAL_KINDS = UNAPPROVED_KINDS | {
-    "run.stopped",
-    "run.applied",
-    "run.failed",
-    "run.interrupted",
-    "run.proposed",
-    "delivery.failed",
-    "plan.refused",
-}
-START_KINDS = frozenset({"run.started", "run.resumed", "delivery.started"})
-"""The events after which a run is in progress."""
+
+def _select_kinds(role: EventRole) -> frozenset[EventKind]:
+    return frozenset(kind for kind, definition in EVENT_KINDS.items() if definition.role is role)
+
+
+START_KINDS = _select_kinds(EventRole.START)
+OUTCOME_KINDS = _select_kinds(EventRole.OUTCOME)
+TERMINAL_KINDS = _select_kinds(EventRole.ENDING)
+RUN_END_KINDS = frozenset(
+    kind for kind, definition in EVENT_KINDS.items() if definition.state and not definition.state.is_unapproved
+)
+"""The events that can end an attempt. ``plan.refused`` also occurs outside of one."""
 
 WRITER_ACTOR = "writer"
 """The actor recorded when the writer stops or resumes a run without a command."""
@@ -567,6 +638,7 @@ class StoredEvent(NamedTuple):
     """A stored event. ``recorded_at`` is in UTC, from the database clock.
 
     This is a tuple because a replay creates very many. The field order matches the columns of the event queries.
+    ``kind`` is plain text, because a newer version may have recorded a kind that this one does not know.
     """
 
     url: str
@@ -586,6 +658,11 @@ class StoredEvent(NamedTuple):
     hash: bytes
 
 
+def parse_kind(name: str) -> EventKind | None:
+    """Return the kind with a recorded name, or None if this version does not know it."""
+    return EventKind(name) if name in EVENT_KINDS else None
+
+
 def derive_event_id(
     kind: str, *, url: str, branch: str, key: str | int, run_id: str | None = None, operation_id: str | None = None
 ) -> uuid.UUID:
@@ -597,21 +674,35 @@ def derive_event_id(
     return uuid.uuid5(NAMESPACE, name)
 
 
-def new_event(kind: str, body: Body, *, url: str, branch: str, key: str | int, run_id: str | None = None) -> NewEvent:
-    """Build an event that is not about an operation. Raise ``TypeError`` if ``body`` does not match ``kind``.
+def new_event(
+    body: Body, *, url: str, branch: str, key: str | int, run_id: str | None = None, kind: EventKind | None = None
+) -> NewEvent:
+    """Build an event that is not about an operation. See :func:`derive_event_id` for ``key``.
 
-    See :func:`derive_event_id` for ``key``.
+    The kind follows from the class of ``body``. Give ``kind`` only if several kinds share that class.
+
+    Raises:
+        TypeError: ``kind`` is needed but missing, or does not match ``body``.
     """
-    if type(body) is not BODIES[kind]:
-        raise TypeError(f"{kind} takes a body of {BODIES[kind].__name__}, not {type(body).__name__}")
+    kind = _resolve_kind(body, kind)
     event_id = derive_event_id(kind, url=url, branch=branch, key=key, run_id=run_id)
     return NewEvent(event_id, kind, body.canonical_bytes(), run_id)
 
 
 def new_outcome(
-    body: Body, *, url: str, branch: str, run_id: str, operation_id: str, ordinal: int, attempt: int
+    body: OutcomeBody, *, url: str, branch: str, run_id: str, operation_id: str, ordinal: int, attempt: int
 ) -> NewEvent:
     """Build the event for one attempt at an operation. Its kind follows from the class of ``body``."""
-    kind = _OUTCOME_KIND_BY_BODY[type(body)]
+    kind = _resolve_kind(body)
     event_id = derive_event_id(kind, url=url, branch=branch, key=attempt, run_id=run_id, operation_id=operation_id)
     return NewEvent(event_id, kind, body.canonical_bytes(), run_id, operation_id, ordinal, attempt)
+
+
+def _resolve_kind(body: Body, given: EventKind | None = None) -> EventKind:
+    model = type(body)
+    kinds = [kind for kind, definition in EVENT_KINDS.items() if definition.body is model]
+    if given is None and len(kinds) == 1:
+        return kinds[0]
+    if given is None or given not in kinds:
+        raise TypeError(f"The kind of a {model.__name__} must be one of [{', '.join(kinds)}], not {given}.")
+    return given

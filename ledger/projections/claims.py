@@ -14,7 +14,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import chain
 
-from ledger.events.catalog import OwnershipTransferred, Precedence, SchemaRecorded
+from ledger.events.catalog import RUN_END_KINDS, EventKind, OwnershipTransferred, Precedence, SchemaRecorded
 from ledger.field_history import FieldHistory
 from ledger.ownership import ObjectOwnership
 from ledger.plan.claims import Claim, ClaimChange
@@ -24,9 +24,14 @@ from ledger.projections.names import Name, NodeIndex, list_peer_names
 from ledger.projections.ownership_table import OwnershipBatch, read_field_history, read_nodes, read_precedence
 from ledger.projections.page import Transaction
 from ledger.projections.plan_lines import iter_claim_changes, iter_operations, split_batches
-from ledger.projections.progress import RUN_END_KINDS, RunProgress, build_claim, is_due, read_progress
+from ledger.projections.progress import RunProgress, build_claim, is_due, read_progress
 
-OWNERSHIP_KINDS = RUN_END_KINDS | {"ownership.transferred", "schema.recorded", "branch.opened", "branch.closed"}
+OWNERSHIP_KINDS = RUN_END_KINDS | {
+    EventKind.OWNERSHIP_TRANSFERRED,
+    EventKind.SCHEMA_RECORDED,
+    EventKind.BRANCH_OPENED,
+    EventKind.BRANCH_CLOSED,
+}
 """The events that can change claims and owners."""
 _NO_BASE = Base(binding_id=None, position=None)
 """The last two parameters of a query that also searches what a branch inherits, if there is no such thing."""

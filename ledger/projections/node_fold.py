@@ -14,9 +14,11 @@ from itertools import groupby
 
 from ledger.events.catalog import (
     OUTCOME_KINDS,
+    RUN_END_KINDS,
     Body,
     BranchClosed,
     BranchOpened,
+    EventKind,
     OwnershipTransferred,
     RunStarted,
     SchemaRecorded,
@@ -38,9 +40,9 @@ from ledger.projections.page import (
     read_page,
 )
 from ledger.projections.plan_lines import iter_claim_changes, iter_observed_updates
-from ledger.projections.progress import RUN_END_KINDS, is_operation_id
+from ledger.projections.progress import is_operation_id
 
-_FOLDED_KINDS = OUTCOME_KINDS | OWNERSHIP_KINDS | {"run.started"}
+_FOLDED_KINDS = OUTCOME_KINDS | OWNERSHIP_KINDS | {EventKind.RUN_STARTED}
 
 
 async def fold_nodes(tx: Transaction, page: Page, merge: MergeReplay | None = None) -> None:

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, NamedTuple
 
-from ledger.events.catalog import OperationApplied
+from ledger.events.catalog import EventKind, OperationApplied
 from ledger.plan.model import PlannedOperation
 from ledger.projections.branches import MergeReplay
 from ledger.projections.names import Name, list_peer_names
@@ -137,7 +137,7 @@ def parse_outcomes(binding_id: int, events: Iterable[LoadedEvent], merge: MergeR
                 peer_names=list_peer_names(operation),
                 coverage=lines.coverage,
                 is_applied=applied is not None,
-                may_have_written=event.kind in ("operation.applied", "operation.unknown"),
+                may_have_written=event.kind in (EventKind.OPERATION_APPLIED, EventKind.OPERATION_UNKNOWN),
                 node_id=applied.node_id if applied else lines.planned_node_id,
                 omitted_fields=applied.omitted_fields if applied else (),
             )

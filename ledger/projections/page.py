@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from ledger.core.errors import TamperingError
-from ledger.events.catalog import BODIES, SCHEMA_VERSION, Body, StoredEvent
+from ledger.events.catalog import EVENT_KINDS, SCHEMA_VERSION, Body, EventKind, StoredEvent, parse_kind
 from ledger.events.chain import GENESIS
 from ledger.store.database import Connection, PinnedSession, Record, Session
 from ledger.store.log import BindingQueries, parse_event
@@ -95,12 +95,15 @@ async def read_page(session: Session, binding_id: int, after: int, limit: int) -
 
 def parse_body(event: StoredEvent) -> Body | None:
     """Return the body of an event, or None if this version cannot read it. Raise ``TamperingError`` if edited."""
-    if event.kind not in BODIES or event.schema_version > SCHEMA_VERSION:
+    kind = parse_kind(event.kind)
+    if kind is None or event.schema_version > SCHEMA_VERSION:
         return None
     try:
-        return BODIES[event.kind].model_validate_json(event.body)
+        return EVENT_KINDS[kind].body.model_validate_json(event.body)
     except ValueError as exc:
-        if event.kind == "plan.committed":  # The writer refuses an invalid commit, which must block nobody (G10).
+        if (
+            event.kind == EventKind.PLAN_COMMITTED
+        ):  # The writer refuses an invalid commit, which must block nobody (G10).
             return None
         raise _malformed_error(event, "body") from exc
 

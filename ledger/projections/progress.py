@@ -20,15 +20,12 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Any, NamedTuple
 
-from ledger.events.catalog import TERMINAL_KINDS, UNAPPROVED_KINDS
+from ledger.events.catalog import RUN_END_KINDS, EventKind
 from ledger.plan.claims import Claim, ClaimChange
 from ledger.plan.model import NODE_ID, PlannedOperation, is_placeholder
 from ledger.projections.page import Transaction
 from ledger.projections.plan_lines import iter_operations
 from ledger.store.database import Session
-
-RUN_END_KINDS = TERMINAL_KINDS - UNAPPROVED_KINDS
-"""The events that can end an attempt. ``plan.refused`` also occurs outside of one."""
 
 
 class TargetProgress(NamedTuple):
@@ -143,7 +140,7 @@ async def list_attempt_ends(session: Session, binding_id: int, run_id: str) -> l
     """Return the positions at which the attempts of a run ended, in order."""
     ends, is_running = [], False
     for event in await session.fetch_all("attempt_events", binding_id, run_id):
-        if event["kind"] in ("run.started", "run.resumed"):
+        if event["kind"] in (EventKind.RUN_STARTED, EventKind.RUN_RESUMED):
             is_running = True
         elif is_running and event["kind"] in RUN_END_KINDS:
             ends.append(event["position"])

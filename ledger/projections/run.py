@@ -16,32 +16,18 @@ from ledger.core.errors import Finding, Remedy
 from ledger.core.exit_codes import ExitCode
 from ledger.core.models import Position, View
 from ledger.core.text import format_count
-from ledger.events.catalog import Freshness, Truncation
+from ledger.events.catalog import START_KINDS, EventKind, Freshness, Truncation
 from ledger.events.commit import PlanCommit, Policy, format_utc
+from ledger.events.run_state import RUN_STATES, RunState
 from ledger.plan.errors import get_refusal_exit_code
 from ledger.proposals import Proposal
 from ledger.store.inbox import describe_command
 
-RunState = Literal[
-    "open", "applied", "proposed", "stopped", "failed", "interrupted", "refused", "waiting", "rejected", "superseded"
-]
-RunStatus = Literal[RunState, "running", "stalled", "deferred", "merged", "withdrawn"]
+RunStatus = RunState | Literal["running", "stalled", "deferred", "merged", "withdrawn"]
 OutcomeName = Literal["applied", "skipped", "failed", "unknown", "not_attempted"]
 Timestamp = Annotated[
     datetime, PlainSerializer(lambda value: format_utc(value.astimezone(UTC)), return_type=str, when_used="json")
 ]
-
-_EXIT_CODES = {
-    "applied": ExitCode.DONE,
-    "proposed": ExitCode.DONE,
-    "failed": ExitCode.STOPPED_UNWRITTEN,
-    "interrupted": ExitCode.STOPPED_MAYBE_WRITTEN,
-    "stopped": ExitCode.INTERRUPTED,
-    "open": ExitCode.INTERRUPTED,
-    "waiting": ExitCode.APPROVAL_MISSING,
-    "rejected": ExitCode.REFUSED,
-    "superseded": ExitCode.STALE,
-}
 
 
 class Attempt(View):
@@ -181,7 +167,7 @@ class Run(View):
 
     # What has happened since
 
-    state: RunState = Field(default="open", description="The last recorded result, or `open` if there is none yet.")
+    state: RunState = RunState.OPEN
     running: bool = Field(default=False, description="Whether the run has started or resumed and not ended since.")
     applied: int = 0
     skipped: int = 0
@@ -260,11 +246,11 @@ class Run(View):
         """The status to display. It refines `state` while the run is in progress, and around its proposal."""
         if self.running:
             return "running" if self.writer else "stalled"
-        if self.state == "refused" and self.approval is not None and self.approval.is_deferred:
+        if self.state is RunState.REFUSED and self.approval is not None and self.approval.is_deferred:
             return "deferred"
         if self.proposal is not None and self.proposal.state == "merged":  # Even if it had been closed before.
             return "merged"
-        if self.state == "proposed" and self.proposal is not None and self.proposal.state == "withdrawn":
+        if self.state is RunState.PROPOSED and self.proposal is not None and self.proposal.state == "withdrawn":
             return "withdrawn"
         return self.state
 
@@ -287,22 +273,24 @@ class Run(View):
     def is_pending(self) -> bool:
         """Whether a writer will start or continue the run without a further command."""
         has_work = any(command.kind != "stop" for command in self.open_commands)
-        return self.running or (has_work and self.state not in ("applied", "proposed", "superseded"))
+        is_over = self.state.is_complete or self.state is RunState.SUPERSEDED  # A rejected run can still be narrowed.
+        return self.running or (has_work and not is_over)
 
     @property
     def is_resumable(self) -> bool:
         """Whether the run has ended early. Resuming a refused run checks its plan again."""
-        return self.state in ("stopped", "failed", "interrupted", "refused")
+        return self.state.is_resumable
 
     @property
     def was_refused_midway(self) -> bool:
         """Whether the last attempt had started when the rest of the plan was refused."""
-        return [step.name for step in self.timeline[-2:]] in (["started", "refused"], ["resumed", "refused"])
+        kinds = [step.kind for step in self.timeline[-2:]]
+        return kinds[1:] == [EventKind.PLAN_REFUSED] and kinds[0] in START_KINDS
 
     @property
     def last_start(self) -> RunStep | None:
         """The latest start or resumption."""
-        return next((step for step in reversed(self.timeline) if step.name in ("started", "resumed")), None)
+        return next((step for step in reversed(self.timeline) if step.kind in START_KINDS), None)
 
     @property
     def exit_code(self) -> ExitCode:
@@ -311,7 +299,9 @@ class Run(View):
             return ExitCode.INTERRUPTED
         if self.duplicate_of or self.status == "deferred":
             return ExitCode.APPROVAL_MISSING
-        return get_refusal_exit_code(self.findings) if self.state == "refused" else _EXIT_CODES[self.state]
+        if self.state is RunState.REFUSED:
+            return get_refusal_exit_code(self.findings)
+        return RUN_STATES[self.state].exit_code
 
     @computed_field  # type: ignore[prop-decorator]
     @property
@@ -453,7 +443,7 @@ class Run(View):
         redacted: dict[str, Any] = {}
         if self.failure is not None:
             redacted["failure"] = Failure(error=self.failure.error, remedy=self.failure.remedy)
-        if self.ending is not None and self.ending.kind == "delivery.failed":  # Its body repeats the failure.
+        if self.ending is not None and self.ending.kind == EventKind.DELIVERY_FAILED:  # Its body repeats the failure.
             body = dict.fromkeys(self.ending.body) | {name: self.ending.body[name] for name in ("error", "remedy")}
             redacted["ending"] = self.ending.model_copy(update={"body": body})
         return self.model_copy(update=redacted)

@@ -9,7 +9,7 @@ import asyncio
 import json
 from collections.abc import Iterable
 from datetime import datetime
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, assert_never
 
 from pydantic import ValidationError
 
@@ -17,16 +17,19 @@ from ledger.approvals import advance_approval
 from ledger.core.errors import TamperingError
 from ledger.core.text import format_count
 from ledger.events.catalog import (
-    START_KINDS,
+    EVENT_KINDS,
     ApprovalRequested,
     Body,
     BranchRemoved,
     DeliveryFailed,
     DeliveryStarted,
+    EventKind,
+    EventRole,
     OperationApplied,
     OperationFailed,
     OperationSkipped,
     OperationUnknown,
+    OutcomeBody,
     PlanCommitted,
     PlanDecided,
     PlanNarrowed,
@@ -40,28 +43,16 @@ from ledger.events.catalog import (
     RunStopped,
     StoredEvent,
 )
+from ledger.events.run_state import RunState
 from ledger.plan.describe import format_name
 from ledger.projections.page import LoadedEvent, Page, PlanLines, Transaction
-from ledger.projections.run import Attempt, Ending, Failure, OperationAttempts, Run, RunState, RunStep, format_policy
+from ledger.projections.run import Attempt, Ending, Failure, OperationAttempts, Run, RunStep, format_policy
 from ledger.proposals import advance_proposal
 from ledger.store.database import Session
 
-OutcomeBody = OperationApplied | OperationSkipped | OperationFailed | OperationUnknown
 Changes = dict[str, Any]
 """New values for some fields of a run."""
 
-_STATE_AFTER: dict[str, RunState] = {
-    "run.applied": "applied",
-    "run.proposed": "proposed",
-    "delivery.failed": "failed",
-    "run.stopped": "stopped",
-    "run.failed": "failed",
-    "run.interrupted": "interrupted",
-    "plan.refused": "refused",
-    "approval.requested": "waiting",
-    "plan.rejected": "rejected",
-    "plan.superseded": "superseded",
-}
 _MAX_PLANNED = 2**31 - 1
 """The largest number that the column ``planned`` can hold."""
 
@@ -179,18 +170,23 @@ def _copy_from_event(run: Run, loaded: LoadedEvent) -> Changes:
 
 
 def _change_state(run: Run, event: StoredEvent, body: Body) -> Changes:
-    if run.state in ("rejected", "superseded"):  # These are final, so of two events that race, the first one decides.
+    if run.state.is_dismissed:  # This is final, so of two events that race, the first one decides.
         return {}
-    if event.kind in START_KINDS:
-        return {"running": True}
-    if event.kind == "plan.approved" and run.state == "waiting":
-        return {"state": "open", "ending": None}
-    if event.kind in _STATE_AFTER:
-        ending = Ending(
-            position=event.position, kind=event.kind, recorded_at=event.recorded_at, body=body.model_dump(mode="json")
-        )
-        return {"state": _STATE_AFTER[event.kind], "running": False, "ending": ending}
-    return {}
+    if event.kind == EventKind.PLAN_APPROVED and run.state is RunState.WAITING:
+        return {"state": RunState.OPEN, "ending": None}
+
+    definition = EVENT_KINDS[EventKind(event.kind)]
+    match definition.role:
+        case EventRole.START:
+            return {"running": True}
+        case EventRole.ENDING:
+            fields = body.model_dump(mode="json")
+            ending = Ending(position=event.position, kind=event.kind, recorded_at=event.recorded_at, body=fields)
+            return {"state": definition.state, "running": False, "ending": ending}
+        case EventRole.STEP | EventRole.OUTCOME | EventRole.BINDING:
+            return {}
+        case _:
+            assert_never(definition.role)
 
 
 def _build_step(event: StoredEvent, body: Body) -> RunStep:
@@ -199,7 +195,7 @@ def _build_step(event: StoredEvent, body: Body) -> RunStep:
     return RunStep(
         position=event.position,
         kind=event.kind,
-        name=_STATE_AFTER.get(event.kind) or event.kind.partition(".")[2],
+        name=EVENT_KINDS[EventKind(event.kind)].state or event.kind.partition(".")[2],
         at=event.recorded_at,
         actor=getattr(request, "actor", None) or None,
         reason=getattr(request, "reason", None) or None,

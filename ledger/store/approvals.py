@@ -10,7 +10,7 @@ from itertools import groupby
 from pydantic import SecretStr
 
 from ledger.approvals import Approval, fold_approval
-from ledger.events.catalog import ApprovalRequested
+from ledger.events.catalog import ApprovalRequested, EventKind
 from ledger.events.commit import PlanCommit
 from ledger.held_changes import HeldChange, HeldClaim, describe_as_request, list_held_changes, list_standalone_claims
 from ledger.projections.run import Run
@@ -25,7 +25,7 @@ class ApprovalQueries(PlanQueries):
         self,
         binding_id: int,
         run_id: str,
-        kind: str,
+        kind: EventKind,
         checksum: str,
         *,
         reason: str,

@@ -18,7 +18,7 @@ from ledger.core.cancellation import wait_unless_stopped
 from ledger.core.errors import Finding
 from ledger.core.models import Sha256, View
 from ledger.core.text import shorten_text
-from ledger.events.catalog import PlanRefused, derive_event_id, new_event
+from ledger.events.catalog import EventKind, PlanRefused, derive_event_id, new_event
 from ledger.events.commit import MAX_ACTOR_BYTES, MAX_REASON_BYTES, PlanCommit, Policy
 from ledger.plan.canonical import canonical_json_text
 from ledger.store.database import Connection, Record, Timeouts, build_record, open_connection
@@ -109,7 +109,7 @@ class InboxQueries(BindingQueries):
             return await self._submit(binding_id, None, "commit", commit.run_id, commit.model_dump(mode="json"))
 
         event_id = derive_event_id(
-            "plan.committed", url=row.url, branch=row.branch, key=commit.commit_id, run_id=commit.run_id
+            EventKind.PLAN_COMMITTED, url=row.url, branch=row.branch, key=commit.commit_id, run_id=commit.run_id
         )
         arguments = (binding_id, uuid.uuid4(), event_id, commit.canonical_bytes().decode())
         return StoredCommand(
@@ -203,7 +203,6 @@ class InboxQueries(BindingQueries):
             return bool(await self._session.fetch_value("refuse_message", *message, None, None, None))
         # A topic that is created again reuses its offsets, so the event ID depends on the digest too.
         event = new_event(
-            "plan.refused",
             PlanRefused(findings=list(findings)),
             url=binding.url,
             branch=binding.branch,

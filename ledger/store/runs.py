@@ -14,6 +14,8 @@ from typing import Any, NamedTuple
 
 from pydantic import Field
 
+from ledger.events.catalog import EventKind
+from ledger.events.run_state import RunState
 from ledger.plan.describe import format_name
 from ledger.plan.model import RemovedObject
 from ledger.plan.records import observed_values, parse_cascade
@@ -26,7 +28,6 @@ from ledger.projections.run import (
     OperationAttempts,
     OutcomeName,
     Run,
-    RunState,
 )
 from ledger.projections.run_fold import advance_runs, decode_run, encode_runs
 from ledger.store.database import Record
@@ -220,8 +221,8 @@ class RunQueries(Projector, PlanQueries, WorkerQueries):
     async def _add_operation_ids(self, run: Run) -> Run:
         until = END_OF_LOG if run.branch_binding_id else run.position  # The position is not one of the branch's log.
         rows = await self._session.fetch_all("succeeded_operation_ids", run.outcome_binding_id, run.run_id, until)
-        applied = [row["operation_id"] for row in rows if row["kind"] == "operation.applied"]
-        skipped = [row["operation_id"] for row in rows if row["kind"] == "operation.skipped"]
+        applied = [row["operation_id"] for row in rows if row["kind"] == EventKind.OPERATION_APPLIED]
+        skipped = [row["operation_id"] for row in rows if row["kind"] == EventKind.OPERATION_SKIPPED]
         return run.model_copy(update={"applied_operations": applied, "skipped_delete_operations": skipped})
 
 

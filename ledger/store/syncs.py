@@ -13,9 +13,10 @@ from pydantic import AwareDatetime, BaseModel, ConfigDict, Field, TypeAdapter, V
 
 from ledger.core.errors import SafeText, format_sentence
 from ledger.core.exit_codes import ExitCode
+from ledger.events.run_state import RUN_STATES, RunState
 from ledger.plan.report import Problem
 from ledger.projections.plan_lines import parse_operation
-from ledger.projections.run import Run, RunState
+from ledger.projections.run import Run
 from ledger.projections.run_fold import decode_run, encode_runs
 from ledger.proposals import Proposal
 from ledger.retries import MIN_REPEATS, Attempts, FailedWrite, UnstableWrite, build_repeat_key
@@ -29,7 +30,6 @@ SyncAction = Literal["trigger", "retry", "pause", "unpause", "forget"]
 _MAX_WARNINGS = 20
 _MAX_REJECTED_RUNS = 100
 _MAX_PROBLEMS = 100
-_FAILURES = {"refused": "was refused", "failed": "failed", "interrupted": "was interrupted", "stopped": "was stopped"}
 
 
 class SyncTarget(NamedTuple):
@@ -314,13 +314,14 @@ def _is_decisive(run: Run, status: SyncStatus) -> bool:
 
 def _has_failed(run: Run, status: SyncStatus) -> bool:
     # A run that is stopped during admission ends as refused, with the same exit code.
-    was_stopped = run.state == "stopped" or run.exit_code is ExitCode.INTERRUPTED
+    was_stopped = run.state is RunState.STOPPED or run.exit_code is ExitCode.INTERRUPTED
     is_stopped_on_purpose = status.paused and was_stopped
-    return run.status in _FAILURES and not is_stopped_on_purpose
+    has_ended_early = run.is_resumable and run.status is run.state  # Not, for example, only deferred.
+    return has_ended_early and not is_stopped_on_purpose
 
 
 def _describe_failure(run: Run) -> str:
-    description = f"Run {run.run_id} {_FAILURES[run.state]}."
+    description = f"Run {run.run_id} {RUN_STATES[run.state].phrase}."
     if run.findings:
         finding = run.findings[0]
         description += f" {finding.message} {format_sentence(finding.next_action)}"
@@ -343,7 +344,7 @@ def _add_state(status: SyncStatus, *, last_result: RunState | None) -> SyncStatu
         state = "proposed"
     elif status.problems:
         state = "problems"
-    elif status.last_success is None or last_result in ("rejected", "proposed"):  # The next pass tells.
+    elif status.last_success is None or last_result in (RunState.REJECTED, RunState.PROPOSED):  # The next pass tells.
         state = "pending"
     else:
         state = "in_sync"

@@ -152,7 +152,7 @@ class WriterStore:
             raise StoreError(f"Binding {binding_id} does not exist.", next_action="commit a plan for it first")
         url, branch, last_epoch = binding["url"], binding["branch"], binding["writer_epoch"]
         body = WriterOpened(epoch=last_epoch + 1, process_id=owner, host=host, role=binding["role"])
-        event = new_event("writer.opened", body, url=url, branch=branch, key=body.epoch)
+        event = new_event(body, url=url, branch=branch, key=body.epoch)
         row = await self._fetch_row(
             "claim", binding_id, owner, ttl, settle, host, last_epoch, event.event_id, event.body.decode()
         )

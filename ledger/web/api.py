@@ -30,8 +30,9 @@ from ledger.core.errors import ApplyLedgerError, NotFoundError, UsageError
 from ledger.core.models import Position, Sha256, View
 from ledger.events.catalog import StoredEvent
 from ledger.events.commit import format_utc
+from ledger.events.run_state import RunState
 from ledger.plan.canonical import parse_json
-from ledger.projections.run import OutcomeName, Run, RunState, RunSummary
+from ledger.projections.run import OutcomeName, Run, RunSummary
 from ledger.store.history import END_OF_LOG, Node
 from ledger.store.inbox import RefusedMessage, RunCommand
 from ledger.store.runs import Operation, OperationFilter, RunFilter

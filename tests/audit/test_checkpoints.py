@@ -164,7 +164,7 @@ async def test_idle_log_is_signed_again_after_a_rotation(copy: Ledger, keys: Key
 @pytest.mark.rules("G8")
 async def test_server_finds_a_forged_signature_if_it_can_read_the_keys(copy: Ledger, keys: KeyFolder) -> None:
     forged = (await publish(copy, keys)).checkpoint.model_copy(update={"signed_at": "2020-01-01T00:00:00Z"})
-    event = new_event("checkpoint.published", forged, url=forged.url, branch=forged.branch, key="forged")
+    event = new_event(forged, url=forged.url, branch=forged.branch, key="forged")
     await copy.append_control((await copy.list_bindings())[0].id, [event])
     [row] = await copy.list_bindings()
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import shutil
+import tomllib
 from pathlib import Path
 
 import pytest
@@ -12,7 +13,7 @@ from ledger.audit.checkpoint import read_checkpoint
 from ledger.audit.export import EVENTS_FILE, verify_export
 from ledger.audit.keys import load_public_key
 from ledger.audit.verify import verify_binding
-from ledger.events.catalog import BODIES
+from ledger.events.catalog import EVENT_KINDS
 from ledger.plan.manifest import EXTENDED_FORMAT_VERSION
 from ledger.plan.read import load_plan_artifact, require_applicable
 from ledger.plan.verify import verify_plan
@@ -30,6 +31,16 @@ def read_checksums(release: Path) -> dict[str, str]:
     return checksums
 
 
+def parse_version(version: str) -> list[int]:
+    return [int(number) for number in version.split(".")[:3]]
+
+
+def select_kinds(version: str) -> set[str]:
+    """Return the kinds of events that a release records."""
+    release = parse_version(version)
+    return {kind for kind, definition in EVENT_KINDS.items() if parse_version(definition.since) <= release}
+
+
 async def restore_ledger(release: Path, admin_dsn: str, scratch: Path) -> None:
     """Give an empty database the schema and the rows that it had in a release."""
     for version in read_checksums(release).keys() - {BASE_VERSION}:
@@ -39,13 +50,23 @@ async def restore_ledger(release: Path, admin_dsn: str, scratch: Path) -> None:
         await connection.execute((release / "ledger.sql").read_text(encoding="utf-8"))
 
 
-def test_every_kind_of_event_is_recorded() -> None:
+@each_release
+def test_recording_has_every_kind_of_event_of_its_release(release: Path) -> None:
     recorded: set[str] = set()
-    for path in RELEASES.rglob(EVENTS_FILE):
+    for path in release.rglob(EVENTS_FILE):
         recorded.update(json.loads(line)["kind"] for line in path.read_bytes().splitlines())
-    assert recorded == BODIES.keys(), (
-        "Never remove a kind. Add a new one to the scenario in tests/formats/record.py, "
-        "and run `python -m tests.formats.record NEXT_VERSION`."
+    assert recorded == select_kinds(release.name), (
+        "Never remove a kind. Give a new one `since=NEXT_VERSION` in EVENT_KINDS, "
+        "and add it to the scenario in tests/formats/record.py before that version is recorded."
+    )
+
+
+def test_released_kinds_have_a_recording() -> None:
+    pyproject = Path(__file__).parents[2] / "pyproject.toml"
+    version = tomllib.loads(pyproject.read_text(encoding="utf-8"))["project"]["version"]
+    latest_recording = max((release.name for release in RELEASES.iterdir()), key=parse_version)
+    assert select_kinds(version) <= select_kinds(latest_recording), (
+        f"Add the new kinds to tests/formats/record.py, and run `python -m tests.formats.record {version}`."
     )
 
 

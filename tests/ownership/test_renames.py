@@ -338,9 +338,7 @@ async def test_transfer_moves_ids_only_to_a_source_without_any(lab: Lab, has_own
         await lab.sync("new", {"Host": {"x": {"id": 1}}}, config=TRACKED)
     body = OwnershipTransferred(source="old", to="new", actor="ada", reason="")
     async with lab.pipeline.open_ledger() as ledger:
-        event = new_event(
-            "ownership.transferred", body, url=lab.pipeline.sandbox.url, branch=lab.pipeline.branch, key=1
-        )
+        event = new_event(body, url=lab.pipeline.sandbox.url, branch=lab.pipeline.branch, key=1)
         await ledger.append_control(lab.pipeline.binding_id, [event])
         await ledger.catch_up(lab.pipeline.binding_id)
     run = await lab.plan("new", {"Host": {"x": {"id": 1}, "fresh": {"id": 3}}}, config=TRACKED)

@@ -7,6 +7,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
+from ledger.events.run_state import RunState
 from ledger.projections.run import Run, RunSummary
 from ledger.store.ledger import Ledger
 from ledger.store.runs import OperationFilter, RunFilter
@@ -66,7 +67,7 @@ async def test_interrupted_run_lists_only_confirmed_operations(ledger: Ledger) -
 async def test_runs_are_filtered_and_searched(ledger: Ledger) -> None:
     cases = [
         (RunFilter(source="library"), ["run-rejected"]),
-        (RunFilter(states=("applied", "refused")), ["run-refused", "run-empty", "run-applied"]),
+        (RunFilter(states=(RunState.APPLIED, RunState.REFUSED)), ["run-refused", "run-empty", "run-applied"]),
         (RunFilter(active_since=LONG_AGO), ["run-rejected", "run-applied"]),
         (RunFilter(active_until=LONG_AGO), []),
         (RunFilter(binding_id=2), []),

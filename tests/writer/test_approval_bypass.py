@@ -20,7 +20,7 @@ from ledger.app.decisions import approve_plan, reject_plan
 from ledger.app.settings import Settings
 from ledger.app.tokens import Role, generate_token, hash_token, revoke_token
 from ledger.core.errors import UsageError
-from ledger.events.catalog import PlanDecided
+from ledger.events.catalog import EventKind, PlanDecided
 from ledger.events.commit import PlanCommit, Policy
 from ledger.infrahub.destination import InfrahubOpener
 from ledger.plan import read_saved_plan
@@ -73,7 +73,7 @@ class Site:
     async def decide(self, commit: PlanCommit, state: str = "approved", *, token: str = "", reason: str = "ok") -> None:
         kind, checksum = "rejection.lifted" if state == "lifted" else f"plan.{state}", commit.plan_checksum
         await self.ledger.decide_plan(
-            1, commit.run_id, kind, checksum, reason=reason, by=SecretStr(token or self.token)
+            1, commit.run_id, EventKind(kind), checksum, reason=reason, by=SecretStr(token or self.token)
         )
 
     async def resume(self, by: str = "mallory") -> None:
@@ -182,7 +182,7 @@ async def test_approval_covers_only_its_binding_run_and_checksum(site: Site) -> 
     for binding, checksum in ((other, first.plan_checksum), (1, "0" * 64)):
         with pytest.raises(errors.CommandRefusedError):
             await site.ledger.decide_plan(
-                binding, "first", "plan.approved", checksum, reason="ok", by=SecretStr(site.token)
+                binding, "first", EventKind.PLAN_APPROVED, checksum, reason="ok", by=SecretStr(site.token)
             )
     await site.decide(first)
     assert await site.drain("first") == "run.applied"

@@ -167,6 +167,16 @@ async def test_tightened_policy_holds_a_run_at_takeover(lab: Lab, appends: int, 
 
 
 @pytest.mark.slow
+async def test_duplicate_request_has_the_exit_code_of_the_waiting_one(lab: Lab) -> None:
+    await submit(lab, hosts(a="2"))
+    duplicate = await commit(lab, await lab.plan("netbox", hosts(a="2")))
+
+    outcome = await lab.pipeline.drain(duplicate)
+
+    assert (outcome.ending, outcome.exit_code) == ("plan.superseded", WAITING)
+
+
+@pytest.mark.slow
 async def test_equal_plan_makes_no_second_request_unless_observed_values_differ(lab: Lab) -> None:
     first, second = [await submit(lab, hosts(a="2")) for _ in range(2)]
     assert get_states(lab, first, second) == ["waiting", "superseded"]

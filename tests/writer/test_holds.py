@@ -14,7 +14,7 @@ from ledger.approval_rules import AGNOSTIC_HOLD
 from ledger.approvals import Approval
 from ledger.audit.verify import verify_binding
 from ledger.core.exit_codes import ExitCode
-from ledger.events.catalog import ApprovalRules
+from ledger.events.catalog import ApprovalRules, EventKind
 from ledger.plan.holds import Hold
 from ledger.plan.manifest import PlanHeader
 from ledger.plan.read import load_plan_artifact
@@ -85,7 +85,7 @@ async def get_approval(lab: Lab, run_id: str) -> Approval:
 async def decide_as_committer(lab: Lab, kind: str, run_id: str) -> None:
     checksum = (await get_approval(lab, run_id)).request.plan_checksum
     async with lab.pipeline.open_ledger("committer") as ledger:
-        await ledger.decide_plan(lab.pipeline.binding_id, run_id, kind, checksum, reason="mine", by="ada")
+        await ledger.decide_plan(lab.pipeline.binding_id, run_id, EventKind(kind), checksum, reason="mine", by="ada")
 
 
 async def release(lab: Lab, run_id: str) -> ExitCode:

@@ -13,8 +13,9 @@ from starlette.responses import Response
 from ledger.app.bindings import describe_binding
 from ledger.app.reviews import ReviewFilter
 from ledger.audit.records import try_parse_object
+from ledger.events.run_state import RunState
 from ledger.plan.records import asserted_fields, get_removed_fields
-from ledger.projections.run import OutcomeName, RunState, format_policy
+from ledger.projections.run import OutcomeName, format_policy
 from ledger.store.runs import OperationFilter, RunFilter
 from ledger.web.auth import CAN_READ, CurrentCaller
 from ledger.web.dashboard.rendering import PageQuery, SearchText, render
@@ -82,7 +83,7 @@ async def list_runs(request: Request, service: Service, query: Annotated[RunsQue
         query=query,
         filters=query.model_dump(exclude={"cursor", "submitted"}, exclude_none=True),
         bindings=await service.ledger.list_bindings(),
-        states=get_args(RunState),
+        states=list(RunState),
     )
 
 

@@ -21,7 +21,7 @@ from ledger.app.tokens import generate_token
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
-from ledger.events.catalog import ApprovalPolicy, Precedence, StoredEvent
+from ledger.events.catalog import ApprovalPolicy, EventKind, Precedence, StoredEvent
 from ledger.events.commit import Delivery, PlanCommit, Policy
 from ledger.infrahub.destination import InfrahubOpener, InfrahubWriteSurface
 from ledger.infrahub.gateway import InfrahubSettings
@@ -216,7 +216,7 @@ class Pipeline:
             await ledger.decide_plan(
                 self.binding_id,
                 run_id,
-                kind,
+                EventKind(kind),
                 commit.plan_checksum,
                 reason="seen",
                 by=SecretStr(token.text),

@@ -15,11 +15,13 @@ from ledger.events.catalog import (
     TERMINAL_KINDS,
     ApprovalRequested,
     Body,
+    EventKind,
     NewEvent,
     OperationApplied,
     OperationFailed,
     OperationSkipped,
     OperationUnknown,
+    OutcomeBody,
     PlanRefused,
     RunEnded,
     RunResumed,
@@ -228,7 +230,7 @@ class Recorder:
         name = str(operation.identity.get("name")).removeprefix("create-")
         is_plain = list(operation.identity) == ["name"] and re.fullmatch(r"[a-z0-9-]{1,40}", name)
         node_id = node_id or operation.destination_id or f"node-{name if is_plain else operation.operation_id}"
-        bodies: Mapping[str, Body] = {
+        bodies: Mapping[str, OutcomeBody] = {
             "applied": OperationApplied(node_id=node_id, sent_ms=1, duration_ms=2, omitted_fields=list(omitted_fields)),
             "skipped": OperationSkipped(reason="recorded delete"),
             "failed": OperationFailed(error="PeerNotFoundError", message="no such peer", next_action="plan again"),
@@ -255,7 +257,9 @@ class Recorder:
 
     def build_event(self, kind: str, body: Body, *, key: str | int, run_id: str | None = None) -> NewEvent:
         """Build an event of this binding."""
-        return new_event(kind, body, url=self.binding.url, branch=self.binding.branch, key=key, run_id=run_id)
+        return new_event(
+            body, kind=EventKind(kind), url=self.binding.url, branch=self.binding.branch, key=key, run_id=run_id
+        )
 
     async def _list_commands_to_close(self, kind: str, run_id: str) -> list[tuple[int, CommandState]]:
         if kind not in TERMINAL_KINDS:
@@ -281,7 +285,7 @@ _ENDED = RunEnded(
 
 
 def _build_outcome(
-    binding: DestinationBinding, plan: RecordedPlan, ordinal: int, kind: str, body: Body, attempt: int
+    binding: DestinationBinding, plan: RecordedPlan, ordinal: int, kind: str, body: OutcomeBody, attempt: int
 ) -> NewEvent:
     return new_outcome(
         body,

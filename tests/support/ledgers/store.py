@@ -13,6 +13,7 @@ import asyncpg
 
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import (
+    EventKind,
     NewEvent,
     OperationApplied,
     OperationUnknown,
@@ -91,13 +92,13 @@ def unknown(lease: Lease, ordinal: int, *, run_id: str = RUN, attempt: int = 1) 
 def run_started(lease: Lease, *, run_id: str = RUN, n: int = 0) -> NewEvent:
     """Build ``run.started``."""
     body = RunStarted(plan_checksum="c" * 64, operations_count=3, policy=Policy(), source="netbox")
-    return new_event("run.started", body, url=lease.url, branch=lease.branch, run_id=run_id, key=n)
+    return new_event(body, url=lease.url, branch=lease.branch, run_id=run_id, key=n)
 
 
 def run_stopped(lease: Lease, *, run_id: str = RUN, n: int = 0) -> NewEvent:
     """Build ``run.stopped``."""
     body = RunStopped(actor="somebody", reason="test", last_ordinal=None)
-    return new_event("run.stopped", body, url=lease.url, branch=lease.branch, run_id=run_id, key=n)
+    return new_event(body, url=lease.url, branch=lease.branch, run_id=run_id, key=n)
 
 
 def run_interrupted(lease: Lease, *, run_id: str = RUN, n: int = 0) -> NewEvent:
@@ -105,7 +106,7 @@ def run_interrupted(lease: Lease, *, run_id: str = RUN, n: int = 0) -> NewEvent:
     body = RunEnded(
         applied=0, skipped=0, not_attempted=2, failed_operation=op_id(0), failed_operation_wrote=None, last_ordinal=0
     )
-    return new_event("run.interrupted", body, url=lease.url, branch=lease.branch, run_id=run_id, key=n)
+    return new_event(body, kind=EventKind.RUN_INTERRUPTED, url=lease.url, branch=lease.branch, run_id=run_id, key=n)
 
 
 def run_applied(lease: Lease, *, run_id: str = RUN, n: int = 0) -> NewEvent:
@@ -113,7 +114,7 @@ def run_applied(lease: Lease, *, run_id: str = RUN, n: int = 0) -> NewEvent:
     body = RunEnded(
         applied=1, skipped=0, not_attempted=0, failed_operation=None, failed_operation_wrote=None, last_ordinal=0
     )
-    return new_event("run.applied", body, url=lease.url, branch=lease.branch, run_id=run_id, key=n)
+    return new_event(body, kind=EventKind.RUN_APPLIED, url=lease.url, branch=lease.branch, run_id=run_id, key=n)
 
 
 def op_id(ordinal: int) -> str:
