@@ -3,7 +3,7 @@
 import asyncio
 import sys
 
-from ledger.app import Application
+from ledger import Application
 
 
 async def sync(config_file: str) -> int:

@@ -21,7 +21,7 @@ from typing import Any
 import httpx
 import yaml
 
-from ledger.app import Application
+from ledger import Application
 from ledger.app.inputs import ConfigSource
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.schema import Attribute, DestinationSchema, Kind, Relationship, parse_schema

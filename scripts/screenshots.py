@@ -9,7 +9,8 @@ from unittest import mock
 
 from examples.demo.__main__ import run_demo
 from examples.demo.environment import create_parser, start_installation
-from ledger.app import Application
+from ledger import Application
+from ledger.app.context import Context
 from scripts.paths import ROOT
 from tests.support.web.api import listening, served
 from tests.web.browser import WIDE, chromium
@@ -19,13 +20,13 @@ MAX_HEIGHT = 1400
 """The height in pixels at which a long page is cut off."""
 
 
-async def save_page(app: Application, path: str, file: Path) -> None:
+async def save_page(context: Context, path: str, file: Path) -> None:
     """Save a page of the dashboard as ``serve --local`` shows it."""
-    dsns = await app.get_dsns()
+    dsns = await context.get_dsns()
     logins = {"reader": dsns.reader, "writer": dsns.writer}
     width, height = WIDE
     async with (
-        served(logins, commands=app, tokens={}, local=True, settings=app.settings) as site,
+        served(logins, commands=context, tokens={}, local=True, settings=context.settings) as site,
         listening(site) as origin,
         chromium() as browser,
     ):
@@ -37,8 +38,8 @@ async def save_page(app: Application, path: str, file: Path) -> None:
 
 
 async def save_overview() -> None:
-    async with Application.open() as app:
-        await save_page(app, "/", IMAGES / "dashboard.png")
+    async with Context.open() as context:
+        await save_page(context, "/", IMAGES / "dashboard.png")
 
 
 def main() -> None:
@@ -48,7 +49,8 @@ def main() -> None:
 
     async def save_review_and_approve(app: Application, reference: str, **options: Any) -> Any:
         run = await app.get_run(reference)
-        await save_page(app, f"/bindings/{run.binding_id}/runs/{run.run_id}/review", IMAGES / "review.png")
+        async with Context.open(app.settings) as context:
+            await save_page(context, f"/bindings/{run.binding_id}/runs/{run.run_id}/review", IMAGES / "review.png")
         return await approve(app, reference, **options)
 
     with start_installation(state) as sandbox, mock.patch.object(Application, "approve", save_review_and_approve):

@@ -17,7 +17,7 @@ from benchmarks.live.config import LiveConfig
 from benchmarks.model import Figure, RunOptions, Series, Target, compute_ratio
 from benchmarks.server import ledger_server
 from consumers.freshness.monitor import FreshnessMonitor
-from ledger.app import Application
+from ledger import Application
 from ledger.app.settings import Settings
 from tests.live.infrahub import LiveBranch
 from tests.support.plans.planning import entry, mapped, write_config

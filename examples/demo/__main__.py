@@ -19,11 +19,9 @@ from examples.demo.environment import (
     require,
     start_installation,
 )
-from ledger.app import Application, ApplyLedgerError
-from ledger.app.inputs import ConfigSource
-from ledger.app.plans import Plan
+from ledger import Application, ApplyLedgerError, ConfigSource, Plan, PlanOptions
+from ledger.app.context import Context
 from ledger.app.tokens import Role, create_token
-from producers.planner.request import PlanOptions
 
 NETBOX = CONFIGS / "netbox-demo.config.yml"
 LIBRARY = CONFIGS / "overlap-devicetype-library.config.yml"
@@ -94,7 +92,8 @@ async def apply_with_approval(app: Application, plan: Plan, sandbox: Sandbox) ->
     require(sandbox.count_writes() == writes_before, "the waiting plan wrote to Infrahub.")
     print_line(f"Held for approval, because {plan.holds[0].reason}", "yellow")
 
-    token = await create_token(app, "grace", Role.APPROVER)
+    async with Context.open(app.settings) as context:  # An administrator would run `apply-ledger token create`.
+        token = await create_token(context, "grace", Role.APPROVER)
     await app.approve(plan.run, reason="These AS numbers are retired", token=SecretStr(token.text))
     run = await app.wait(plan.run)
     require(run.state == "applied", f"run {run.run_id} is {run.state}: {run.failure or run.findings}")

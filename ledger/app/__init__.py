@@ -1,24 +1,12 @@
-"""The use cases on which the command line, the HTTP API and the dashboard are built, and the public Python API.
+"""The use cases on which the command line, the HTTP API, the dashboard and the Python API are built.
 
-Example::
-
-    async with Application.open() as app:
-        plan = await app.plan("config.yml")
-        run = await app.apply(plan.run, expected_checksum=plan.plan_checksum)
+Version 0.3.0 documented the Python API as part of this package, so its names can also be imported from here.
 """
 
-from __future__ import annotations
-
-from importlib import import_module
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from ledger.app.application import *  # noqa: F403
 
 else:
-
-    def __getattr__(name: str) -> object:
-        """Import the public API on first use, so that a command loads only the modules that it needs."""
-        if name[0].isupper() or name == "load_settings":
-            return getattr(import_module("ledger.app.application"), name)
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    from ledger import __getattr__  # noqa: F401

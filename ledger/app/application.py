@@ -1,60 +1,483 @@
-"""The entry point of the Python API."""
+"""The Python API: ``Application``, and the names that ``ledger`` exports with it."""
 
 from __future__ import annotations
 
-from ledger.app import audit, conflicts, decisions, drift, history, planning, plans, runs, submit
-from ledger.app.context import Context, Reporter
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextlib import asynccontextmanager
+from datetime import datetime
+from pathlib import Path
+from typing import Any, Self
+from uuid import UUID
+
+from pydantic import SecretStr
+
+from ledger.app.audit import Verification, verify
+from ledger.app.conflicts import ConflictView, find_conflicts
+from ledger.app.context import Context, ProgressCallback, Reporter
+from ledger.app.decisions import approve_plan, reject_plan
 from ledger.app.destinations import Target
+from ledger.app.drift import DriftView, check_drift
+from ledger.app.history import blame, history
 from ledger.app.inputs import ConfigSource, DocumentSource
+from ledger.app.planning import create_plan
+from ledger.app.plans import Review, review_plan
 from ledger.app.revert import plan_revert
-from ledger.app.runs import WaitOptions
+from ledger.app.runs import WaitOptions, apply_plan, get_run, list_runs, wait_for_run
 from ledger.app.settings import Settings, load_settings
-from ledger.app.sync import Prompts, run_sync
-from ledger.core.errors import ApplyLedgerError
+from ledger.app.submit import Receipt, commit_plan, resume_run, stop_run
+from ledger.app.sync import Prompts, SyncResult, run_sync
+from ledger.approvals import Approval, Decision
+from ledger.audit.history import Blame, History
+from ledger.core.errors import (
+    ApplyLedgerError,
+    ConfigurationError,
+    ConflictError,
+    ErrorGroup,
+    Finding,
+    ForbiddenError,
+    NotFoundError,
+    RefusalError,
+    Remedy,
+    TamperingError,
+    UnavailableError,
+    UsageError,
+)
+from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy, PolicyChanges
+from ledger.infrahub.errors import DestinationReadError, IncompleteExtractionError
+from ledger.plan.errors import PlanArtifactError
+from ledger.projections.run import Run
+from producers.errors import PlanningError, PlanRefusedError, SyncBusyError
 from producers.planner.request import PlanOptions
+from producers.planner.result import Plan
 
 __all__ = [
     "Application",
     "ApplyLedgerError",
+    "Approval",
+    "Blame",
     "ConfigSource",
+    "ConfigurationError",
+    "ConflictError",
+    "ConflictView",
+    "Decision",
+    "DestinationReadError",
     "DocumentSource",
+    "DriftView",
+    "ErrorGroup",
+    "ExitCode",
+    "Finding",
+    "ForbiddenError",
+    "History",
+    "IncompleteExtractionError",
+    "NotFoundError",
+    "Plan",
+    "PlanArtifactError",
     "PlanOptions",
+    "PlanRefusedError",
+    "PlanningError",
     "Policy",
     "PolicyChanges",
+    "ProgressCallback",
     "Prompts",
+    "Receipt",
+    "RefusalError",
+    "Remedy",
     "Reporter",
+    "Review",
+    "Run",
     "Settings",
+    "SyncBusyError",
+    "SyncResult",
+    "TamperingError",
     "Target",
+    "UnavailableError",
+    "UsageError",
+    "Verification",
     "WaitOptions",
     "load_settings",
 ]
 
 
-class Application(Context):
-    """The use cases of one installation. Open it with ``async with Application.open() as app``.
+class Application:
+    """One installation of apply-ledger. Open it with ``async with Application.open() as app``.
 
-    Most methods are functions of ``ledger.app`` whose first argument is the context. They return typed models and raise
-    ``ApplyLedgerError``. They neither print nor handle signals.
+    A run is named ``<sync-name>/<run-id>``, as in ``Plan.run``, or by its id alone. The methods neither print nor
+    handle signals. Each lists its usual errors, all of which derive from ``ApplyLedgerError``.
     """
 
-    plan = planning.create_plan
-    review = plans.review_plan
-    commit = submit.commit_plan
-    wait = runs.wait_for_run
-    apply = runs.apply_plan
-    sync = run_sync
+    def __init__(self, context: Context) -> None:
+        self._context = context
 
-    approve = decisions.approve_plan
-    reject = decisions.reject_plan
-    stop = submit.stop_run
-    resume = submit.resume_run
-    revert = plan_revert
+    @classmethod
+    @asynccontextmanager
+    async def open(
+        cls, settings: Settings | None = None, *, reporter: Reporter | None = None, actor: str | None = None
+    ) -> AsyncIterator[Self]:
+        """Open the installation. The database is not started or contacted until something needs it.
 
-    get_run = runs.get_run
-    list_runs = runs.list_runs
-    blame = history.blame
-    history = history.history
-    verify = audit.verify
-    conflicts = conflicts.find_conflicts
-    drift = drift.check_drift
+        Args:
+            settings: Defaults to ``apply-ledger.toml`` and the environment, as for the command line.
+            reporter: Receives notices and progress. By default, notices go to the ``ledger.app`` logger.
+            actor: The name to record in the ledger. Defaults to the current user.
+
+        Raises:
+            ConfigurationError: The settings are invalid.
+        """
+        async with Context.open(settings, reporter=reporter, actor=actor) as context:
+            yield cls(context)
+
+    @property
+    def settings(self) -> Settings:
+        """The settings of the installation."""
+        return self._context.settings
+
+    @property
+    def actor(self) -> str:
+        """The name that this application records in the ledger."""
+        return self._context.actor
+
+    def acting_as(self, actor: str) -> Self:
+        """Return an application that records another name in the ledger. It shares this one's connections."""
+        return type(self)(self._context.acting_as(actor))
+
+    # Plans
+
+    async def plan(
+        self, source: ConfigSource | DocumentSource | Path | str, options: PlanOptions = PlanOptions()
+    ) -> Plan:
+        """Compare a source with its destination and save the differences as a plan. Infrahub is only read.
+
+        Args:
+            source: A configuration or a document. A path names a configuration file.
+            options: How to plan.
+
+        Raises:
+            ConfigurationError: The file is invalid, or its destination is not declared.
+            PlanningError: The source cannot be read.
+            DestinationReadError: The destination cannot be read.
+            IncompleteExtractionError: One of them was read only in part.
+            PlanRefusedError: Rows are invalid. Its ``findings`` say which.
+            SyncBusyError: Another process is planning this source.
+        """
+        return await create_plan(self._context, source, options)
+
+    async def review(self, run: str) -> Review:
+        """Read a saved plan and compare it with the ledger, if there is one. Nothing is written.
+
+        Raises:
+            NotFoundError: There is no such plan.
+            PlanArtifactError: The plan cannot be read.
+        """
+        return await review_plan(self._context, run)
+
+    async def revert(self, run: str, target: Target = Target()) -> Plan:
+        """Save the plan that undoes a run, without applying it. Whatever has changed since is left out as a conflict.
+
+        A run on a branch that has been merged is undone on the default branch.
+
+        Args:
+            run: The run to undo.
+            target: Selects the destination, if the run has several.
+
+        Raises:
+            NotFoundError: The run was never committed.
+            UsageError: The run never started, or left nothing to undo.
+            UnavailableError: The run is queued or in progress.
+        """
+        return await plan_revert(self._context, run, target)
+
+    # Runs
+
+    async def commit(
+        self,
+        run: str,
+        *,
+        expected_checksum: str | None,
+        reason: str = "",
+        policy: Policy = Policy(),
+        target: Target = Target(),
+    ) -> Receipt:
+        """Queue a saved plan for the writer of its destination, and return without waiting.
+
+        Args:
+            run: The name of the plan's run.
+            expected_checksum: The checksum of the reviewed plan. None accepts the plan as it is.
+            reason: Why the plan is applied. It is recorded permanently.
+            policy: How the writer handles deletes, unknown outcomes, crashes and a stale plan.
+            target: Where to write. The address defaults to ``INFRAHUB_ADDRESS``, then to the plan's.
+
+        Raises:
+            NotFoundError: There is no such plan.
+            RefusalError: The plan is altered, is not the reviewed one, or is for another destination.
+            ApplyLedgerError: Its destination is not declared, or the commit could not be sent.
+        """
+        return await commit_plan(
+            self._context, run, expected_checksum=expected_checksum, reason=reason, policy=policy, target=target
+        )
+
+    async def wait(self, run: Receipt | str, wait: WaitOptions = WaitOptions(), target: Target = Target()) -> Run:
+        """Wait until a run ends or needs a decision. A failed or refused run raises no error: check its ``state``.
+
+        If no other process serves the destination, this one writes the run, and first any runs queued before it.
+
+        Args:
+            run: The receipt from ``commit`` or ``resume``, or the name of a committed run.
+            wait: When to give up waiting.
+            target: Selects the destination, if the run has several.
+
+        Raises:
+            UnavailableError: The run is still open after the timeout, or no intake has consumed its commit.
+            RefusalError: The intake rejected the commit.
+        """
+        return await wait_for_run(self._context, run, wait, target)
+
+    async def apply(
+        self,
+        run: str,
+        *,
+        expected_checksum: str | None,
+        reason: str = "",
+        policy: Policy = Policy(),
+        target: Target = Target(),
+        wait: WaitOptions = WaitOptions(),
+    ) -> Run:
+        """Commit a saved plan and wait for its run. A failed or refused run raises no error: check its ``state``.
+
+        The arguments and errors are those of ``commit`` and ``wait``.
+        """
+        return await apply_plan(
+            self._context,
+            run,
+            expected_checksum=expected_checksum,
+            reason=reason,
+            policy=policy,
+            target=target,
+            wait=wait,
+        )
+
+    async def sync(
+        self,
+        source: ConfigSource | DocumentSource | Path | str,
+        options: PlanOptions = PlanOptions(),
+        *,
+        prompts: Prompts = Prompts(),
+        reason: str = "",
+        policy: Policy = Policy(),
+        wait: WaitOptions = WaitOptions(),
+    ) -> SyncResult:
+        """Plan, apply the safe changes, and commit the held ones so that they wait for a decision.
+
+        A pass with nothing new sends no mutation and appends no event. The errors are those of ``plan`` and ``apply``.
+
+        Args:
+            source: A configuration or a document. A path names a configuration file.
+            options: How to plan. Here, ``continue_on_error`` also covers writes that Infrahub does not accept.
+            prompts: Whom to show the plans and ask. By default, nobody is asked.
+            reason: Why the plans are applied. It is recorded permanently.
+            policy: How the writer delivers the plans, and handles unknown outcomes and crashes. ``allow_deletes``
+                follows from ``options``.
+            wait: When to give up waiting for a run.
+        """
+        return await run_sync(self._context, source, options, prompts=prompts, reason=reason, policy=policy, wait=wait)
+
+    async def stop(
+        self, run: str, *, reason: str = "", target: Target = Target(), command_id: UUID | None = None
+    ) -> Receipt:
+        """Ask the writer to stop a run after the operation in flight, and pause its schedule. Nothing is rolled back.
+
+        The arguments and errors are those of ``resume``.
+        """
+        return await stop_run(self._context, run, reason=reason, target=target, command_id=command_id)
+
+    async def resume(
+        self,
+        run: str,
+        *,
+        reason: str = "",
+        policy: PolicyChanges = PolicyChanges(),
+        target: Target = Target(),
+        command_id: UUID | None = None,
+    ) -> Receipt:
+        """Queue a stopped, failed, interrupted or refused run to continue from its first unfinished operation.
+
+        Args:
+            run: The name of a committed run.
+            reason: Why. It is recorded permanently.
+            policy: Changes to the policy of the commit.
+            target: Selects the destination, if the run has several.
+            command_id: An idempotency key, which makes it safe to repeat the call.
+
+        Raises:
+            NotFoundError: The run has not been committed.
+            ConflictError: ``command_id`` was used for a different command.
+        """
+        return await resume_run(self._context, run, reason=reason, policy=policy, target=target, command_id=command_id)
+
+    async def get_run(self, run: str) -> Run:
+        """Return a committed run. For a plan that went to several destinations, return the latest run.
+
+        Raises:
+            ConfigurationError: There is no ledger.
+            NotFoundError: The run has not been committed.
+        """
+        return await get_run(self._context, run)
+
+    async def list_runs(self, *, limit: int | None = None) -> Sequence[Run]:
+        """Return up to ``limit`` runs of all destinations, newest first, without the ids of their operations."""
+        return await list_runs(self._context, limit=limit)
+
+    # Decisions
+
+    async def approve(
+        self,
+        run: str,
+        *,
+        reason: str,
+        token: SecretStr | None = None,
+        expected_checksum: str | None = None,
+        target: Target = Target(),
+        confirm_lift: Callable[[Decision], bool] = lambda _: True,
+    ) -> Approval:
+        """Approve a waiting plan and queue its run, or lift a rejection so that the next pass plans its changes again.
+
+        Args:
+            run: The name of a committed run.
+            reason: Why. It is recorded permanently.
+            token: An approver's token as a ``pydantic.SecretStr``, which is needed if an approval rule applies.
+                Defaults to the setting ``approver_token``.
+            expected_checksum: The checksum of the reviewed plan. Defaults to that of the run.
+            target: Selects the destination, if the run has several.
+            confirm_lift: Is given the run's rejection, which may be newer than your review, and returns whether to
+                lift it. If not, the approval is refused.
+
+        Raises:
+            UsageError: The reason is empty or too long.
+            ForbiddenError: The decision needs an approver's token, or the token's owner committed the plan.
+            ConflictError: The run's state does not allow the decision, or it has another checksum.
+        """
+        return await approve_plan(
+            self._context,
+            run,
+            reason=reason,
+            token=token,
+            expected_checksum=expected_checksum,
+            target=target,
+            confirm_lift=confirm_lift,
+        )
+
+    async def reject(
+        self,
+        run: str,
+        *,
+        reason: str,
+        only: Sequence[str] = (),
+        token: SecretStr | None = None,
+        expected_checksum: str | None = None,
+        target: Target = Target(),
+    ) -> Approval:
+        """Reject a waiting plan. Later passes skip its changes for as long as the source asks for them.
+
+        ``only`` limits the rejection to one or more objects, each given by its name, by its kind and name, or by its
+        id. The changes that do not need them go on waiting, as the run that the result names as ``remainder``. The
+        other arguments and the errors are those of ``approve``.
+        """
+        return await reject_plan(
+            self._context,
+            run,
+            reason=reason,
+            only=_as_list(only),
+            token=token,
+            expected_checksum=expected_checksum,
+            target=target,
+        )
+
+    # Audit
+
+    async def history(
+        self, *terms: str | Mapping[str, Any], url: str | None = None, branch: str | None = None
+    ) -> list[History]:
+        """Return every attempt to write an object, with one history for each destination and node.
+
+        If several nodes have had the name, the one that has it now comes first.
+
+        Args:
+            *terms: An optional kind, followed by a present or former name, an identity or a node id: ``"sw1"``,
+                ``"DcimDeviceType", "Juniper / MX80"`` or ``"IpamASN", {"asn": 65013}``.
+            url: Search only the destinations on this server.
+            branch: Search only the destinations with this branch.
+
+        Raises:
+            UsageError: The terms have none of these forms.
+            NotFoundError: No object matches, or unrelated objects do.
+        """
+        return await history(self._context, *terms, url=url, branch=branch)
+
+    async def blame(
+        self,
+        *terms: str | Mapping[str, Any],
+        url: str | None = None,
+        branch: str | None = None,
+        at: int | datetime | None = None,
+    ) -> list[Blame]:
+        """Return the value, owner and last change of each field of an object, now or ``at`` a log position or time.
+
+        The other arguments, the order and the errors are those of ``history``.
+        """
+        return await blame(self._context, *terms, url=url, branch=branch, at=at)
+
+    async def verify(
+        self,
+        *,
+        url: str | None = None,
+        branch: str | None = None,
+        checkpoints: Sequence[Path] = (),
+        keys: Sequence[str] = (),
+    ) -> Verification:
+        """Verify the hash chain, plans, outcomes and approvals. A failed check is reported in the result, not raised.
+
+        Args:
+            url: Verify only the destinations on this server.
+            branch: Verify only the destinations with this branch.
+            checkpoints: Checkpoint files that the log must extend.
+            keys: The trusted public keys, or paths of key files. Defaults to the installation's keys.
+
+        Raises:
+            NotFoundError: The ledger is empty.
+            ConfigurationError: A key cannot be read, or none of the keys signed a checkpoint.
+            UsageError: ``url`` or ``branch`` leaves out the destination of a checkpoint.
+            TamperingError: The destination of a checkpoint is missing, or the address of a destination was edited.
+        """
+        return await verify(self._context, url=url, branch=branch, checkpoints=checkpoints, keys=_as_list(keys))
+
+    async def conflicts(
+        self, *, url: str | None = None, branch: str | None = None, resolved: bool = False
+    ) -> list[ConflictView]:
+        """Return the fields on which sources disagree.
+
+        Args:
+            url: Search only the destinations on this server.
+            branch: Search only the destinations with this branch.
+            resolved: Include the conflicts that the recorded precedence decides.
+        """
+        return await find_conflicts(self._context, url=url, branch=branch, resolved=resolved)
+
+    async def drift(self, target: Target = Target(), *, kind: str | None = None) -> list[DriftView]:
+        """Read one destination and return what differs from the values that the ledger last wrote.
+
+        Args:
+            target: The destination. Its address defaults to ``INFRAHUB_ADDRESS``, then to the only one in the ledger.
+            kind: Check only the objects of this kind.
+
+        Raises:
+            ConfigurationError: The destination is not declared, or has no token.
+            UsageError: No destination in the ledger matches, or several do, or its schema has no such kind.
+            DestinationReadError: The destination cannot be read.
+            UnavailableError: A run wrote to the destination meanwhile.
+        """
+        return await check_drift(self._context, target, kind=kind)
+
+
+def _as_list(values: Sequence[str]) -> list[str]:
+    # A string is a sequence too, but of its characters.
+    return [values] if isinstance(values, str) else list(values)

@@ -101,16 +101,7 @@ class Context:
     async def open(
         cls, settings: Settings | None = None, *, reporter: Reporter | None = None, actor: str | None = None
     ) -> AsyncIterator[Self]:
-        """Open the installation. The database is not started or contacted until something needs it.
-
-        Args:
-            settings: Defaults to ``apply-ledger.toml`` and the environment, as for the command line.
-            reporter: Receives notices and progress. By default, notices go to the ``ledger.app`` logger.
-            actor: The name to record in the ledger. Defaults to the current user.
-
-        Raises:
-            ConfigurationError: The settings are invalid.
-        """
+        """Open the installation, and close its connections afterwards. ``Application.open`` explains the arguments."""
         if not structlog.is_configured():  # By default, structlog would print every entry to stdout.
             renderer = structlog.processors.KeyValueRenderer(key_order=["event"])
             processors: list[structlog.typing.Processor] = [structlog.processors.format_exc_info, renderer]

@@ -11,7 +11,7 @@ from unittest import mock
 import pytest
 from pydantic import SecretStr
 
-from ledger.app import Application, ConfigSource, PlanOptions
+from ledger import Application, ConfigSource, PlanOptions
 from scripts.paths import ROOT
 from tests.support.harness.cli import (
     CommandLine,
@@ -51,6 +51,18 @@ async def test_application_syncs_approves_audits_and_reverts(cli: CommandLine) -
 
         revert = await app.revert(result.plan.run)
         assert (await app.review(revert.run)).origin.reverts == result.plan.run_id
+
+
+@pytest.mark.slow
+async def test_single_string_rejects_one_object(cli: CommandLine) -> None:
+    token = SecretStr(cli.read(0, "token", "create", cli.branch, "--role", "approver")["token"])
+    cli.declare('require_approval = "always"')
+    cli.source({"name": "a"}, {"name": "b"}, {"name": "ab"})
+    async with Application.open(actor="ada") as app:
+        result = await app.sync("config.yml")
+        approval = await app.reject(result.plan.run, reason="A typo", only="ab", token=token)
+        remainder = await app.review(str(approval.remainder))
+    assert {operation.identity["name"] for operation in remainder.plan.operations} == {"a", "b"}
 
 
 @pytest.mark.parametrize("name", ["plans.Plan", "planning.plan_revert", "drift.find_conflicts"])

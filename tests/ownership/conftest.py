@@ -8,7 +8,8 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from ledger.app import Application
+from ledger import Application
+from ledger.app.context import Context
 from scripts.paths import ROOT
 from tests.support.harness.lab import SCHEMA, Lab
 from tests.support.harness.pipeline import Pipeline, open_branch
@@ -36,10 +37,10 @@ def example(tmp_path: Path) -> Iterator[Pipeline]:
 
 
 @pytest.fixture
-async def app(
+async def context(
     example: Pipeline, ledger_dsns: dict[str, str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> AsyncIterator[Application]:
-    """Yield an application whose destination is that branch."""
+) -> AsyncIterator[Context]:
+    """Yield a context whose destination is that branch."""
     monkeypatch.chdir(tmp_path)
     for module in ("ledger.store.database", "ledger.store.writer"):  # Test clusters run without fsync.
         monkeypatch.setattr(f"{module}.check_server", AsyncMock())
@@ -52,5 +53,10 @@ async def app(
         "XDG_CACHE_HOME": str(tmp_path / "cache"),
     }.items():
         monkeypatch.setenv(name, value)
-    async with Application.open() as opened:
+    async with Context.open() as opened:
         yield opened
+
+
+@pytest.fixture
+def app(context: Context) -> Application:
+    return Application(context)

@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 import yaml
 
-from ledger.app import Application
+from ledger import Application
+from ledger.app.context import Context
 from producers.planner.request import PlanOptions
 from tests.support.harness.pipeline import Pipeline
 from tests.support.plans.planning import LIBRARY, NETBOX, write_config
@@ -34,9 +35,11 @@ def write_subset(config_file: Path, folder: Path, patterns: Mapping[str, str] = 
 
 
 @pytest.mark.rules("H30")
-async def test_sources_are_silent_after_first_round(app: Application, example: Pipeline, tmp_path: Path) -> None:
+async def test_sources_are_silent_after_first_round(
+    app: Application, context: Context, example: Pipeline, tmp_path: Path
+) -> None:
     configs = [write_subset(config, tmp_path / config.stem) for config in (NETBOX, LIBRARY)]
-    ledger = await app.get_ledger()
+    ledger = await context.get_ledger()
     totals = set()
     for expected in ["committed"] + ["unchanged"] * 2:
         for config in configs:

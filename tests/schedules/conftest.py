@@ -8,7 +8,8 @@ from unittest import mock
 
 import pytest
 
-from ledger.app import Application, load_settings
+from ledger import Application, load_settings
+from ledger.app.context import Context
 from tests.schedules.installation import Installation
 from tests.support.harness.cli import CommandLine, accept_test_cluster
 
@@ -23,22 +24,27 @@ prune = true
 
 
 @pytest.fixture
-async def app(
+async def context(
     cli: CommandLine, private_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
-) -> AsyncIterator[Application]:
+) -> AsyncIterator[Context]:
     """Open an installation with one schedule, in the folder and the environment of ``cli``."""
     accept_test_cluster(monkeypatch)
     cli.variables |= {"APPLY_LEDGER_DSN": private_dsns["admin"], "APPLY_LEDGER_WRITER__SETTLE_SECONDS": "0"}
     (cli.folder / "apply-ledger.toml").write_text(SETTINGS)
     monkeypatch.chdir(cli.folder)
     with mock.patch.dict(os.environ, cli.environment, clear=True):
-        async with Application.open(load_settings()) as opened:
+        async with Context.open(load_settings()) as opened:
             yield opened
 
 
 @pytest.fixture
-def site(app: Application, cli: CommandLine) -> Installation:
+def app(context: Context) -> Application:
+    return Application(context)
+
+
+@pytest.fixture
+def site(context: Context, cli: CommandLine) -> Installation:
     """Return the installation, whose source has three tags."""
-    installation = Installation(app, cli)
+    installation = Installation(context, cli)
     installation.write()
     return installation

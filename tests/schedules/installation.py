@@ -6,7 +6,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from ledger.app import Application
+from ledger import Application
+from ledger.app.context import Context
 from ledger.app.scheduler import run_pass
 from ledger.app.schedules import declare_sync, list_syncs
 from ledger.store.syncs import SyncStatus
@@ -15,8 +16,13 @@ from tests.support.harness.cli import CommandLine
 
 @dataclass
 class Installation:
-    app: Application
+    context: Context
     cli: CommandLine
+
+    @property
+    def app(self) -> Application:
+        """The Python API of the installation."""
+        return Application(self.context)
 
     def write(self, names: str = "abc", description: str = "old") -> None:
         """Give the source a tag for each letter."""
@@ -42,16 +48,16 @@ class Installation:
 
     async def get_status(self) -> SyncStatus:
         """Return the status of the scheduled sync."""
-        return (await list_syncs(self.app))[0]
+        return (await list_syncs(self.context))[0]
 
     async def sync(self, **changes: Any) -> SyncStatus:
         """Run a pass, with some changes to its ``[[sync]]`` entry. This process is the writer."""
-        await run_pass(self.app, self.app.settings.sync[0].model_copy(update=changes))
+        await run_pass(self.context, self.app.settings.sync[0].model_copy(update=changes))
         return await self.get_status()
 
     async def queue(self) -> SyncStatus:
         """Commit a plan of the source, and leave its run in the queue."""
-        await declare_sync(self.app, self.app.settings.sync[0])
+        await declare_sync(self.context, self.app.settings.sync[0])
         plan = await self.app.plan(self.cli.folder / "config.yml")
         await self.app.commit(plan.run, expected_checksum=plan.plan_checksum)
         return await self.get_status()

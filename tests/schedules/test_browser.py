@@ -18,7 +18,7 @@ async def test_problem_appears_and_disappears(site: Installation, private_dsns: 
     expect.set_options(timeout=TIMEOUT)
     await site.sync()
     async with (
-        served(private_dsns, commands=site.app) as server,
+        served(private_dsns, commands=site.context) as server,
         listening(server) as origin,
         chromium() as browser,
         open_window(browser, origin) as window,

@@ -27,7 +27,7 @@ async def test_update_flows_while_a_delete_waits_and_after_it_is_rejected(site: 
     site.write("abc", "new")
     assert ((await site.sync()).waiting_run, site.read()["a"]) == (run, "new")
 
-    token = SecretStr((await create_token(site.app, "grace", Role.APPROVER)).text)
+    token = SecretStr((await create_token(site.context, "grace", Role.APPROVER)).text)
     remainder = (await site.app.reject(run, reason="in use", only=["d"], token=token)).remainder
     site.write("abc", "newer")
     assert ((await site.sync()).waiting_run, site.read()["a"]) == (remainder, "newer")
@@ -42,7 +42,7 @@ async def test_returned_row_leaves_its_request_although_another_row_is_invalid(s
     run = await hold_deletes(site)
     site.cli.source(*({"name": name, "description": "old"} for name in "abcd"), {"description": "has no name"})
     await site.sync()
-    ledger = await site.app.get_ledger()
+    ledger = await site.context.get_ledger()
     waiting = await ledger.list_waiting_changes(1, "tags")
     assert ((await site.app.get_run(run)).state, [item.target for item in waiting]) == ("superseded", [site.find("e")])
 
@@ -56,7 +56,7 @@ async def test_request_shows_its_age_once_a_pass_has_failed(site: Installation, 
 
     async with served(private_dsns) as server, visitor(server, Role.APPROVER) as user:
         assert "old and may be out of date" in (await user.get(f"/bindings/1/runs/{run}/review")).text
-    token = (await create_token(site.app, "grace", Role.APPROVER)).text
+    token = (await create_token(site.context, "grace", Role.APPROVER)).text
     output = site.cli.expect(0, "approve", run, "--reason", "ok", "--no-wait", APPLY_LEDGER_APPROVER_TOKEN=token)
     assert "old and may be out of date" in " ".join(output.split())
 
@@ -68,7 +68,7 @@ async def test_operator_decides_on_a_guard_in_their_own_name(site: Installation,
     run = await site.app.get_run(str((await site.sync(approve_deletes=False)).waiting_run))
     body = {"expected_checksum": run.plan_checksum, "reason": "CHG-1"}
     runs = f"{BASE}/bindings/1/runs"
-    async with served(private_dsns, commands=site.app) as api, api.client(Role.OPERATOR) as operator:
+    async with served(private_dsns, commands=site.context) as api, api.client(Role.OPERATOR) as operator:
         rejection = (await operator.post(f"{runs}/{run.run_id}/reject", json=body | {"only": ["b"]})).json()
         review = (await operator.get(f"{runs}/{rejection['remainder']}/review")).json()
         assert [(change["name"], change["hold"]) for change in review["changes"]] == [("c", "mass_delete")]
@@ -87,7 +87,7 @@ async def test_approver_rejects_one_held_change_and_approves_the_other(
     site.write("abc", "new")
     await site.sync()
     async with (
-        served(private_dsns, commands=site.app) as server,
+        served(private_dsns, commands=site.context) as server,
         listening(server) as origin,
         chromium() as browser,
         open_window(browser, origin) as window,

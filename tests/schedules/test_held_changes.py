@@ -8,7 +8,7 @@ import uuid
 import pytest
 from pydantic import SecretStr
 
-from ledger.app import PlanOptions
+from ledger import PlanOptions
 from ledger.app.tokens import Role, create_token
 from ledger.core.exit_codes import ExitCode
 from ledger.held_changes import HeldChange
@@ -31,7 +31,7 @@ def write_tracked(site: Installation, *rows: dict[str, object]) -> None:
 
 
 async def list_waiting(site: Installation) -> list[HeldChange]:
-    return await (await site.app.get_ledger()).list_waiting_changes(1, "tags")
+    return await (await site.context.get_ledger()).list_waiting_changes(1, "tags")
 
 
 async def describe_waiting(site: Installation) -> dict[str, str | None]:
@@ -41,14 +41,14 @@ async def describe_waiting(site: Installation) -> dict[str, str | None]:
 
 
 async def list_rejected(site: Installation) -> list[str]:
-    changes = await (await site.app.get_ledger()).list_rejected_changes(1, "tags")
+    changes = await (await site.context.get_ledger()).list_rejected_changes(1, "tags")
     return [change.operation.identity["name"] for change in changes]
 
 
 async def decide(site: Installation, *, approve: bool) -> None:
     """Decide on the only request as an approver."""
     [run] = {change.approval.run_id for change in await list_waiting(site)}
-    token = SecretStr((await create_token(site.app, f"grace-{uuid.uuid4().hex[:6]}", Role.APPROVER)).text)
+    token = SecretStr((await create_token(site.context, f"grace-{uuid.uuid4().hex[:6]}", Role.APPROVER)).text)
     if approve:
         await site.app.approve(run, reason="checked", token=token)
         assert (await site.app.wait(run)).state == "applied"
@@ -153,7 +153,7 @@ async def test_request_of_claims_follows_the_source(site: Installation, ledger_d
     await site.sync()
     site.write("ab")
     await site.sync(prune=False)
-    waiting = await (await site.app.get_ledger()).list_waiting_claims(1, "tags")
+    waiting = await (await site.context.get_ledger()).list_waiting_claims(1, "tags")
     assert sorted(claim.target for claim in waiting) == sorted(map(site.find, "ab"))
 
 

@@ -10,8 +10,9 @@ from unittest import mock
 import pytest
 from pydantic import SecretStr
 
-from ledger.app import Application, load_settings
+from ledger import load_settings
 from ledger.app.audit import rebuild_projections, verify
+from ledger.app.context import Context
 from ledger.app.tokens import Role, create_token
 from tests.schedules.month.checks import Checks
 from tests.schedules.month.delivery import ScheduledDelivery, build_schedules
@@ -48,15 +49,15 @@ async def test_month_harms_no_object_and_ends_equal_to_the_model(
     with run_servers(tmp_path, seed) as servers:
         environment = CommandLine(tmp_path, servers.infrahub, "main", tmp_path, variables).environment
         with mock.patch.dict(os.environ, environment, clear=True):
-            async with Application.open(load_settings()) as app:
-                app.clock = clock.read
-                token = await create_token(app, "grace", Role.APPROVER)
-                person = Person(app, SecretStr(token.text), model, log)
-                delivery = ScheduledDelivery(app, private_dsns["admin"], monkeypatch)
+            async with Context.open(load_settings()) as context:
+                context.clock = clock.read
+                token = await create_token(context, "grace", Role.APPROVER)
+                person = Person(context, SecretStr(token.text), model, log)
+                delivery = ScheduledDelivery(context, private_dsns["admin"], monkeypatch)
                 month_class = Month if deliver == "direct" else MonthWithProposals
                 try:
                     await month_class(rng, model, servers, delivery, person, Checks(model), clock, log).run()
                 finally:  # pytest shows this if the test fails.
                     print(f"Repeat this month with {SEEDS_VARIABLE}={seed}.", *log, sep="\n")
-                assert [report.problems for report in (await verify(app)).reports if not report.is_intact] == []
-                assert [binding for binding in await rebuild_projections(app) if not binding.equal] == []
+                assert [report.problems for report in (await verify(context)).reports if not report.is_intact] == []
+                assert [binding for binding in await rebuild_projections(context) if not binding.equal] == []

@@ -11,7 +11,8 @@ from typing import Any
 
 import pytest
 
-from ledger.app import Application
+from ledger import Application
+from ledger.app.context import Context
 from ledger.app.notifications import Notifier
 from ledger.app.settings import DestinationSettings, NotificationSettings, load_settings
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
@@ -33,9 +34,9 @@ def create_notifier(name: str = "ops", **settings: Any) -> Notifier:
     return Notifier(NotificationSettings(name=name, **settings), DASHBOARD)
 
 
-async def poll(app: Application, stop: asyncio.Event | None = None, **settings: Any) -> bool:
+async def poll(context: Context, stop: asyncio.Event | None = None, **settings: Any) -> bool:
     """Collect and deliver once, as a newly started worker."""
-    notifier, ledger = create_notifier(**settings), await app.get_ledger()
+    notifier, ledger = create_notifier(**settings), await context.get_ledger()
     await notifier.collect(ledger)
     return await notifier.deliver(ledger, stop or asyncio.Event())
 
@@ -62,13 +63,13 @@ async def fail_run(app: Application) -> str:
     return (await app.wait(receipt)).run_id
 
 
-async def test_waiting_plan_is_reported_once(app: Application, webhook: Webhook) -> None:
+async def test_waiting_plan_is_reported_once(app: Application, context: Context, webhook: Webhook) -> None:
     destination = DestinationSettings(**dict(app.settings.destination[0].binding), require_approval="always")
     async with Application.open(app.settings.model_copy(update={"destination": (destination,)})) as strict:
         run = (await strict.sync(write_source(red="1"))).run
-        await asyncio.gather(poll(app), poll(app), poll(app))
+        await asyncio.gather(poll(context), poll(context), poll(context))
         await strict.sync(write_source(red="1"))
-        await poll(app)
+        await poll(context)
     [sent] = webhook.drain()
     assert run is not None
     assert sent["title"] == "Approval needed: tags"
@@ -76,16 +77,16 @@ async def test_waiting_plan_is_reported_once(app: Application, webhook: Webhook)
 
 
 @pytest.mark.slow
-async def test_backlog_leaves_out_superseded_request(app: Application, webhook: Webhook) -> None:
+async def test_backlog_leaves_out_superseded_request(app: Application, context: Context, webhook: Webhook) -> None:
     destination = DestinationSettings(**dict(app.settings.destination[0].binding), require_approval="always")
     webhook.status = 503
     async with Application.open(app.settings.model_copy(update={"destination": (destination,)})) as strict:
         for description in ("first", "second"):
             run = (await strict.sync(write_source(red=description))).run
-            assert not await poll(app)
+            assert not await poll(context)
     webhook.drain()
     webhook.status = 200
-    assert await poll(app)
+    assert await poll(context)
     assert run is not None
     assert [sent["message"].split()[-1] for sent in webhook.drain()] == [
         f"{DASHBOARD}/bindings/1/runs/{run.run_id}/review"
@@ -93,25 +94,29 @@ async def test_backlog_leaves_out_superseded_request(app: Application, webhook: 
 
 
 @pytest.mark.slow
-async def test_old_and_repeated_run_failures_are_not_reported(app: Application, webhook: Webhook) -> None:
+async def test_old_and_repeated_run_failures_are_not_reported(
+    app: Application, context: Context, webhook: Webhook
+) -> None:
     await fail_run(app)
-    await poll(app)
+    await poll(context)
     first = await fail_run(app)
     await fail_run(app)
     await app.sync(write_source(red="1"))
     second = await fail_run(app)
-    await poll(app, subjects=["run_failed"])
+    await poll(context, subjects=["run_failed"])
     assert [(sent["title"], sent["message"].split()[-1]) for sent in webhook.drain()] == [
         ("Run failed: tags", f"{DASHBOARD}/bindings/1/runs/{run_id}") for run_id in (first, second)
     ]
 
 
 @pytest.mark.slow
-async def test_only_new_conflicts_are_reported_without_values(app: Application, webhook: Webhook) -> None:
+async def test_only_new_conflicts_are_reported_without_values(
+    app: Application, context: Context, webhook: Webhook
+) -> None:
     await app.sync(write_source("netbox", a="1", b="1", c="1"))
     for b, c in (("private", "1"), ("changed", "1"), ("changed", "2")):
         await app.sync(write_source("cmdb", a="private", b=b, c=c))
-        await poll(app)
+        await poll(context)
     text = "cmdb disagrees with netbox on BuiltinTag.description"
     assert [sent["message"].splitlines() for sent in webhook.drain()] == [
         ["2 new, 2 open.", f"{text} (2)", f"{DASHBOARD}/conflicts"],
@@ -121,75 +126,75 @@ async def test_only_new_conflicts_are_reported_without_values(app: Application, 
 
 @pytest.mark.slow
 async def test_problem_is_reported_once_while_it_is_open(site: Installation, webhook: Webhook) -> None:
-    await poll(site.app)
+    await poll(site.context)
     for _occurrence in range(2):
         site.cli.source({"name": "a"}, {"description": "private"})
         for _pass in range(2):
             await site.sync()
-            await poll(site.app)
+            await poll(site.context)
         [sent] = webhook.drain()
         assert (sent["title"], "private" in sent["message"]) == ("New problem: hourly", False)
         site.write("a")
         await site.sync()
-        await poll(site.app)
+        await poll(site.context)
 
 
 @pytest.mark.slow
-async def test_failing_sync_is_reported_once_per_outage(app: Application, webhook: Webhook) -> None:
-    await poll(app)
+async def test_failing_sync_is_reported_once_per_outage(app: Application, context: Context, webhook: Webhook) -> None:
+    await poll(context)
     for _outage in range(2):
         for _pass in range(2):
             await fail_pass(app)
-            await poll(app)
+            await poll(context)
         assert [sent["title"] for sent in webhook.drain()] == ["Sync failing: tags"]
         await app.sync(write_source(red="1"))
 
 
-async def test_message_is_kept_until_delivered(app: Application, webhook: Webhook) -> None:
-    await poll(app)
+async def test_message_is_kept_until_delivered(app: Application, context: Context, webhook: Webhook) -> None:
+    await poll(context)
     await fail_pass(app)
     webhook.status = 503
-    assert not await poll(app)
+    assert not await poll(context)
     [refused] = webhook.drain()
-    assert SECRET not in str(await (await app.get_ledger()).read_outbox("ops"))
+    assert SECRET not in str(await (await context.get_ledger()).read_outbox("ops"))
     await app.sync(write_source(red="1"))
     webhook.status = 200
-    assert await poll(app)
-    assert await poll(app)
+    assert await poll(context)
+    assert await poll(context)
     assert webhook.drain() == [refused]
 
 
-async def test_hanging_receiver_blocks_nothing(app: Application, webhook: Webhook) -> None:
+async def test_hanging_receiver_blocks_nothing(app: Application, context: Context, webhook: Webhook) -> None:
     stop = asyncio.Event()
     with Webhook() as hanging:
         hanging.responding.clear()
         Path("url").write_text(hanging.url)
-        await asyncio.gather(poll(app), poll(app, name="slow"))
+        await asyncio.gather(poll(context), poll(context, name="slow"))
         await fail_pass(app)
-        stuck = asyncio.create_task(poll(app, stop, name="slow", url_file="url"))
+        stuck = asyncio.create_task(poll(context, stop, name="slow", url_file="url"))
         message = await asyncio.to_thread(hanging.received.get, timeout=60)
-        await poll(app, name="slow")
+        await poll(context, name="slow")
         assert not webhook.drain(), "another worker is sending this message"
-        await poll(app)
+        await poll(context)
         assert webhook.drain() == [message]
         stop.set()
         assert not await stuck
-    await poll(app, name="slow")
+    await poll(context, name="slow")
     assert webhook.drain() == [message]
 
 
 async def test_message_of_killed_worker_is_sent_when_its_lock_expires(
-    app: Application, webhook: Webhook, monkeypatch: pytest.MonkeyPatch
+    app: Application, context: Context, webhook: Webhook, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("ledger.app.notifications.LOCK_SECONDS", 0)
-    await poll(app)
+    await poll(context)
     await fail_pass(app)
     webhook.responding.clear()
-    killed = asyncio.create_task(poll(app))
+    killed = asyncio.create_task(poll(context))
     message = await asyncio.to_thread(webhook.received.get, timeout=60)
     killed.cancel()
     webhook.responding.set()
-    await poll(app)
+    await poll(context)
     assert webhook.drain() == [message]
 
 

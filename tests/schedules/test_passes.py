@@ -12,7 +12,8 @@ from typing import Any
 import pytest
 from pydantic import SecretStr
 
-from ledger.app import Application, ApplyLedgerError, PlanOptions, Policy, WaitOptions
+from ledger import ApplyLedgerError, PlanOptions, Policy, WaitOptions
+from ledger.app.context import Context
 from ledger.app.retention import remove_expired_runs
 from ledger.app.reviews import Reviews
 from ledger.app.scheduler import Scheduler, run_pass
@@ -46,7 +47,7 @@ async def test_idle_passes_grow_neither_log_nor_cache(site: Installation) -> Non
     assert (first.state, first.source, first.last_change_run) == ("in_sync", "tags", first.last_run)
 
     async def list_heads() -> list[int]:
-        ledger = await site.app.get_ledger()
+        ledger = await site.context.get_ledger()
         return [row.head_position for row in await ledger.list_bindings()]
 
     heads = await list_heads()
@@ -64,13 +65,13 @@ async def test_delete_waits_in_one_request(site: Installation) -> None:
     site.write("ab")
     waiting = await site.sync()
     assert (waiting.state, waiting.waiting_run, len(site.read())) == ("waiting", waiting.last_run, 3)
-    commit = await (await site.app.get_ledger()).get_run_commit(1, str(waiting.last_run))
+    commit = await (await site.context.get_ledger()).get_run_commit(1, str(waiting.last_run))
     assert commit is not None
     assert (commit.actor, commit.authenticated) == ("scheduler", True)
     site.cli.sandbox.store.create("BuiltinTag", {"name": "added by hand"}, branch=site.cli.branch)
     assert (await site.sync()).waiting_run == waiting.waiting_run
     # The repeated pass leaves an uncommitted plan, which must not get around the request.
-    [copy] = await Reviews(await site.app.get_ledger(), site.app.settings).list_saved()
+    [copy] = await Reviews(await site.context.get_ledger(), site.app.settings).list_saved()
     await site.app.commit(copy, expected_checksum=None, policy=Policy(allow_deletes=True))
     assert (await site.app.wait(copy)).duplicate_of == waiting.waiting_run
 
@@ -91,7 +92,7 @@ async def test_schedule_makes_the_deletes_of_a_manual_sync_wait(site: Installati
     result = site.cli.run("sync", "--config-file", "config.yml", "--yes", "--prune")
 
     assert (result.returncode, len(site.read())) == (ExitCode.APPROVAL_MISSING, 3), result.stderr
-    _, policy = await (await site.app.get_ledger()).get_last_policy(1)
+    _, policy = await (await site.context.get_ledger()).get_last_policy(1)
     assert policy.approve_deletes == ["tags"]
     assert policy.get_approval_policy("another source") == "never"
 
@@ -126,7 +127,7 @@ async def test_interrupted_pass_requests_no_decision(site: Installation) -> None
 
 
 async def test_child_process_never_becomes_the_writer(site: Installation) -> None:
-    await run_pass(site.app, site.app.settings.sync[0], WaitOptions(timeout=0.05, may_write=False))
+    await run_pass(site.context, site.app.settings.sync[0], WaitOptions(timeout=0.05, may_write=False))
     assert ((await site.get_status()).applying, site.read()) == (True, {})
 
 
@@ -145,7 +146,7 @@ async def test_rejected_plan_is_pending_until_next_pass(site: Installation) -> N
     await site.sync()
     site.write("ab")
     run = str((await site.sync()).waiting_run)
-    token = SecretStr((await create_token(site.app, "grace", Role.APPROVER)).text)
+    token = SecretStr((await create_token(site.context, "grace", Role.APPROVER)).text)
     await site.app.reject(run, reason="in use", token=token)
     assert (await site.get_status()).state == "pending"
     assert (await site.sync()).state == "in_sync"
@@ -156,7 +157,7 @@ async def test_invalid_row_is_an_open_problem_until_it_is_corrected(site: Instal
     site.cli.source({"name": "a"}, {"name": "b"}, {"description": "has no name"})
     first = await site.sync()
     assert (first.state, len(first.problems), sorted(site.read())) == ("problems", 1, ["a", "b"])
-    await record_sync_error(site.app, NAME, "The source is down.")
+    await record_sync_error(site.context, NAME, "The source is down.")
     assert (await site.get_status()).problems == first.problems
     assert (await site.sync()).problems == first.problems
     assert (await site.sync(continue_on_error=False)).state == "failing"
@@ -175,7 +176,7 @@ async def test_broken_input_fails_until_it_is_fixed(site: Installation, file: st
     assert len(site.list_directories()) <= 1
     site.write()
     await site.sync()
-    assert [status.state for status in await list_syncs(site.app)] == ["in_sync"]
+    assert [status.state for status in await list_syncs(site.context)] == ["in_sync"]
 
 
 @pytest.mark.slow
@@ -190,8 +191,8 @@ async def test_next_pass_heals_interrupted_run(site: Installation) -> None:
 async def test_pass_waits_for_queued_run_and_stop_pauses(site: Installation) -> None:
     queued = await site.queue()
     assert queued.state == "syncing"
-    await trigger_sync(site.app, NAME)
-    ledger = await site.app.get_ledger()
+    await trigger_sync(site.context, NAME)
+    ledger = await site.context.get_ledger()
     assert not await ledger.claim_pass(NAME, "a", 60, datetime(2999, 1, 1, tzinfo=UTC))
     await site.app.acting_as("ada").stop(str(queued.last_run))
     await site.app.wait(str(queued.last_run))
@@ -223,7 +224,7 @@ async def test_revert_pauses_sync(site: Installation, caplog: pytest.LogCaptureF
     await site.app.wait(receipt)
     status = await site.sync()  # A pass that was claimed before the revert.
     assert (status.state, status.paused_by, site.read()["a"]) == ("paused", "ada", "old")
-    await unpause_sync(site.app, NAME)
+    await unpause_sync(site.context, NAME)
     assert ((await site.sync()).state, site.read()["a"]) == ("in_sync", "newer")
 
 
@@ -241,17 +242,17 @@ async def test_pass_that_commits_after_revert_is_stale(site: Installation, monke
         status = await site.sync(approve_deletes=False)
     assert (status.state, "refused" in str(status.error)) == ("paused", True)
     assert site.read() == {}
-    await unpause_sync(site.app, NAME)
+    await unpause_sync(site.context, NAME)
     assert (await site.sync()).state == "in_sync"
 
 
 async def test_renamed_sync_stays_paused(site: Installation) -> None:
     await site.sync()
-    await pause_sync(site.app, NAME, reason="bad data")
-    await declare_sync(site.app, site.app.settings.sync[0].model_copy(update={"name": "renamed"}))
-    assert (await get_sync(site.app, "renamed")).pause_reason == "bad data"
-    await forget_sync(site.app, "renamed")
-    assert [status.last_check is not None for status in await list_syncs(site.app)] == [True]
+    await pause_sync(site.context, NAME, reason="bad data")
+    await declare_sync(site.context, site.app.settings.sync[0].model_copy(update={"name": "renamed"}))
+    assert (await get_sync(site.context, "renamed")).pause_reason == "bad data"
+    await forget_sync(site.context, "renamed")
+    assert [status.last_check is not None for status in await list_syncs(site.context)] == [True]
 
 
 async def test_status_counts_the_warnings_that_it_omits(site: Installation) -> None:
@@ -275,16 +276,16 @@ async def test_sync_without_url_uses_the_only_destination(site: Installation, mo
     monkeypatch.delenv("INFRAHUB_ADDRESS")
     monkeypatch.delenv("INFRAHUB_DEFAULT_BRANCH")
     destination = DestinationSettings(url=site.cli.sandbox.url, branch=site.cli.branch)
-    async with Application.open(site.app.settings.model_copy(update={"destination": (destination,)})) as app:
-        assert (await Installation(app, site.cli).sync()).state == "in_sync"
+    async with Context.open(site.app.settings.model_copy(update={"destination": (destination,)})) as context:
+        assert (await Installation(context, site.cli).sync()).state == "in_sync"
     assert len(site.read()) == 3
 
 
 async def test_misspelt_approval_kind_fails_the_pass(site: Installation) -> None:
     rules = ApprovalRules(kinds=["BuiltinTags"])
     destination = DestinationSettings(url=site.cli.sandbox.url, branch=site.cli.branch, require_approval=rules)
-    async with Application.open(site.app.settings.model_copy(update={"destination": (destination,)})) as app:
-        status = await Installation(app, site.cli).sync()
+    async with Context.open(site.app.settings.model_copy(update={"destination": (destination,)})) as context:
+        status = await Installation(context, site.cli).sync()
     assert (status.state, status.last_run) == ("failing", None)
     assert "did you mean BuiltinTag?" in str(status.error)
 
@@ -323,16 +324,16 @@ async def test_manual_sync_has_status(site: Installation) -> None:
     (site.cli.folder / "data/tags.jsonl").unlink()
     with pytest.raises(ApplyLedgerError):
         await site.app.sync(config)
-    _, status = await list_syncs(site.app)
+    _, status = await list_syncs(site.context)
     assert (status.name, status.state, status.schedule) == ("tags", "failing", None)
     assert status.last_success is not None
     with pytest.raises(ApplyLedgerError, match="not scheduled"):
-        await pause_sync(site.app, "tags")
-    await forget_sync(site.app, "tags")
-    assert [status.name for status in await list_syncs(site.app)] == [NAME]
+        await pause_sync(site.context, "tags")
+    await forget_sync(site.context, "tags")
+    assert [status.name for status in await list_syncs(site.context)] == [NAME]
     site.write(description="new")
     await site.app.apply((await site.app.plan(config)).run, expected_checksum=None)
-    assert (await list_syncs(site.app))[1].state == "in_sync"
+    assert (await list_syncs(site.context))[1].state == "in_sync"
 
 
 @pytest.mark.slow
@@ -361,7 +362,7 @@ async def test_retention_goes_on_after_a_folder_that_it_cannot_read(site: Instal
     broken.symlink_to(broken)
     abandoned.mkdir(parents=True)
     os.utime(abandoned, (0, 0))
-    await remove_expired_runs(site.app)
+    await remove_expired_runs(site.context)
     assert not abandoned.exists()
 
 
@@ -379,13 +380,13 @@ def test_syncs_command_lists_and_controls_a_schedule(site: Installation) -> None
 
 async def test_pass_that_exceeds_its_timeout_is_killed_and_reported(site: Installation) -> None:
     entry = site.app.settings.sync[0].model_copy(update={"timeout": 0.001})
-    await trigger_sync(site.app, NAME)
+    await trigger_sync(site.context, NAME)
     stop = asyncio.Event()
     async with (
-        Application.open(site.app.settings.model_copy(update={"sync": (entry,)})) as app,
+        Context.open(site.app.settings.model_copy(update={"sync": (entry,)})) as context,
         asyncio.TaskGroup() as tasks,
     ):
-        for component in Scheduler(app).build_tasks().values():
+        for component in Scheduler(context).build_tasks().values():
             tasks.create_task(component(stop))
         while (status := await site.get_status()).error is None:  # noqa: ASYNC110
             await asyncio.sleep(0.01)
@@ -397,7 +398,7 @@ async def test_webhook_token_can_only_trigger(site: Installation, private_dsns: 
     path = f"{BASE}/syncs/{NAME}"
     body = {"event": "updated", "model": "tag", "data": {"id": 1}, "snapshots": {"prechange": None}}
     async with (
-        served(private_dsns, commands=site.app) as api,
+        served(private_dsns, commands=site.context) as api,
         api.client(Role.TRIGGER) as webhook,
         api.client(Role.OPERATOR) as operator,
         api.client(Role.READER) as reader,
@@ -411,5 +412,5 @@ async def test_webhook_token_can_only_trigger(site: Installation, private_dsns: 
         assert (await operator.post(f"{path}/pause", json={"reason": "freeze"})).json()["pause_reason"] == "freeze"
         assert (await webhook.post(f"{path}/trigger")).status_code == 409
         assert (await operator.post(f"{path}/unpause")).json()["triggered"]
-        await record_sync_error(site.app, NAME, "internal detail")
+        await record_sync_error(site.context, NAME, "internal detail")
         assert (await reader.get(f"{BASE}/syncs")).json()[0]["error"] == "The last pass failed."

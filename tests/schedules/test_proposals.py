@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from ledger.app import PlanOptions, Policy
+from ledger import PlanOptions, Policy
 from ledger.app.notifications import Notifier
 from ledger.app.runs import WaitOptions
 from ledger.app.schedules import list_syncs
@@ -237,7 +237,7 @@ async def test_merge_of_a_link_is_recorded_after_its_branch_and_events_are_gone(
     site.cli.sandbox.store.delete_branch(run.proposal.branch)
     site.cli.sandbox.store.events.clear()
     assert (await propose(site, "abc", a={"parent": "c"})).outcome == "unchanged"
-    assert await (await site.app.get_ledger()).was_branch_merged(run.proposal)
+    assert await (await site.context.get_ledger()).was_branch_merged(run.proposal)
 
 
 async def test_direct_pass_closes_the_proposal_that_it_repeats(site: Installation) -> None:
@@ -271,7 +271,7 @@ async def test_run_approved_during_an_open_proposal_is_proposed_next(site: Insta
     assert (result.exit_code, list_states(site)) == (ExitCode.APPROVAL_MISSING, ["open"])
     printed = site.cli.expect(7, "approve", result.held_run.run_id, "--reason", "retired")
     assert "stays approved" in printed
-    assert [status.state for status in await list_syncs(site.app) if status.source == "tags"] == ["proposed"]
+    assert [status.state for status in await list_syncs(site.context) if status.source == "tags"] == ["proposed"]
     assert (await propose(site, "ad", a=NEW)).held_run is None
 
     merge(site)
@@ -453,7 +453,7 @@ async def test_destination_that_requires_proposals_lets_other_branches_be_writte
 
 async def test_schedule_reports_its_proposal_once(site: Installation, monkeypatch: pytest.MonkeyPatch) -> None:
     write(site, "a")
-    ledger = await site.app.get_ledger()
+    ledger = await site.context.get_ledger()
     with Webhook() as webhook:
         monkeypatch.setenv("APPRISE_URL", webhook.url)
         notifier = Notifier(NotificationSettings(name="ops"), "https://ledger.example")
@@ -465,7 +465,7 @@ async def test_schedule_reports_its_proposal_once(site: Installation, monkeypatc
     assert status.proposal is not None
     assert (status.state, sent["title"]) == ("proposed", "Proposal opened: hourly")
     assert str(status.proposal.url) in sent["message"]
-    assert len(await list_syncs(site.app)) == 1
+    assert len(await list_syncs(site.context)) == 1
 
     merge(site)
     merged = await site.sync(deliver="proposed_change")

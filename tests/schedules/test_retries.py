@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from ledger.app import PlanOptions, Prompts
+from ledger import PlanOptions, Prompts
 from ledger.app.schedules import get_sync, trigger_sync
 from ledger.core.exit_codes import ExitCode
 from scripts.servers.sandbox.faults import ActiveFault, FaultAnswer, FaultRule
@@ -29,7 +29,7 @@ class Clock:
 @pytest.fixture
 def clock(site: Installation) -> Clock:
     simulated = Clock()
-    site.app.clock = lambda: simulated.now
+    site.context.clock = lambda: simulated.now
     return simulated
 
 
@@ -60,9 +60,9 @@ async def test_rejected_write_is_a_problem_and_backs_off(site: Installation, clo
     assert [problem.since for problem in status.problems] == [first_pass]
 
     site.cli.sandbox.faults.clear()
-    await trigger_sync(site.app, NAME, retry=False)
+    await trigger_sync(site.context, NAME, retry=False)
     assert (await site.sync()).state == "problems"
-    await trigger_sync(site.app, NAME)
+    await trigger_sync(site.context, NAME)
     assert ((await site.sync()).state, site.read()["b"]) == ("in_sync", "poison")
 
 
@@ -99,7 +99,7 @@ async def test_pass_that_has_written_is_reported_although_its_next_plan_is_decli
     result = await site.app.sync("config.yml", PlanOptions(continue_on_error=True), prompts=prompts)
     assert (result.outcome, result.exit_code) == ("declined", ExitCode.INTERRUPTED)
     assert [run.applied for run in result.earlier_runs] == [1]
-    assert len((await get_sync(site.app, "tags")).problems) == 1
+    assert len((await get_sync(site.context, "tags")).problems) == 1
 
 
 @pytest.mark.slow
@@ -112,7 +112,7 @@ async def test_failure_of_an_earlier_request_that_the_pass_releases_is_recorded(
     result = await site.app.sync("config.yml", PlanOptions(prune=True), prompts=prompts)
     assert result.held_run is not None
     assert result.held_run.failure is not None
-    assert (await get_sync(site.app, "tags")).state == "failing"
+    assert (await get_sync(site.context, "tags")).state == "failing"
 
 
 @pytest.mark.slow

@@ -17,7 +17,8 @@ from typing import Any
 import asyncpg
 import pytest
 
-from ledger.app import DocumentSource, PlanOptions, Prompts, shortcut
+from ledger import DocumentSource, PlanOptions, Prompts
+from ledger.app import shortcut
 from ledger.app.audit import publish_checkpoints
 from ledger.app.ownership import transfer_ownership
 from ledger.app.schedules import declare_sync, trigger_sync
@@ -80,7 +81,7 @@ async def append_unknown_event(site: Installation, admin_dsn: str, branch: str) 
     admin = await asyncpg.connect(admin_dsn)
     await admin.execute("insert into ledger.event_kind values ($1, false, true)", kind)
     await admin.close()
-    ledger = await site.app.get_ledger()
+    ledger = await site.context.get_ledger()
     binding = DestinationBinding(url=site.cli.sandbox.url, branch=branch)
     event = NewEvent(derive_event_id(kind, url=binding.url, branch=branch, key=1), kind, b"{}", None)
     await ledger.append_control(await ledger.register_binding(binding), [event])
@@ -110,7 +111,7 @@ async def test_problems_and_held_changes_are_repeated_until_they_are_decided(sit
     site.cli.source(*make_tags("a"), {"name": "b", "description": ["not text"]})
     repeated = await settle(site)
     assert (repeated.outcome, repeated.exit_code, len(repeated.plan.findings)) == ("duplicate", ExitCode(7), 1)
-    [status] = await (await site.app.get_ledger()).list_syncs("tags")
+    [status] = await (await site.context.get_ledger()).list_syncs("tags")
     assert (status.state, len(status.problems)) == ("waiting", 1)
 
     assert repeated.held_run is not None
@@ -193,7 +194,9 @@ async def test_configuration_ends_the_shortcut(site: Installation, monkeypatch: 
         "file": lambda: configure(site, f"{config}on_drift: hold"),
         "variable of the source": lambda: os.environ.update(ROWS="copy"),
         "variable of the destination": lambda: os.environ.update(WHO="grace"),
-        "settings": lambda: setattr(site.app, "settings", settings.model_copy(update={"destination": (destination,)})),
+        "settings": lambda: setattr(
+            site.context, "settings", settings.model_copy(update={"destination": (destination,)})
+        ),
         "version": lambda: monkeypatch.setattr(shortcut, "version", lambda _: "99"),
         "damaged file": lambda: (site.cli.folder / "runs/tags" / SHORTCUT_FILE).write_text("{"),
         "removed plan": lambda: remove_plans(site),
@@ -228,7 +231,7 @@ async def test_only_relevant_events_end_the_shortcut(site: Installation, private
     await settle(site)
     await site.app.sync(write_document(site, "makers", "OrganizationManufacturer", name="acme", description="new"))
     site.cli.expect(0, "checkpoint", "key", "new", "test")
-    assert await publish_checkpoints(site.app)
+    assert await publish_checkpoints(site.context)
     assert await takes_shortcut(site)
 
     # This claims a value that the tag already has, so the destination does not change.
@@ -236,11 +239,11 @@ async def test_only_relevant_events_end_the_shortcut(site: Installation, private
     assert not await takes_shortcut(site)
 
     await settle(site)
-    await transfer_ownership(site.app, "labels", None, branch=site.cli.branch)
+    await transfer_ownership(site.context, "labels", None, branch=site.cli.branch)
     assert not await takes_shortcut(site)
 
     await settle(site)
-    await declare_sync(site.app, site.app.settings.sync[0])  # Its deletes now need approval.
+    await declare_sync(site.context, site.app.settings.sync[0])  # Its deletes now need approval.
     assert not await takes_shortcut(site)
 
     await settle(site)
@@ -264,7 +267,7 @@ async def test_full_read_is_made_when_it_is_due_or_requested(site: Installation)
     await settle(site)
     for hours, is_due in ((23, False), (25, True)):
         edit_unseen(site, "a")
-        site.app.clock = lambda hours=hours: datetime.now(UTC) + timedelta(hours=hours)  # type: ignore[misc]
+        site.context.clock = lambda hours=hours: datetime.now(UTC) + timedelta(hours=hours)  # type: ignore[misc]
         await site.app.sync("config.yml", PRUNE)
         assert (site.read()["a"] == "old") == is_due
 
@@ -272,7 +275,7 @@ async def test_full_read_is_made_when_it_is_due_or_requested(site: Installation)
     assert not await takes_shortcut(site, options=replace(PRUNE, full_extract=True))
     assert await takes_shortcut(site)
 
-    site.app.clock = lambda: datetime.now(UTC)  # The clock is set back.
+    site.context.clock = lambda: datetime.now(UTC)  # The clock is set back.
     assert not await takes_shortcut(site)
 
 
@@ -302,7 +305,7 @@ async def test_retry_ends_the_shortcut_when_it_is_due_or_requested(
     site: Installation, caplog: pytest.LogCaptureFixture
 ) -> None:
     now = datetime.now(UTC)
-    site.app.clock = lambda: now
+    site.context.clock = lambda: now
     site.write("a", "poison")
     rule = FaultRule(answer=FaultAnswer.INVALID_VALUE, contains="poison", count=None, branch=site.cli.branch)
     fault = site.cli.sandbox.faults.add(rule)
@@ -316,7 +319,7 @@ async def test_retry_ends_the_shortcut_when_it_is_due_or_requested(
     assert (fault.fired, "because a retry is due" in caplog.text) == (3, True)
 
     await settle(site)
-    await trigger_sync(site.app, NAME)
+    await trigger_sync(site.context, NAME)
     await site.app.sync("config.yml", PRUNE)
     assert fault.fired == 4
 

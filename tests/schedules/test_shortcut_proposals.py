@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from ledger.app import Policy
+from ledger import Policy
 from ledger.app.sync import SyncResult
 from tests.schedules.installation import Installation
 from tests.support.harness.cli import SCHEMA, TOKEN, CommandLine

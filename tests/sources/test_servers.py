@@ -9,7 +9,8 @@ from unittest.mock import AsyncMock
 import pytest
 from jinja2 import pass_context
 
-from ledger.app import Application
+from ledger import Application
+from ledger.app.context import Context
 from ledger.app.doctor import check_installation
 from producers.config.transforms import _load_environment
 from producers.errors import SourceUnreadableError
@@ -27,8 +28,8 @@ async def assert_converges(app: Application, config: Path, objects: int) -> None
     assert not (await app.plan(config)).has_changes
 
 
-async def check_source(app: Application, config: Path) -> str:
-    return [result.status async for result in check_installation(app, config) if result.subject == "Sync"][-1]
+async def check_source(context: Context, config: Path) -> str:
+    return [result.status async for result in check_installation(context, config) if result.subject == "Sync"][-1]
 
 
 @pytest.fixture
@@ -38,9 +39,9 @@ def sandbox() -> Iterator[RunningSandbox]:
 
 
 @pytest.fixture
-async def app(
+async def context(
     sandbox: RunningSandbox, private_dsns: dict[str, str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> AsyncIterator[Application]:
+) -> AsyncIterator[Context]:
     monkeypatch.chdir(tmp_path)
     for module in ("database", "writer"):  # Test clusters run without fsync.
         monkeypatch.setattr(f"ledger.store.{module}.check_server", AsyncMock())
@@ -55,8 +56,13 @@ async def app(
         "NAUTOBOT_TOKEN": TOKEN,
     }.items():
         monkeypatch.setenv(name, value)
-    async with Application.open() as opened:
+    async with Context.open() as opened:
         yield opened
+
+
+@pytest.fixture
+def app(context: Context) -> Application:
+    return Application(context)
 
 
 @pytest.mark.parametrize(("name", "objects"), [("netbox", 35), pytest.param("nautobot", 31, marks=pytest.mark.slow)])
@@ -74,15 +80,17 @@ async def test_recording_converges_and_stores_no_token(
 
 
 @pytest.mark.slow
-async def test_doctor_reports_a_rejected_token(app: Application, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_doctor_reports_a_rejected_token(context: Context, monkeypatch: pytest.MonkeyPatch) -> None:
     with serve_recording("netbox") as server:
         monkeypatch.setenv("NETBOX_ADDRESS", server.url)
         monkeypatch.setenv("NETBOX_TOKEN", "wrong")
-        assert await check_source(app, RECORDINGS / "netbox/config.yml") == "failed"
+        assert await check_source(context, RECORDINGS / "netbox/config.yml") == "failed"
 
 
 @pytest.mark.slow
-async def test_infrahub_source_copies_a_branch(app: Application, sandbox: RunningSandbox, tmp_path: Path) -> None:
+async def test_infrahub_source_copies_a_branch(
+    app: Application, context: Context, sandbox: RunningSandbox, tmp_path: Path
+) -> None:
     sandbox.store.create_branch("staging")
     for name in ("ams", "fra", "lon"):
         site = sandbox.store.create("LocationSite", {"name": name}, branch="staging")
@@ -94,7 +102,7 @@ async def test_infrahub_source_copies_a_branch(app: Application, sandbox: Runnin
     mapping = [entry("LocationSite", "LocationSite", ["name"], mapped("name")), racks]
     source = {"name": "infrahub", "settings": {"branch": "staging", "page_size": 2}}
     config = write_config(tmp_path, {}, mapping, source=source).path
-    assert await check_source(app, config) == "warning"  # The report says that a filter leaves out two racks.
+    assert await check_source(context, config) == "warning"  # The report says that a filter leaves out two racks.
     await assert_converges(app, config, 4)
 
 

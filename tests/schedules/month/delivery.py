@@ -12,7 +12,9 @@ import pytest
 
 from consumers.writer.settings import Failpoint
 from consumers.writer.writer import BindingWriter
-from ledger.app import Application, apply, planning
+from ledger import Application
+from ledger.app import apply, planning
+from ledger.app.context import Context
 from ledger.app.inputs import ResolvedSource
 from ledger.app.planning import plan_source
 from ledger.app.scheduler import PassEnd, run_pass
@@ -89,11 +91,12 @@ class _Crash(BaseException):
 class ScheduledDelivery:
     """Runs scheduled passes and their writer in this process."""
 
-    def __init__(self, app: Application, admin_dsn: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    def __init__(self, context: Context, admin_dsn: str, monkeypatch: pytest.MonkeyPatch) -> None:
         self.failpoints: Sequence[Failpoint] = _FAILPOINTS
-        if any(entry.deliver == "proposed_change" for entry in app.settings.sync):
+        if any(entry.deliver == "proposed_change" for entry in context.settings.sync):
             self.failpoints = _FAILPOINTS + _PROPOSAL_FAILPOINTS
-        self._app = app
+        self._context = context
+        self._app = Application(context)
         self._admin_dsn = admin_dsn
         self._coverage: dict[str, list[CoverageLine]] = {}  # Of the last plan of each source, which a pass may repeat.
         self._failpoint: Failpoint | None = None
@@ -103,17 +106,17 @@ class ScheduledDelivery:
         monkeypatch.setattr(apply, "create_writer", self._create_mortal_writer)
 
     async def run_pass(self, source: str) -> PassReport:
-        [entry] = [entry for entry in self._app.settings.sync if entry.name == source]
+        [entry] = [entry for entry in self._context.settings.sync if entry.name == source]
         is_complete = False
         while not is_complete:
             async with self._restarting_after_crash():
-                assert await run_pass(self._app, entry) is PassEnd.FINISHED, "The pass found its source busy."
+                assert await run_pass(self._context, entry) is PassEnd.FINISHED, "The pass found its source busy."
                 is_complete = True
-        status = await get_sync(self._app, source)
+        status = await get_sync(self._context, source)
         return PassReport(status, self._coverage.get(source, []), await self._list_proposed(status))
 
     async def apply_queued_runs(self) -> None:
-        ledger = await self._app.get_ledger()
+        ledger = await self._context.get_ledger()
         async with self._restarting_after_crash():
             for command in await ledger.list_open_commands(BINDING_ID):
                 await self._app.wait(command.run_id)
@@ -124,14 +127,14 @@ class ScheduledDelivery:
     async def _list_proposed(self, status: SyncStatus) -> list[HeldChange]:
         if status.proposal is None:
             return []
-        ledger = await self._app.get_ledger()
+        ledger = await self._context.get_ledger()
         return await ledger.list_proposed_changes(await self._app.get_run(status.proposal.run_id))
 
     async def _plan_and_read_coverage(
-        self, app: Application, source: ResolvedSource, *arguments: Any, **options: Any
+        self, context: Context, source: ResolvedSource, *arguments: Any, **options: Any
     ) -> Plan:
         """Read the coverage at once, because a pass removes the files of the plans that it does not commit."""
-        plan = await plan_source(app, source, *arguments, **options)
+        plan = await plan_source(context, source, *arguments, **options)
         self._coverage[source.name] = []
         for part in plan.parts:
             self._coverage[source.name] += read_coverage(part.run_dir)
@@ -155,7 +158,7 @@ class ScheduledDelivery:
         except _Crash:
             self._is_dead, self._failpoint = False, None
             admin = await asyncpg.connect(self._admin_dsn)
-            for binding in await (await self._app.get_ledger()).list_bindings():
+            for binding in await (await self._context.get_ledger()).list_bindings():
                 await expire_lease(admin, binding.id)
             await admin.close()
             await self.apply_queued_runs()

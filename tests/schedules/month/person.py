@@ -7,7 +7,8 @@ from collections.abc import Collection, Iterable
 
 from pydantic import SecretStr
 
-from ledger.app import Application
+from ledger import Application
+from ledger.app.context import Context
 from ledger.app.schedules import trigger_sync
 from ledger.held_changes import HeldChange
 from ledger.plan.describe import format_object
@@ -38,8 +39,9 @@ class Person:
         rejected_runs: The runs of which she has rejected a change.
     """
 
-    def __init__(self, app: Application, token: SecretStr, model: Model, log: list[str]) -> None:
-        self._api = app.on_behalf_of("grace", authenticated=True)
+    def __init__(self, context: Context, token: SecretStr, model: Model, log: list[str]) -> None:
+        self._context = context.on_behalf_of("grace", authenticated=True)
+        self._api = Application(self._context)
         self._token = token
         self._model = model
         self._log = log
@@ -47,19 +49,19 @@ class Person:
         self.rejected_runs: set[str] = set()
 
     async def list_waiting(self, source: str) -> list[HeldChange]:
-        return await (await self._api.get_ledger()).list_waiting_changes(BINDING_ID, source)
+        return await (await self._context.get_ledger()).list_waiting_changes(BINDING_ID, source)
 
     async def list_rejected(self, source: str) -> list[HeldChange]:
-        return await (await self._api.get_ledger()).list_rejected_changes(BINDING_ID, source)
+        return await (await self._context.get_ledger()).list_rejected_changes(BINDING_ID, source)
 
     async def get_ending(self, run_id: str) -> tuple[str, bool]:
         """Return the state of a run's proposal, and whether the ledger counts the writes on its branch as merged."""
         proposal = (await self._api.get_run(run_id)).proposal
         assert proposal is not None
-        return proposal.state, bool(await (await self._api.get_ledger()).was_branch_merged(proposal))
+        return proposal.state, bool(await (await self._context.get_ledger()).was_branch_merged(proposal))
 
     async def trigger(self, source: str) -> None:
-        await trigger_sync(self._api, source)
+        await trigger_sync(self._context, source)
 
     async def review(self, source: str, nodes: Nodes, *, doubted: Collection[str] = ()) -> None:
         """Reject the waiting changes that are wrong or whose targets are ``doubted``, and approve the others."""
