@@ -26,7 +26,7 @@ from producers.planner.declared import Declaration, match_declared_objects
 from producers.planner.diff import Diff, compute_diff
 from producers.planner.extract.records import SourceRecord
 from producers.planner.lineage import mark_branch_agnostic, mark_protected
-from producers.planner.match.duplicates import merge_identical_rows, skip_duplicate_rows
+from producers.planner.match.duplicates import merge_identical_rows, skip_rows_with_several_nodes
 from producers.planner.match.matcher import match_rows
 from producers.planner.match.missing_nodes import block_default_only_rows, block_renames_to_taken_keys
 from producers.planner.match.references import resolve_references
@@ -238,5 +238,5 @@ def _match(context: Context, extracted: Extracted, problems: Problems) -> Matche
         return match_declared_objects(context, extracted)
     source = resolve_references(context, extracted, problems)
     source = replace(source, rows=merge_identical_rows(source.rows, problems))
-    skip_duplicate_rows(context, source.rows, problems)
+    skip_rows_with_several_nodes(context, source.rows, problems)
     return match_rows(context, source, problems)

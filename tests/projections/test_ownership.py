@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import pytest
 
 from ledger.core.errors import TamperingError, UnavailableError
@@ -148,7 +150,8 @@ async def test_read_only_login_does_not_decide_on_tables_that_are_behind(
 
 
 def test_edited_row_is_reported_without_its_values() -> None:
-    stored = StoredOwnership([{"node_id": RED, "is_empty": False, "document": '{"kind": "Tag", "claims": "hunter2"}'}])
+    row: Any = {"node_id": RED, "is_empty": False, "document": '{"kind": "Tag", "claims": "hunter2"}'}
+    stored = StoredOwnership([row])
     with pytest.raises(TamperingError) as raised:
         stored[RED]
     assert "hunter2" not in str(raised.value)

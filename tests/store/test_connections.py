@@ -221,7 +221,8 @@ async def test_cancellation_that_the_driver_swallows_is_raised() -> None:
         async def release(self, *_: object, **__: float) -> None:
             pass
 
-    reading = asyncio.create_task(PooledSession(Pool(), Timeouts(), 0).fetch_value("read_privileges"))
+    pool: Any = Pool()
+    reading = asyncio.create_task(PooledSession(pool, Timeouts(), 0).fetch_value("read_privileges"))
     await asyncio.sleep(0)
     reading.cancel()
     with pytest.raises(asyncio.CancelledError):

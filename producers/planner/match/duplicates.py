@@ -74,7 +74,7 @@ def _has_several_ids(group: Sequence[Row]) -> bool:
     return len({row.record.row_id for row in group}) > 1
 
 
-def skip_duplicate_rows(context: Context, rows: Sequence[Row], problems: Problems) -> None:
+def skip_rows_with_several_nodes(context: Context, rows: Sequence[Row], problems: Problems) -> None:
     """Skip the rows whose identity is not unique at the destination."""
     for row in rows:
         nodes = context.destination.find(row.ref)
