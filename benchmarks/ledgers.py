@@ -199,9 +199,9 @@ def _encode_claims(operations: Sequence[PlannedOperation]) -> list[bytes]:
     manufacturer = operations[0]
     lines = []
     for operation in sorted(operations, key=lambda operation: operation.operation_id):
-        links = {"manufacturer": manufacturer.operation_id} if operation.kind == KIND else {}
+        links: dict[str, str] = {"manufacturer": manufacturer.target} if operation.kind == KIND else {}
         claim = Claim(identity=operation.identity, values=operation.payload or {}, links=links)
-        lines.append(ClaimChange(kind=operation.kind, node=operation.operation_id, claim=claim).line())
+        lines.append(ClaimChange(kind=operation.kind, node=operation.target, claim=claim).line())
     return lines
 
 

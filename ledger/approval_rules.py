@@ -2,91 +2,84 @@
 
 With ``require_approval = {deletes = true}``, a plan that deletes device sw1 needs an approver, because "it deletes 1
 object". A plan is judged by its operations and claims, never by its summary.
-
-A *target* is the key of a change to one object: its node id or, if it has none yet, the id of its main operation.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 
 from ledger.core.errors import ConfigurationError
 from ledger.core.schema import DestinationSchema
 from ledger.core.text import format_count, with_close_match
 from ledger.events.catalog import ApprovalPolicy, ApprovalRules
-from ledger.plan.coverage import CoverageLine
+from ledger.plan.changes import Change
 from ledger.plan.holds import Hold
-from ledger.plan.model import PlannedOperation, collect_removed, list_deletes
-from ledger.plan.read import PlanArtifact
-from ledger.plan.split import PlanContent
+from ledger.plan.ids import TargetId
+from ledger.plan.model import PlannedOperation
 
 
 def match_approval_rules(
-    plan: PlanArtifact | PlanContent,
+    changes: Sequence[Change],
     schema: DestinationSchema | None,
     required: ApprovalPolicy,
-) -> dict[str, set[str]]:
+) -> dict[str, set[TargetId]]:
     """Return each reason why a verified plan needs an approval, with the targets of the changes that it covers.
 
     A reason is a clause such as "it deletes 2 objects". There are none if the plan needs no approval.
 
     Args:
-        plan: The plan.
+        changes: All changes of the plan.
         schema: The destination's schema. Without it, ``kinds`` matches neither generics nor the far ends of links.
         required: The destination's setting.
     """
     matches = {}
-    if required == "always" and has_changes(plan):
-        matches["the destination requires it for every change"] = collect_targets(plan)
+    if required == "always" and writes_or_forces(changes):
+        matches["the destination requires it for every change"] = {change.target for change in changes}
     if isinstance(required, ApprovalRules):
-        matches.update(_match_rules(plan, schema, required))
+        matches.update(_match_rules(changes, schema, required))
     return matches
 
 
-def collect_targets(plan: PlanArtifact | PlanContent) -> set[str]:
-    """Return the targets of all changes of a plan."""
-    return PlanContent(plan.operations, claims=plan.claims).targets
-
-
 def _match_rules(
-    plan: PlanArtifact | PlanContent, schema: DestinationSchema | None, rules: ApprovalRules
-) -> Iterator[tuple[str, set[str]]]:
-    removed = collect_removed(plan.operations)
+    changes: Sequence[Change], schema: DestinationSchema | None, rules: ApprovalRules
+) -> Iterator[tuple[str, set[TargetId]]]:
+    removed = {item.id for change in changes for item in change.cascade}
     if rules.deletes and removed:
-        deletes = {operation.target for operation in list_deletes(plan.operations)}
+        deletes = {change.target for change in changes if change.cascade}
         yield f"it deletes {format_count(len(removed), 'object')}", deletes
 
-    forced = list_forced_fields(plan)
+    forced = list_forced_fields(changes)
     if rules.forced_conflicts and forced:
-        forcing = {change.node for change in plan.claims or () if change.forced}
+        forcing = {change.target for change in changes if change.forced}
         yield f"it forces {format_count(len(forced), 'conflict')}", forcing
 
     if rules.more_than is not None:
-        written = {operation.target for operation in plan.operations if operation.action != "delete"}
-        total = len(written.union(removed))
+        written = {change.target for change in changes if change.action in ("create", "update")}
+        total = len(written | removed)
         if total > rules.more_than:
-            yield f"it changes {format_count(total, 'object')}, more than {rules.more_than:,}", collect_targets(plan)
+            all_targets = {change.target for change in changes}
+            yield f"it changes {format_count(total, 'object')}, more than {rules.more_than:,}", all_targets
 
     if rules.kinds:
         guarded: set[str] = set()
         for name in rules.kinds:
             guarded.update(schema.concrete_kinds(name) if schema else [name])
         changed, targets = set(), set()
-        for operation in plan.operations:
-            kinds = guarded & _collect_changed_kinds(operation, schema)
+        for change in changes:
+            kinds = guarded & _collect_changed_kinds(change, schema)
             if kinds:
                 changed.update(kinds)
-                targets.add(operation.target)
+                targets.add(change.target)
         if changed:
             yield f"it changes {', '.join(sorted(changed))}", targets
 
 
-def _collect_changed_kinds(operation: PlannedOperation, schema: DestinationSchema | None) -> set[str]:
-    if operation.is_recorded_delete:
-        return set()
-    kinds = set(operation.affected_kinds)
-    if schema is not None:
-        kinds.update(_iter_relinked_kinds(operation, schema))
+def _collect_changed_kinds(change: Change, schema: DestinationSchema | None) -> set[str]:
+    kinds = set()
+    for operation in change.operations:
+        kinds.update(operation.affected_kinds)
+        if schema is not None:
+            kinds.update(_iter_relinked_kinds(operation, schema))
     return kinds
 
 
@@ -113,15 +106,14 @@ def validate_approval_kinds(required: ApprovalPolicy | None, schema: Destination
         )
 
 
-def has_changes(plan: PlanArtifact | PlanContent) -> bool:
+def writes_or_forces(changes: Sequence[Change]) -> bool:
     """Return whether a plan writes to the destination or forces a conflict."""
-    writes = any(not operation.is_recorded_delete for operation in plan.operations)
-    return writes or bool(list_forced_fields(plan))
+    return any(change.operation or change.forced for change in changes)
 
 
-def list_forced_fields(plan: PlanArtifact | PlanContent) -> list[str]:
+def list_forced_fields(changes: Sequence[Change]) -> list[str]:
     """Return the fields that a plan takes from their owners, as ``node.field``. Admission refuses unlisted ones."""
-    return sorted(f"{change.node}.{name}" for change in plan.claims or () for name in change.forced)
+    return sorted(f"{change.target}.{name}" for change in changes for name in change.forced)
 
 
 # Branch-agnostic writes take effect on every branch at once, so they cannot be proposed and need a decision instead.
@@ -132,22 +124,20 @@ AGNOSTIC_HOLD = Hold(
 )
 
 
-def find_agnostic_targets(
-    operations: Iterable[PlannedOperation], coverage: Iterable[CoverageLine], schema: DestinationSchema
-) -> set[str]:
+def find_agnostic_targets(changes: Iterable[Change], schema: DestinationSchema) -> set[TargetId]:
     """Return the targets of the changes that write an object of a branch-agnostic kind, or update such a field."""
-    # An update also lists the fields that only name its object. Its coverage line has just those that change.
-    changed = {line.target: line.differences for line in coverage if line.action == "update"}
-    targets = set()
-    for operation in operations:
-        if operation.is_recorded_delete:
-            continue
+    return {change.target for change in changes if _is_branch_agnostic(change, schema)}
+
+
+def _is_branch_agnostic(change: Change, schema: DestinationSchema) -> bool:
+    for operation in change.operations:
         if any(schema.kinds[kind].is_branch_agnostic for kind in operation.affected_kinds):
-            targets.add(operation.target)
-        elif operation.action == "update" and operation.created_by is None:
+            return True
+        if operation.action == "update" and operation.created_by is None:
             kind = schema.kinds[operation.kind]
-            names = changed.get(operation.target, operation.field_values)
+            # An update also lists the fields that only name its object. Just those that change have an observed value.
+            names = change.observed or operation.field_values
             fields = (kind.attributes.get(name) or kind.relationships.get(name) for name in names)
             if any(field is not None and field.is_branch_agnostic for field in fields):
-                targets.add(operation.target)
-    return targets
+                return True
+    return False

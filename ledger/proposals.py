@@ -52,7 +52,7 @@ def must_be_proposed(operations: Iterable[PlannedOperation], approved: ApprovalR
 
 def collect_claimed_nodes(plan: PlanArtifact) -> set[str]:
     """Return the targets that a plan updates, claims or links to. No other source may delete these afterwards."""
-    targets = {operation.target for operation in plan.operations if operation.action == "update"}
+    targets: set[str] = {operation.target for operation in plan.operations if operation.action == "update"}
     for change in plan.claims or ():
         if change.claim is not None:
             targets.update([change.node, *change.claim.list_peers()])

@@ -15,9 +15,10 @@ from consumers.writer.history import RunHistory
 from ledger.core.schema import PROFILES_FIELD, TEMPLATE_FIELD, DestinationSchema
 from ledger.plan.canonical import Identity, canonical_operation_id
 from ledger.plan.describe import is_reference
+from ledger.plan.ids import TargetId
 from ledger.plan.model import PlannedOperation
 
-_Steps = Mapping[str, Sequence[PlannedOperation]]
+_Steps = Mapping[TargetId, Sequence[PlannedOperation]]
 
 
 class OwnWrites:

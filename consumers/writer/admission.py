@@ -22,12 +22,13 @@ from ledger.core.errors import ErrorGroup, Finding, RefusalError, Remedy
 from ledger.core.schema import DestinationSchema
 from ledger.events.catalog import ApprovalRequested, PolicyChanged
 from ledger.events.commit import PlanCommit, Policy
-from ledger.held_changes import HeldChange, iter_changes, split_rejections
+from ledger.held_changes import HeldChange, split_rejections
 from ledger.infrahub.branches import BranchClient
 from ledger.infrahub.destination import OpenDestination, PlannedWriteDestination
 from ledger.plan.describe import SecretFields, format_object
 from ledger.plan.errors import DeletesNotAllowedError, PlanArtifactError
 from ledger.plan.files import require_inside, resolve_inside
+from ledger.plan.ids import TargetId
 from ledger.plan.model import collect_removed
 from ledger.plan.read import ObservedValues, PlanArtifact, RawPlanArtifact, read_raw_artifact, require_applicable
 from ledger.plan.validate import validate_operations
@@ -289,21 +290,21 @@ def _find_rejected_changes(
 ) -> list[Finding]:
     # A rejection covers the identical change (by fingerprint) and similar changes to the object (by target). That of a
     # rename whose row id seemed to be reassigned covers only the identical change.
-    by_fingerprint = {change.fingerprint: change for change in rejected if change.is_doubted_rename}
-    by_target: dict[str, list[HeldChange]] = defaultdict(list)
+    by_fingerprint = {held.change.fingerprint: held for held in rejected if held.is_doubted_rename}
+    by_target: dict[TargetId, list[HeldChange]] = defaultdict(list)
     forbidden, _ = split_rejections(rejected)
-    for change in forbidden:
-        by_fingerprint[change.fingerprint] = change
-        by_target[change.target].append(change)
+    for held in forbidden:
+        by_fingerprint[held.change.fingerprint] = held
+        by_target[held.target].append(held)
 
     findings: list[Finding] = []
     secrets = SecretFields(schema)
-    for later in iter_changes(artifact.operations, artifact.raw.coverage_lines):
+    for later in artifact.content.writes:
         similar = (change for change in by_target[later.target] if change.forbids(later))
         earlier = by_fingerprint.get(later.fingerprint) or next(similar, None)
         if earlier is None or earlier.approval.decision is None:
             continue
-        operation = later.operation
+        operation = later.merge_operations()
         run_id, decision = earlier.approval.run_id, earlier.approval.decision
         subject = f"{operation.action} of {format_object(operation.kind, operation.identity, secrets=secrets)}"
         findings += RefusalError(

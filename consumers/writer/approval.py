@@ -24,10 +24,11 @@ from consumers.writer.admission import Admission
 from ledger.approval_rules import AGNOSTIC_HOLD, find_agnostic_targets, list_forced_fields, match_approval_rules
 from ledger.core.text import format_count, shorten_text
 from ledger.events.catalog import ApprovalRequested, PlanSuperseded
-from ledger.held_changes import Change, HeldChange, fingerprint_plan, iter_changes
+from ledger.held_changes import HeldChange, fingerprint_plan
+from ledger.plan.changes import Change
 from ledger.plan.holds import Hold, bypasses_proposal, needs_approver
+from ledger.plan.ids import TargetId
 from ledger.plan.read import PlanArtifact
-from ledger.plan.split import PlanContent
 
 _MAX_HOLDS_PER_CAUSE = 5
 _MAX_REASON_LENGTH = 500
@@ -59,10 +60,11 @@ def _is_new(admission: Admission) -> bool:
 
 async def _list_open_holds(admission: Admission, artifact: PlanArtifact) -> list[Hold]:
     """Return why the run must wait, or nothing if it has no holds or a decision has settled them."""
+    changes = await asyncio.to_thread(lambda: artifact.content.changes)
     agnostic_targets = set()  # They matter only if a proposal is asked for.
     if admission.asks_for_proposal:
         schema = admission.destination.schema
-        agnostic_targets = find_agnostic_targets(artifact.operations, artifact.coverage or (), schema)
+        agnostic_targets = find_agnostic_targets(changes, schema)
 
     decision = _get_decision(admission.approved, needs_agnostic_hold=bool(agnostic_targets))
     if decision is _Decision.APPROVED:
@@ -72,7 +74,7 @@ async def _list_open_holds(admission: Admission, artifact: PlanArtifact) -> list
     if agnostic_targets and AGNOSTIC_HOLD not in plan_holds:
         plan_holds.append(AGNOSTIC_HOLD)
 
-    approver_reasons = await _list_rule_reasons(admission, artifact)
+    approver_reasons = await _list_rule_reasons(admission, changes)
     if admission.destination_policy.deliver == "proposed_change":  # Otherwise any committer may write directly anyway.
         approver_reasons += _list_bypass_reasons(artifact, plan_holds, agnostic_targets)
     if _is_new(admission) and not approver_reasons:  # Any other run was asked this when it was new.
@@ -95,17 +97,19 @@ def _get_decision(approved: ApprovalRequested | None, *, needs_agnostic_hold: bo
 # Why a plan needs an approver. Each reason is a clause, such as "it deletes 9 objects".
 
 
-async def _list_rule_reasons(admission: Admission, artifact: PlanArtifact) -> list[str]:
+async def _list_rule_reasons(admission: Admission, changes: Sequence[Change]) -> list[str]:
     rules = admission.destination_policy.get_approval_policy(admission.commit.source)
-    return list(await asyncio.to_thread(match_approval_rules, artifact, admission.destination.schema, rules))
+    return list(await asyncio.to_thread(match_approval_rules, changes, admission.destination.schema, rules))
 
 
-def _list_bypass_reasons(artifact: PlanArtifact, plan_holds: Sequence[Hold], agnostic_targets: Set[str]) -> list[str]:
+def _list_bypass_reasons(
+    artifact: PlanArtifact, plan_holds: Sequence[Hold], agnostic_targets: Set[TargetId]
+) -> list[str]:
     """Return a reason if a release would take ordinary writes past the proposal."""
     # Delivery goes by the cause alone, which a forged plan can claim without having any branch-agnostic write.
     if not bypasses_proposal(plan_holds):
         return []
-    ordinary = PlanContent(artifact.operations).written_targets - agnostic_targets
+    ordinary = artifact.content.written_targets - agnostic_targets
     if not ordinary:
         return []
     return [f"it changes {format_count(len(ordinary), 'ordinary object')} without a Proposed Change"]
@@ -119,7 +123,7 @@ def _list_inherited_reasons(artifact: PlanArtifact, waiting: Sequence[HeldChange
     needing_approver = {change.target: change for change in waiting if change.approval.request.needs_approver}
     if not needing_approver:
         return []
-    for change in iter_changes(artifact.operations, artifact.raw.coverage_lines):
+    for change in artifact.content.writes:
         earlier = needing_approver.get(change.target)
         if earlier is not None and _takes_over(change, earlier, is_held=bool(artifact.manifest.holds)):
             return [f"it has changes that were waiting for an approver in run {earlier.approval.run_id}"]
@@ -129,10 +133,10 @@ def _list_inherited_reasons(artifact: PlanArtifact, waiting: Sequence[HeldChange
 def _takes_over(change: Change, earlier: HeldChange, *, is_held: bool) -> bool:
     """Return whether a change stands in for an earlier one to its object. ``is_held`` is about the change's plan."""
     if is_held:  # A held plan replaces the earlier change, even with other values.
-        return change.operation.action == earlier.operation.action
+        return change.action == earlier.change.action
     # The earlier request can also have changes that only a guard has held. Those may have become safe.
     was_held_by_rule = earlier.hold is not None and earlier.hold.cause == "approval_rule"
-    return was_held_by_rule and change.fingerprint == earlier.fingerprint
+    return was_held_by_rule and change.fingerprint == earlier.change.fingerprint
 
 
 # The request
@@ -162,7 +166,7 @@ async def _build_request(admission: Admission, artifact: PlanArtifact, holds: li
     if misnamed:
         example = shorten_text(misnamed[0], 300)
         warnings.append(f"Infrahub has another name for {len(misnamed):,} of its objects: check {example}")
-    forced, shown = len(list_forced_fields(artifact)), _count_shown_as_forced(artifact)
+    forced, shown = len(list_forced_fields(artifact.content.changes)), _count_shown_as_forced(artifact)
     if shown < forced:  # Admission cannot require a line for each forced link, because the planner omits some.
         warnings.append(f"it forces {format_count(forced, 'conflict')}, but its review shows only {shown:,}")
     return ApprovalRequested(

@@ -12,16 +12,18 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from consumers.writer.lease import LeaseKeeper
-from ledger.approval_rules import collect_targets, has_changes, match_approval_rules
+from ledger.approval_rules import match_approval_rules, writes_or_forces
 from ledger.approvals import Approval
 from ledger.events.catalog import PlanSuperseded, RejectionWithdrawn
 from ledger.events.commit import PlanCommit, commit_id, format_utc
 from ledger.held_changes import fingerprint_plan
+from ledger.plan.changes import PlanContent, build_records
 from ledger.plan.files import generate_run_id
 from ledger.plan.holds import Hold, may_apply
+from ledger.plan.ids import TargetId
 from ledger.plan.manifest import PlanHeader, PlanManifest
 from ledger.plan.read import PlanArtifact, RawPlanArtifact, parse_artifact
-from ledger.plan.split import PlanContent, find_dependants, split_plan
+from ledger.plan.split import find_dependants, split_plan
 from ledger.plan.write import encode_plan
 from ledger.store.ledger import Ledger
 
@@ -30,22 +32,23 @@ async def narrow_rejected(ledger: Ledger, binding_id: int, run_id: str) -> None:
     """Let the changes that a rejection does not name wait as a new run. This needs the writer's role, but no lease."""
     approval = await ledger.get_approval(binding_id, run_id)
     if approval is not None and approval.rejection is not None:
-        await _narrow(ledger, binding_id, approval, approval.rejection.targets)
+        await _narrow(ledger, binding_id, approval, set(map(TargetId, approval.rejection.targets)))
 
 
 async def record_withdrawals(ledger: Ledger, keeper: LeaseKeeper, manifest: PlanManifest, source: str) -> None:
     """Take the changes in ``manifest.withdraws`` out of the requests and rejections of a source. Retrying is safe."""
-    for run_id, targets in (manifest.withdraws or {}).items():
+    for run_id, withdrawn in (manifest.withdraws or {}).items():
         approval = await ledger.get_approval(keeper.lease.binding_id, run_id)
         # A pass says nothing about another source, nor about a revert.
         if approval is None or approval.request.source != source or approval.request.reverts is not None:
             continue
-        await _withdraw_from_rejection(ledger, keeper, approval, set(targets), manifest.run_id)
-        await _withdraw_from_request(ledger, keeper, approval, set(targets), manifest.run_id)
+        targets = set(map(TargetId, withdrawn))
+        await _withdraw_from_rejection(ledger, keeper, approval, targets, manifest.run_id)
+        await _withdraw_from_request(ledger, keeper, approval, targets, manifest.run_id)
 
 
 async def _withdraw_from_rejection(
-    ledger: Ledger, keeper: LeaseKeeper, approval: Approval, targets: set[str], by_run: str
+    ledger: Ledger, keeper: LeaseKeeper, approval: Approval, targets: set[TargetId], by_run: str
 ) -> None:
     if approval.state != "rejected":
         return
@@ -56,7 +59,7 @@ async def _withdraw_from_rejection(
 
 
 async def _withdraw_from_request(
-    ledger: Ledger, keeper: LeaseKeeper, approval: Approval, targets: set[str], by_run: str
+    ledger: Ledger, keeper: LeaseKeeper, approval: Approval, targets: set[TargetId], by_run: str
 ) -> None:
     binding_id = keeper.lease.binding_id
     # The request may have been narrowed since the pass read it, for example by the pass's own safe plan. Its changes
@@ -66,7 +69,8 @@ async def _withdraw_from_request(
         pending = await ledger.get_approval(binding_id, pending.remainder) if pending.remainder else None
     if pending is None:
         return
-    if targets.isdisjoint(collect_targets(await ledger.read_plan(binding_id, pending.run_id))):
+    artifact = await ledger.read_plan(binding_id, pending.run_id)
+    if targets.isdisjoint(await asyncio.to_thread(lambda: artifact.content.targets)):
         return
     await _narrow(ledger, binding_id, pending, targets)
     # This also voids an approval that arrives at the same moment.
@@ -74,17 +78,18 @@ async def _withdraw_from_request(
     await keeper.record(body, run_id=pending.run_id, key=0)  # A run is superseded only once.
 
 
-async def _narrow(ledger: Ledger, binding_id: int, approval: Approval, targets: Collection[str]) -> None:
+async def _narrow(ledger: Ledger, binding_id: int, approval: Approval, targets: Collection[TargetId]) -> None:
     original = await ledger.read_plan(binding_id, approval.run_id)
     content = await asyncio.to_thread(_remove_changes, original, targets)
     original_commit = await ledger.get_run_commit(binding_id, approval.run_id)
-    if original_commit is None or not has_changes(content):
+    if original_commit is None or not writes_or_forces(content.changes):
         await ledger.record_narrowing(binding_id, approval.run_id)
         return
 
     _, policy = await ledger.get_last_policy(binding_id)
     required = policy.get_approval_policy(original_commit.source)
-    holds = _select_holds(approval, original.manifest, content, list(match_approval_rules(content, None, required)))
+    rule_reasons = list(match_approval_rules(content.changes, None, required))
+    holds = _select_holds(approval, original.manifest, content, rule_reasons)
     remainder = await asyncio.to_thread(_build_plan, original.manifest, content, holds)
     request = approval.request.model_copy(
         update={
@@ -98,11 +103,11 @@ async def _narrow(ledger: Ledger, binding_id: int, approval: Approval, targets: 
     await ledger.record_narrowing(binding_id, approval.run_id, _build_commit(original_commit, remainder), request)
 
 
-def _remove_changes(artifact: PlanArtifact, targets: Collection[str]) -> PlanContent:
+def _remove_changes(artifact: PlanArtifact, targets: Collection[TargetId]) -> PlanContent:
     if artifact.coverage is None:  # Nothing records what its changes need, so none is known to work alone.
         return PlanContent()
-    content = PlanContent(artifact.operations, artifact.coverage, artifact.claims)
-    rest, _ = split_plan(content, {*targets, *find_dependants(content, targets)})
+    content = artifact.content
+    rest, _ = split_plan(content, {*targets, *find_dependants(content.changes, targets)})
     return rest
 
 
@@ -112,7 +117,7 @@ def _select_holds(
     """Return why the remainder waits. It needs an approver if the request did, however small it has become."""
     request = approval.request
     # The lines say nothing about a hold that the writer added. Admission adds it again if it still applies.
-    causes = {hold.cause for hold in original.holds or () if may_apply(hold.cause, content.coverage)}
+    causes = {hold.cause for hold in original.holds or () if may_apply(hold.cause, content.lines)}
     planner_holds = [hold for hold in request.holds if hold.cause != "approval_rule" and hold.cause in causes]
     if not request.needs_approver:
         return planner_holds or request.holds  # It goes on waiting even if only the changes that left were held.
@@ -125,13 +130,14 @@ def _build_plan(original: PlanManifest, content: PlanContent, holds: list[Hold])
     # The ledger has no snapshots. They stay with the run that ``narrows`` names.
     fields.update(source_snapshot=[], holds=holds, withdraws=None, narrows=original.narrows or original.run_id)
     run_id = generate_run_id(datetime.now(UTC))
+    records = build_records(content)
     files = encode_plan(
         run_id,
         PlanHeader(**fields),
-        content.operations,
+        records.operations,
         created_at=datetime.fromisoformat(original.created_at),  # The source was read no later than that.
-        coverage=content.coverage,
-        claims=content.claims,
+        coverage=records.coverage,
+        claims=records.claims,
     )
     return parse_artifact(RawPlanArtifact(Path(run_id), files))
 

@@ -21,8 +21,9 @@ from ledger.approvals import Approval, Decision
 from ledger.core.errors import ConflictError, UnavailableError, UsageError
 from ledger.core.text import shorten_text, with_close_match
 from ledger.events.catalog import EventKind
-from ledger.held_changes import iter_changes
+from ledger.plan.changes import join_records
 from ledger.plan.describe import format_name, format_object, list_spellings
+from ledger.plan.ids import TargetId
 from ledger.plan.model import PlannedOperation
 from ledger.plan.read import PlanArtifact
 from ledger.store.errors import DecisionForbiddenError
@@ -154,11 +155,11 @@ def _get_decider(context: Context, token: SecretStr | None) -> SecretStr | str:
     return SecretStr(text)
 
 
-def _resolve_names(names: Sequence[str], plan: PlanArtifact, run: str) -> list[str]:
+def _resolve_names(names: Sequence[str], plan: PlanArtifact, run: str) -> list[TargetId]:
     """Return the target of the one change that each name stands for."""
     changes_by_name: dict[str, list[PlannedOperation]] = defaultdict(list)
-    for change in iter_changes(plan.operations, None):
-        operation = change.operation
+    for change in join_records(plan.operations).changes:
+        operation = change.merge_operations()
         label = format_object(operation.kind, operation.identity)
         for spelling in {change.target, label, *list_spellings(operation.kind, format_name(operation.identity))}:
             changes_by_name[spelling].append(operation)

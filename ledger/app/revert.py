@@ -170,5 +170,5 @@ async def _report_policy(context: Context, plan: Plan, reader: InfrahubReader) -
     source = plan.run_dir.parent.name
     required = policy.get_approval_policy(source)
     artifact = await asyncio.to_thread(load_plan_artifact, plan.run_dir)
-    if reasons := match_approval_rules(artifact, await reader.schema(), required):
+    if reasons := match_approval_rules(artifact.content.changes, await reader.schema(), required):
         context.reporter.info(f"This plan will wait for approval, because {' and '.join(reasons)}.")

@@ -46,12 +46,12 @@ from ledger.events.catalog import (
 )
 from ledger.events.chain import ChainVerifier
 from ledger.events.commit import PlanCommit
+from ledger.plan.changes import PlanRecords, join_records
 from ledger.plan.claims import ClaimChange
 from ledger.plan.errors import UnserializablePayloadValueError
 from ledger.plan.holds import Hold
 from ledger.plan.manifest import artifact_digest, decode_manifest, parse_manifest
 from ledger.plan.model import PlannedOperation
-from ledger.plan.split import PlanContent
 from ledger.plan.verify import check_stored_plan
 from ledger.proposals import get_branch_name, must_be_proposed
 from ledger.store.errors import UnreadableValueError
@@ -455,7 +455,7 @@ class _LogVerifier:
             _check_outcomes(run, plan.operations, report)
             holds = parse_manifest(decode_manifest(files.manifest)).holds or ()
             if not await self._was_admitted_elsewhere(run.commit):
-                _check_approvals(run, run.commit, plan, holds, report)
+                await asyncio.to_thread(_check_approvals, run, run.commit, plan, holds, report)
             _check_direct_writes(run, plan, report)
 
     async def _was_admitted_elsewhere(self, commit: PlanCommit) -> bool:
@@ -493,7 +493,7 @@ def _check_order(run: _RunEvents, report: VerifyReport) -> None:
 
 def _check_plan(
     run: _RunEvents, commit: PlanCommit, files: PlanFiles | None, report: VerifyReport
-) -> PlanContent | None:
+) -> PlanRecords | None:
     """Return the parsed plan of a run if it is stored and is the one that was committed (G1)."""
     position = run.events[0].position
     if files is None:
@@ -523,7 +523,7 @@ def _check_plan(
     except (ValidationError, UnserializablePayloadValueError):
         report.add_problem(Check.PLANS, position, f"The plan of run {run.id} has a line that no writer would accept.")
         return None
-    return PlanContent(operations, claims=claims)
+    return PlanRecords(operations, coverage=(), claims=claims)
 
 
 def _check_outcomes(run: _RunEvents, operations: Sequence[PlannedOperation], report: VerifyReport) -> None:
@@ -558,14 +558,15 @@ def _check_outcomes(run: _RunEvents, operations: Sequence[PlannedOperation], rep
 
 
 def _check_approvals(
-    run: _RunEvents, commit: PlanCommit, plan: PlanContent, holds: Sequence[Hold], report: VerifyReport
+    run: _RunEvents, commit: PlanCommit, plan: PlanRecords, holds: Sequence[Hold], report: VerifyReport
 ) -> None:
     """Report each start or resumption that lacks an approval which it needed."""
+    changes = join_records(plan.operations, claims=plan.claims).changes
     approval_events = [event for event in run.events if event.kind in APPROVAL_KINDS]
     for position, policy in run.policies.items():
         approval = fold_approval([event for event in approval_events if event.position < position])
         # The destination's schema is not in the log, so a rule on a generic kind cannot be evaluated here.
-        rule_reasons = list(match_approval_rules(plan, None, policy.get_approval_policy(commit.source)))
+        rule_reasons = list(match_approval_rules(changes, None, policy.get_approval_policy(commit.source)))
         rule_reasons += [hold.reason for hold in holds if hold.cause == "approval_rule"]
         if approval is None:
             # Any hold needs a decision, but only a rule needs a second person.
@@ -578,7 +579,7 @@ def _check_approvals(
         report.add_problem(Check.APPROVALS, position, f"Run {run.id} started without a valid approval: {problem}.")
 
 
-def _check_direct_writes(run: _RunEvents, plan: PlanContent, report: VerifyReport) -> None:
+def _check_direct_writes(run: _RunEvents, plan: PlanRecords, report: VerifyReport) -> None:
     """Report each start or resumption that bypassed a required Proposed Change."""
     for index, event in enumerate(run.events):
         if (

@@ -17,6 +17,7 @@ from decimal import Decimal
 from typing import Any
 
 from ledger.plan.errors import UnserializablePayloadValueError
+from ledger.plan.ids import OperationId
 
 Identity = dict[str, Any]
 """Canonical values by field name. A reference is ``{"identity": ..., "peer_kind": ...}`` and may nest."""
@@ -191,18 +192,18 @@ def object_key(kind: str, identity: Mapping[str, Any]) -> bytes:
     return hashlib.sha256(identity_bytes(kind, identity)).digest()
 
 
-def canonical_operation_id(action: str, kind: str, identity: Identity, step: int | None = None) -> str:
+def canonical_operation_id(action: str, kind: str, identity: Identity, step: int | None = None) -> OperationId:
     """Return ``op_`` and 16 hex digits derived from action, kind, canonical identity and step, but not the payload."""
     return derive_operation_id(action, kind, canonical_json_text(identity), step)
 
 
-def derive_operation_id(action: str, kind: str, identity_text: str, step: int | None = None) -> str:
+def derive_operation_id(action: str, kind: str, identity_text: str, step: int | None = None) -> OperationId:
     """Return the operation id for an identity that is already encoded. It hashes a canonical list of the arguments."""
     parts = [canonical_json_text(action), canonical_json_text(kind), identity_text]
     if step is not None:
         parts.append(canonical_json_text(step))
     digest = hashlib.sha256(f"[{','.join(parts)}]".encode()).hexdigest()
-    return f"op_{digest[:16]}"
+    return OperationId(f"op_{digest[:16]}")
 
 
 def config_version(document: Mapping[str, Any]) -> str:

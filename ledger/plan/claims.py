@@ -20,7 +20,7 @@ from ledger.plan.describe import escape_name
 from ledger.plan.errors import build_finding
 from ledger.plan.files import CLAIMS_FILE
 from ledger.plan.manifest import ClaimsRecord
-from ledger.plan.model import KeyText, StrictModel
+from ledger.plan.model import KeyText, StrictModel, TargetIdText
 
 
 class Claim(StrictModel):
@@ -156,12 +156,12 @@ class ClaimChange(StrictModel):
     """
 
     kind: str
-    node: KeyText
+    node: TargetIdText
     claim: Claim | None = None
     forced: list[str] = Field(default_factory=list)
     contested: dict[str, OwnedValue] = Field(default_factory=dict)
     restore: Restoration | None = None
-    needs: list[KeyText] = Field(default_factory=list)
+    needs: list[TargetIdText] = Field(default_factory=list)
 
     def line(self) -> bytes:
         """Return the canonical line with its newline."""

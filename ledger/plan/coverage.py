@@ -33,13 +33,15 @@ from ledger.plan.describe import escape_name, format_object, format_values
 from ledger.plan.errors import build_finding
 from ledger.plan.files import COVERAGE_FILE
 from ledger.plan.holds import HoldCause
+from ledger.plan.ids import TargetId
 from ledger.plan.manifest import CoverageRecord
 from ledger.plan.model import (
     DECODED,
-    KeyText,
-    OperationId,
+    NodeIdText,
+    OperationIdText,
     PlannedOperation,
     StrictModel,
+    TargetIdText,
     get_step_values,
     group_steps,
     merge_steps,
@@ -138,7 +140,7 @@ class CoverageLine(StrictModel):
         client_id: The object's name in that document.
         filters: The filters of the mapping entry.
         reason: Why the resource was skipped, or a note for the reviewer.
-        needs: The targets of the changes without which this one cannot be applied. See ``split.py``.
+        needs: The targets of the changes without which this one cannot be applied. See ``changes.py``.
         blocker: What keeps the object from being deleted, if the skipped change is a delete.
         problem: The key of the problem for which the resource was skipped, if it was skipped for one.
         hold: The rule or guard that holds this change. None if it waits only because it needs another held change.
@@ -148,8 +150,8 @@ class CoverageLine(StrictModel):
     identity: Identity
     action: CoverageAction
     tier: int = Field(default=0, ge=0)
-    operation_id: OperationId | None = None
-    destination_id: KeyText | None = None
+    operation_id: OperationIdText | None = None
+    destination_id: NodeIdText | None = None
     differences: dict[str, Difference] = Field(default_factory=dict)
     peer_ids: dict[str, list[str]] = Field(default_factory=dict)
     inherited: list[str] = Field(default_factory=list)
@@ -165,7 +167,7 @@ class CoverageLine(StrictModel):
     filters: list[dict[str, Any]] = Field(default_factory=list)
     providers: Providers
     reason: str | None = None
-    needs: list[KeyText] = Field(default_factory=list)
+    needs: list[TargetIdText] = Field(default_factory=list)
     blocker: str | None = None
     problem: str | None = None
     hold: HoldCause | None = None
@@ -211,11 +213,11 @@ class CoverageLine(StrictModel):
         return None if action is None else canonical_operation_id(action, self.kind, self.identity)
 
     @property
-    def target(self) -> str | None:
+    def target(self) -> TargetId | None:
         """The target of the line's change, as in ``PlannedOperation``, or None if it has no operation."""
         if self.operation_id is None:
             return None
-        return self.destination_id or self.operation_id
+        return TargetId(self.destination_id or self.operation_id)
 
     @property
     def order(self) -> tuple[int, str, int]:

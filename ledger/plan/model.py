@@ -23,15 +23,18 @@ from ledger.plan.canonical import (
     same_bytes,
 )
 from ledger.plan.describe import is_reference, short_repr
+from ledger.plan.ids import NodeId, OperationId, TargetId
 
 Action = Literal["create", "update", "delete"]
-OperationId = Annotated[str, Field(pattern=r"^op_[0-9a-f]{16}$")]
+OperationIdText = Annotated[OperationId, Field(pattern=r"^op_[0-9a-f]{16}$")]
 Sha256Hex = Annotated[str, Field(pattern=r"^[0-9a-f]{64}$")]
 NonEmptyText = Annotated[str, Field(min_length=1)]
 
 MAX_KEY_LENGTH = 255
 KeyText = Annotated[str, Field(max_length=MAX_KEY_LENGTH)]
 """A node id or a field name. The projections index these, and a row too long for its index would block them forever."""
+NodeIdText = Annotated[NodeId, Field(max_length=MAX_KEY_LENGTH)]
+TargetIdText = Annotated[TargetId, Field(max_length=MAX_KEY_LENGTH)]
 
 DECODED: Final[Mapping[str, bool]] = {"decoded": True}
 """The validation context that skips the conversion of values, for callers whose values are already canonical."""
@@ -175,7 +178,7 @@ class RemovedObject(StrictModel):
 
 
 class PlannedOperation(StrictModel):
-    """One change to one object.
+    """One write to one object.
 
     Attributes:
         identity: The identity of the object after the operation.
@@ -186,16 +189,16 @@ class PlannedOperation(StrictModel):
         cascade: Everything that a delete removes, the object itself first. Without it, a delete is only recorded.
     """
 
-    operation_id: OperationId
+    operation_id: OperationIdText
     action: Action
     kind: NonEmptyText
     identity: Identity
     tier: int = Field(ge=0)
     payload: dict[str, Any] | None = None
     relationships: list[RelationshipReference] | None = None
-    destination_id: KeyText | None = None
+    destination_id: NodeIdText | None = None
     step: int | None = Field(default=None, ge=1)
-    created_by: OperationId | None = None
+    created_by: OperationIdText | None = None
     cascade: list[RemovedObject] | None = None
 
     @property
@@ -230,9 +233,9 @@ class PlannedOperation(StrictModel):
         return False
 
     @property
-    def target(self) -> str:
+    def target(self) -> TargetId:
         """A key shared by all operations on one object: its node id, or else the id of its main operation."""
-        return self.destination_id or self.created_by or self.operation_id
+        return TargetId(self.destination_id or self.created_by or self.operation_id)
 
     @property
     def field_values(self) -> dict[str, Any]:
@@ -366,9 +369,9 @@ def collect_removed(operations: Iterable[PlannedOperation]) -> dict[str, Removed
     return {item.id: item for operation in operations for item in operation.cascade or ()}
 
 
-def group_steps(operations: Iterable[PlannedOperation]) -> dict[str, list[PlannedOperation]]:
+def group_steps(operations: Iterable[PlannedOperation]) -> dict[TargetId, list[PlannedOperation]]:
     """Return the steps of a plan in the given order, grouped by :attr:`PlannedOperation.target`."""
-    steps: dict[str, list[PlannedOperation]] = {}
+    steps: dict[TargetId, list[PlannedOperation]] = {}
     for operation in operations:
         if operation.step is not None:
             steps.setdefault(operation.target, []).append(operation)

@@ -22,6 +22,7 @@ from pydantic import BaseModel, ValidationError
 
 from ledger.core.errors import Finding
 from ledger.plan.canonical import object_key, parse_json
+from ledger.plan.changes import PlanContent, join_records
 from ledger.plan.claims import ClaimChange, check_claims
 from ledger.plan.coverage import (
     CoverageLine,
@@ -178,6 +179,11 @@ class PlanArtifact:
         claims, findings = _parse_lines(ClaimChange, enumerate(lines, start=1), CLAIMS_FILE)
         raise_for_findings(findings + check_claims(claims))
         return claims
+
+    @cached_property
+    def content(self) -> PlanContent:
+        """The plan's changes. This parses ``coverage`` and ``claims``."""
+        return join_records(self.operations, self.coverage, self.claims)
 
     def read_observed(self) -> ObservedValues | None:
         """Return the values that the updates of a verified plan replace, or None without ``partial_updates``."""

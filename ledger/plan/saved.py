@@ -14,6 +14,7 @@ from functools import cached_property
 from pathlib import Path, PurePosixPath
 
 from ledger.core.errors import Finding
+from ledger.plan.changes import Change, join_records
 from ledger.plan.claims import ClaimChange
 from ledger.plan.coverage import (
     COVERAGE_ACTIONS,
@@ -24,8 +25,9 @@ from ledger.plan.coverage import (
 )
 from ledger.plan.errors import InvalidPlanError
 from ledger.plan.holds import HoldCause
+from ledger.plan.ids import NodeId, TargetId
 from ledger.plan.manifest import PlanManifest
-from ledger.plan.model import PlannedOperation, RemovedObject, collect_removed, group_steps, list_deletes
+from ledger.plan.model import PlannedOperation, RemovedObject, collect_removed, list_deletes
 from ledger.plan.read import PlanArtifact, load_plan_artifact
 from ledger.plan.verify import check_contents, check_stored_plan, verify_plan
 
@@ -70,11 +72,21 @@ class PlanSummary:
 
 @dataclass(frozen=True, slots=True)
 class Resource:
-    """One object of a plan: its main operation, its coverage line, or both, and any further steps."""
+    """One object in a review: a change that writes it, a recorded delete, or only a line, as for a skipped row."""
 
-    operation: PlannedOperation | None
     line: CoverageLine | None
-    steps: Sequence[PlannedOperation] = ()
+    change: Change | None = None
+    recorded_delete: PlannedOperation | None = None
+
+    @property
+    def operation(self) -> PlannedOperation | None:
+        """The main operation or the recorded delete."""
+        return self.change.operation if self.change else self.recorded_delete
+
+    @property
+    def steps(self) -> Sequence[PlannedOperation]:
+        """The further updates of the object."""
+        return self.change.steps if self.change else ()
 
     @property
     def _source(self) -> PlannedOperation | CoverageLine:
@@ -104,16 +116,21 @@ class Resource:
         return self._source.tier
 
     @property
-    def destination_id(self) -> str | None:
+    def order(self) -> tuple[int, str]:
+        """The tier and the id by which the plan stores the object."""
+        return self._source.order[:2]
+
+    @property
+    def destination_id(self) -> NodeId | None:
         """The object's id at the destination, if the plan records it."""
         if self.operation is not None and self.operation.destination_id is not None:
             return self.operation.destination_id
         return self.line.destination_id if self.line else None
 
     @property
-    def target(self) -> str | None:
+    def target(self) -> TargetId | None:
         """The key by which a decision names this change. None if the plan does not write the object."""
-        return None if self.operation is None or self.operation.is_recorded_delete else self.operation.target
+        return self.change.target if self.change else None
 
     @property
     def hold(self) -> HoldCause | None:
@@ -130,9 +147,7 @@ class Resource:
     @property
     def cascade(self) -> Sequence[RemovedObject]:
         """The objects that an executed delete removes. It is empty for any other resource."""
-        if self.operation is None:
-            return ()
-        return self.operation.cascade or ()
+        return self.change.cascade if self.change else ()
 
     @property
     def affected_kinds(self) -> set[str]:
@@ -180,15 +195,13 @@ def _get_coverage_action(record: PlannedOperation | CoverageLine) -> CoverageAct
 
 
 def list_resources(operations: Sequence[PlannedOperation], coverage: Sequence[CoverageLine]) -> list[Resource]:
-    """Join operations with their steps and coverage lines. Resources with an operation come first, in stored order."""
-    lines_by_id = {line.operation_id: line for line in coverage}
-    steps = group_steps(operations)
-    resources = [
-        Resource(operation, lines_by_id.get(operation.operation_id), steps.get(operation.target, ()))
-        for operation in operations
-        if operation.step is None
-    ]
-    return resources + [Resource(None, line) for line in coverage if line.operation_id is None]
+    """Return the objects of a review, which shows no claims. Those with an operation come first, in stored order."""
+    content = join_records(operations, coverage)
+    resources = [Resource(change.line, change) for change in content.changes]
+    lines = {line.operation_id: line for line in content.other_lines}
+    resources += [Resource(lines.get(item.operation_id), recorded_delete=item) for item in content.recorded_deletes]
+    resources.sort(key=lambda resource: resource.order)
+    return resources + [Resource(line) for line in content.other_lines if line.operation_id is None]
 
 
 @dataclass(frozen=True)

@@ -12,7 +12,7 @@ from pydantic import SecretStr
 from ledger.approvals import Approval, fold_approval
 from ledger.events.catalog import ApprovalRequested, EventKind
 from ledger.events.commit import PlanCommit
-from ledger.held_changes import HeldChange, HeldClaim, describe_as_request, list_held_changes, list_standalone_claims
+from ledger.held_changes import HeldChange, HeldClaim, describe_as_request, list_held_changes, list_held_claims
 from ledger.projections.run import Run
 from ledger.store.log import parse_event
 from ledger.store.plans import PlanQueries
@@ -79,8 +79,7 @@ class ApprovalQueries(PlanQueries):
         waiting = []
         for approval in await self.list_pending_approvals(binding_id, source):
             artifact = await self.read_plan(binding_id, approval.run_id)
-            claims = await asyncio.to_thread(list_standalone_claims, artifact)
-            waiting += [HeldClaim(approval, claim) for claim in claims]
+            waiting += await asyncio.to_thread(list_held_claims, approval, artifact)
         return waiting
 
     async def list_rejected_changes(self, binding_id: int, source: str) -> list[HeldChange]:

@@ -13,7 +13,7 @@ from ledger.core.schema import Attribute, DestinationSchema, Kind, Relationship
 from ledger.core.text import with_close_match
 from ledger.plan.errors import UnserializablePayloadValueError
 from ledger.plan.values import check_value, is_pool_request, normal_form
-from producers.documents.model import ClientId, FriendlyId, NodeId, ParseError, Reference
+from producers.documents.model import ClientId, FriendlyId, ParseError, Reference, ServerId
 from producers.documents.reader import Unquoted
 from producers.planner.extract.cells import parse_if_number
 
@@ -67,7 +67,7 @@ def parse_reference(schema: DestinationSchema, peer: str, name: str, value: Any)
         case str() if value.startswith("#"):
             return ClientId(value[1:])
         case str() if _NODE_ID.fullmatch(value):
-            return NodeId(value.lower())
+            return ServerId(value.lower())
         case {"id": str(text), **rest} if not rest and (text.startswith("#") or _NODE_ID.fullmatch(text)):
             return parse_reference(schema, peer, name, text)
         case {"hfid": key, **rest} if rest.keys() <= {"kind"}:

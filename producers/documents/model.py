@@ -92,7 +92,7 @@ class ClientId:
 
 
 @dataclass(frozen=True, slots=True)
-class NodeId:
+class ServerId:
     """A reference by the id that the destination assigned."""
 
     id: str
@@ -112,7 +112,7 @@ class FriendlyId:
         return repr(self.parts[0] if len(self.parts) == 1 else list(self.parts))
 
 
-Reference = ClientId | NodeId | FriendlyId
+Reference = ClientId | ServerId | FriendlyId
 
 
 @dataclass(slots=True)

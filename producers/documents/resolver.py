@@ -12,7 +12,7 @@ from typing import Any
 from ledger.core.errors import Finding
 from producers.documents.copies import TemplateCopies
 from producers.documents.graph import Graph
-from producers.documents.model import ClientId, Entry, FriendlyId, InvalidDocumentError, NodeId, Operation, Reference
+from producers.documents.model import ClientId, Entry, FriendlyId, InvalidDocumentError, Operation, Reference, ServerId
 from producers.errors import InvalidRowError, PlanningError, UnresolvedReferenceError
 from producers.planner.extract.mapping import NAMESPACE_FIELD, has_namespace
 from producers.planner.match.duplicates import MAX_LISTED_ROWS
@@ -91,7 +91,7 @@ class Resolver:
             if reference.name not in self._object_ids:
                 raise UndeclaredEntryError(reference)
             return [self._object_ids[reference.name]]
-        if isinstance(reference, NodeId):
+        if isinstance(reference, ServerId):
             node = self.graph.nodes.get(reference.id)
             if node is not None and node.kind in kinds:
                 return [node.id]

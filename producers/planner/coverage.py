@@ -19,6 +19,7 @@ from ledger.plan.coverage import (
     Providers,
     UnchangedLine,
 )
+from ledger.plan.ids import NodeId
 from ledger.plan.model import DECODED, PlannedOperation
 from producers.planner.diff import Diff, is_ignored
 from producers.planner.extract.mapping import CompiledMapping, EntryMapping
@@ -87,7 +88,7 @@ def cover_blocked_deletes(plan: DeletePlan, providers: Providers) -> list[Covera
             kind=plan.objects[node_id].kind,
             identity=plan.objects[node_id].identity,
             action="skip",
-            destination_id=node_id,
+            destination_id=NodeId(node_id),
             reason=f"delete blocked: {reason}",
             blocker=reason,
             problem=plan.outer_causes[node_id].key if node_id in plan.outer_causes else None,

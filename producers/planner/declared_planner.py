@@ -241,7 +241,7 @@ def _add_deletes(
         computed,
         operations=[*computed.operations, *operations],
         coverage=[*computed.coverage, *lines],
-        needs=[*computed.needs, *plan.list_needs(), *list_referrer_needs(wanted.graph, operations)],
+        needs=[*computed.needs, *plan.needs, *list_referrer_needs(wanted.graph, operations)],
         findings=[*computed.findings, *_report_blocked(wanted, plan)],
     )
 

@@ -15,6 +15,7 @@ from ledger.approval_rules import find_agnostic_targets
 from ledger.core.errors import ConfigurationError
 from ledger.infrahub.nodes import Protection
 from ledger.infrahub.reader import InfrahubReader
+from ledger.plan.changes import join_records
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.manifest import Account, Lineage
 from ledger.plan.model import PlannedOperation
@@ -105,7 +106,7 @@ async def mark_branch_agnostic(
     """Return the coverage lines, with ``is_branch_agnostic`` set where a write would not stay on the plan's branch."""
     if not operations:
         return coverage
-    targets = find_agnostic_targets(operations, coverage, await reader.schema())
+    targets = find_agnostic_targets(join_records(operations, coverage).changes, await reader.schema())
     if not targets or await reader.is_default_branch():
         return coverage
     return [

@@ -27,6 +27,7 @@ from ledger.plan.canonical import canonical_json_text
 from ledger.plan.claims import ClaimChange
 from ledger.plan.coverage import CoverageLine, FieldConflict, Providers, UnchangedLine
 from ledger.plan.holds import Hold
+from ledger.plan.ids import OperationId, TargetId
 from ledger.plan.keys import is_usable
 from ledger.plan.model import NODE_ID, PlannedOperation
 from producers.config.model import DriftPolicy
@@ -354,7 +355,7 @@ class Draft:
     links: Mapping[str, tuple[PeerPointer, ...]]
 
     @property
-    def operation_id(self) -> str:
+    def operation_id(self) -> OperationId:
         """The id of the operation."""
         return self.operation.operation_id
 
@@ -385,10 +386,10 @@ class Draft:
 
 
 class Need(NamedTuple):
-    """That one change cannot be applied without another. Each is named by a node id or by an operation id."""
+    """That one change cannot be applied without another. A member of a cascade stands for its delete."""
 
-    dependant: str
-    needed: str
+    dependant: TargetId
+    needed: TargetId
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -420,7 +421,7 @@ class ComputedPlan:
     problems: Problems
 
 
-def shift_tiers(computed: ComputedPlan, offset: int, targets: Set[str] | None = None) -> ComputedPlan:
+def shift_tiers(computed: ComputedPlan, offset: int, targets: Set[TargetId] | None = None) -> ComputedPlan:
     """Return a plan with the changes of some ``targets`` in later tiers. None moves all operations and lines."""
     if not offset:
         return computed

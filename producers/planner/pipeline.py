@@ -189,7 +189,7 @@ def compute_plan(context: Context, extracted: Extracted) -> ComputedPlan:
     undone = find_undone_edits(context, diff.matches, ordered.drafts)
     needs = [*ordered.needs, *undone.needs]
     if isinstance(extracted, Declaration):
-        needs += list_first_delete_needs(context, diff, extracted.deleted_first)
+        needs += list_first_delete_needs(context, diff, ordered.drafts, extracted.deleted_first)
     else:
         needs_second_pass |= may_copy_unlisted(context, ordered.drafts, context.mapping.kinds)
     claims = build_claim_changes(context, resolution, ordered.untouched, problems)

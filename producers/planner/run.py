@@ -17,6 +17,7 @@ import structlog
 
 from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.core.text import escape_text
+from ledger.plan.changes import build_records
 from ledger.plan.coverage import CoverageLine, Providers, UnchangedLine, count_by_action
 from ledger.plan.files import DESTINATION_SIDE, SOURCE_SIDE, write_durably
 from ledger.plan.manifest import PlanHeader
@@ -177,7 +178,7 @@ class PlanningRun:
             only=[escape_text(term) for term in self.request.options.only] or None,
             **header,
         )
-        total = sum(len(part.content.operations) for part in decided.parts)
+        total = sum(len(change.operations) for part in decided.parts for change in part.content.changes)
         self.reporter.report("saving the plan", 0, total)
         planned = await self.reporter.run_in_thread(self._write_plans, context.mapping, decided, plan_header)
         self.reporter.report("saving the plan", total, total)
@@ -215,7 +216,7 @@ class PlanningRun:
     def _require_full_read_for_deletes(self, parts: Sequence[PlanPart]) -> None:
         # A cache can miss a change. The next full read repairs a wrong update, but not a wrong delete.
         is_incremental = "incremental" in (self.source_mode, self.destination_cache.mode)
-        if is_incremental and any(collect_removed(part.content.operations) for part in parts):
+        if is_incremental and any(part.content.deletes for part in parts):
             raise FullReadRequiredError("the plan deletes objects")
 
     def _write_plans(self, mapping: CompiledMapping, decided: DecidedPlan, header: PlanHeader) -> Plan:
@@ -244,8 +245,8 @@ class PlanningRun:
         selected: Sequence[SelectedObject] = (),
     ) -> Plan:
         """Write one plan, and its ``run.json`` last. Only the first plan of a pass has the optional arguments."""
-        operations = part.content.operations
-        coverage: list[CoverageLine | UnchangedLine] = [*part.content.coverage, *unchanged]
+        operations, lines, claims = build_records(part.content)
+        coverage: list[CoverageLine | UnchangedLine] = [*lines, *unchanged]
         withdraws = group_by_run(part.withdraws)
         triaged = {"holds": list(part.holds), "source_fingerprints": part.fingerprints, "withdraws": withdraws}
         manifest = write_plan_artifact(
@@ -254,7 +255,7 @@ class PlanningRun:
             operations,
             created_at=created_at,
             coverage=coverage,
-            claims=part.content.claims,
+            claims=claims,
         )
         write_plan_table(directory)
         counts = count_by_action(coverage)
@@ -269,7 +270,7 @@ class PlanningRun:
             holds=tuple(part.holds),
             counts=counts,
             deletes_count=len(collect_removed(operations)),
-            conflicts=Counter(conflict.status for line in part.content.coverage for conflict in line.conflicts),
+            conflicts=Counter(conflict.status for line in lines for conflict in line.conflicts),
             findings=tuple(findings),
             warnings=tuple(self.warnings),
             filtered_rows=self.details.filtered_rows,

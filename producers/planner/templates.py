@@ -18,6 +18,7 @@ from dataclasses import replace
 
 from ledger.core.schema import TEMPLATE_FIELD, Kind
 from ledger.plan.describe import format_object
+from ledger.plan.ids import OperationId
 from ledger.plan.split import find_reachable
 from producers.planner.model import ComputedPlan, Context, Draft, Matches, ObjectId, Row
 from producers.planner.problems import Problems
@@ -125,7 +126,7 @@ def may_copy_unlisted(context: Context, drafts: Sequence[Draft], kinds: Iterable
 
 def note_copied_components(context: Context, computed: ComputedPlan) -> ComputedPlan:
     """Return a plan whose review names the components that Infrahub creates although no operation does."""
-    notes = {}  # By operation id.
+    notes: dict[OperationId | None, str] = {}
     for draft in list_templated_creates(computed.drafts):
         components = context.schema.list_component_links(draft.row.kind)
         copied = [relationship.name for relationship in components if relationship.name not in draft.changed]
@@ -137,7 +138,7 @@ def note_copied_components(context: Context, computed: ComputedPlan) -> Computed
         return computed
     coverage = []
     for line in computed.coverage:
-        note = notes.get(line.operation_id or "")
+        note = notes.get(line.operation_id)
         if note is None:
             coverage.append(line)
         else:

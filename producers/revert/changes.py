@@ -54,7 +54,7 @@ async def read_changes(
 
 async def _read_update_lines(run: StoredRun) -> dict[str, CoverageLine]:
     """Return what the plan observed about the objects that it updates, by their recorded id."""
-    lines = {}
+    lines: dict[str, CoverageLine] = {}
     async for text in run.ledger.iter_coverage_lines(run.manifest.plan_checksum):
         line = CoverageLine.model_validate_json(text)
         if line.destination_id and line.action == "update":

@@ -16,6 +16,7 @@ from ledger.plan.canonical import same_bytes
 from ledger.plan.claims import Claim, ClaimChange, Restoration, merge_claims
 from ledger.plan.coverage import FieldConflict
 from ledger.plan.describe import is_reference
+from ledger.plan.ids import TargetId
 from ledger.plan.model import NODE_ID
 from producers.planner.declared_planner import DeclaredPlan
 from producers.planner.ownership.claim_index import ClaimIndex
@@ -115,7 +116,7 @@ def _build_change(
     is_empty = not any(dict(claim).values())
     return ClaimChange(
         kind=node.kind,
-        node=target,
+        node=TargetId(target),
         claim=None if is_empty else claim,
         forced=forced,
         contested=contested,

@@ -15,6 +15,7 @@ from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.coverage import CoverageLine, FieldConflict, MappingEntry
 from ledger.plan.describe import format_object
 from ledger.plan.errors import DestinationIdentityCollisionError
+from ledger.plan.ids import NodeId
 from ledger.plan.model import collect_removed
 from producers.planner.declared_planner import DeclaredPlan
 from producers.planner.model import ComputedPlan, Context
@@ -62,9 +63,9 @@ def add_omissions(
     lines: dict[str, CoverageLine] = {}  # By node id or, for a create, by operation id.
     for line in computed.coverage:
         # The line of a skipped create has neither id. It advises on a source's rows, so its notes replace it.
-        target = line.destination_id or line.operation_id
-        if target:
-            lines[target] = line
+        key = line.destination_id or line.operation_id
+        if key:
+            lines[key] = line
     warnings = list(computed.warnings)
 
     # There is nothing to say about a created object that is gone, or that the revert deletes.
@@ -100,7 +101,7 @@ def _build_line(context: RevertContext, observed: Context, node: PeerPointer, nu
         kind=node.kind,
         identity=context.get_identity(node),
         action="none",
-        destination_id=node.id,
+        destination_id=NodeId(node.id),
         entry=MappingEntry(index=len(observed.mapping.kinds) + number, name=node.kind),
         providers=observed.providers,
     )

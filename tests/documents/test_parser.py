@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from producers.documents.model import ClientId, FriendlyId, NodeId, Selector
+from producers.documents.model import ClientId, FriendlyId, Selector, ServerId
 from tests.support.plans.document_syntax import list_errors, operation, parse
 
 NODE_ID = "18a2b3c4-0000-4000-8000-00000000000a"
@@ -116,7 +116,7 @@ def test_invalid_filter_is_rejected(value: Any) -> None:
 
 def test_filter_accepts_an_id_and_read_only_fields() -> None:
     (destroy,) = parse(operation("destroy", "Host", {"id": NODE_ID, "serial": "a"})).operations
-    assert (destroy.target, destroy.selector) == (NodeId(NODE_ID), Selector(("LabHost",), {"serial": "a"}))
+    assert (destroy.target, destroy.selector) == (ServerId(NODE_ID), Selector(("LabHost",), {"serial": "a"}))
 
 
 @pytest.mark.rules("S61")
@@ -151,8 +151,8 @@ def test_duplicates_are_found_after_inheritance() -> None:
     ("field", "value", "expected"),
     [
         ("place", "#ams", [ClientId("ams")]),
-        ("place", NODE_ID.upper(), [NodeId(NODE_ID)]),
-        ("place", {"id": NODE_ID}, [NodeId(NODE_ID)]),
+        ("place", NODE_ID.upper(), [ServerId(NODE_ID)]),
+        ("place", {"id": NODE_ID}, [ServerId(NODE_ID)]),
         ("place", ["#1"], [FriendlyId(("#1",))]),
         ("place", {"hfid": "a", "kind": "LabRoom"}, [FriendlyId(("a",), "LabRoom")]),
         ("place", None, []),

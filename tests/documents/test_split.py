@@ -12,8 +12,9 @@ import pytest
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.plan import read_saved_plan
+from ledger.plan.changes import PlanContent, build_records
 from ledger.plan.manifest import PlanHeader
-from ledger.plan.split import PlanContent, find_dependants, split_plan
+from ledger.plan.split import find_dependants, split_plan
 from ledger.plan.write import write_plan_artifact
 from producers.documents.model import DocumentRefusedError
 from producers.planner.result import Plan
@@ -31,32 +32,30 @@ SEEDS = range(int(os.getenv("SPLIT_SEEDS", "2")))
 
 
 def read_content(run: Plan) -> PlanContent:
-    plan = read_saved_plan(run.run_dir)
-    return PlanContent(plan.operations, plan.coverage or (), list(plan.claims or ()))
+    return read_saved_plan(run.run_dir).artifact.content
 
 
 def list_dependants(run: Plan, action: str, name: str) -> list[str]:
     """Return the changes that need one change, as "action name"."""
     content = read_content(run)
-    labels = {line.target: f"{line.action} {line.identity['name']}" for line in content.coverage if line.target}
+    labels = {line.target: f"{line.action} {line.identity['name']}" for line in content.lines if line.target}
     (target,) = (target for target, label in labels.items() if label == f"{action} {name}")
-    return sorted(labels.get(dependant, "a claim") for dependant in find_dependants(content, [target]))
+    return sorted(labels.get(dependant, "a claim") for dependant in find_dependants(content.changes, [target]))
 
 
 async def apply_in_two_parts(lab: DocumentLab, run: Plan, random: Random) -> None:
     content = read_content(run)
-    targets = sorted(line.target for line in content.coverage if line.target in content.targets and line.target)
+    targets = sorted(line.target for line in content.lines if line.target in content.targets and line.target)
     held = set(random.sample(targets, min(len(targets), random.choice([1, 1, 2]))))
     header = PlanHeader(**{name: getattr(run.manifest, name) for name in PlanHeader.model_fields})
     header = header.model_copy(update={"source_snapshot": [], "holds": None})
     position, now = len(lab.pipeline.log), datetime.now(UTC)
-    for part in split_plan(content, held | find_dependants(content, held).keys()):
+    for part in split_plan(content, held | find_dependants(content.changes, held).keys()):
         directory = create_run_directory(run.run_dir.parent, now)
-        write_plan_artifact(
-            directory, header, part.operations, created_at=now, coverage=part.coverage, claims=part.claims
-        )
+        operations, coverage, claims = build_records(part)
+        write_plan_artifact(directory, header, operations, created_at=now, coverage=coverage, claims=claims)
         outcome = await lab.pipeline.apply(directory, policy=Policy(allow_deletes=True), ledger_position=position)
-        assert outcome.exit_code is ExitCode.DONE, (held, content.coverage, lab.pipeline.log[-2].body, outcome)
+        assert outcome.exit_code is ExitCode.DONE, (held, content.lines, lab.pipeline.log[-2].body, outcome)
 
 
 @pytest.mark.parametrize(
@@ -127,4 +126,4 @@ async def test_any_changes_of_a_sync_can_be_applied_later(
         inventory = draw_inventory(random)
         await apply_in_two_parts(lab, await lab.plan("git", inventory, **options), random)
         again = await lab.plan("git", inventory, **options)
-        assert not read_content(again).operations
+        assert not again.operations_count

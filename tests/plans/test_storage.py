@@ -14,6 +14,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.plan.claims import ClaimChange
 from ledger.plan.coverage import Difference
 from ledger.plan.files import MANIFEST_FILE, OPERATIONS_FILE
+from ledger.plan.ids import TargetId
 from ledger.plan.read import PlanArtifact, load_plan_artifact
 from ledger.plan.verify import check_stored_plan
 from ledger.store import plans
@@ -50,7 +51,7 @@ async def binding_id(ledger: Ledger, binding: DestinationBinding) -> int:
 @pytest.fixture
 def artifact(tmp_path: Path, binding: DestinationBinding) -> PlanArtifact:
     """Return a plan whose checksum no other test has."""
-    claims = [ClaimChange(kind="BuiltinTag", node=node) for node in "ab"]
+    claims = [ClaimChange(kind="BuiltinTag", node=TargetId(node)) for node in "ab"]
     operations = [*CREATES, UPDATE, STEP]
     run_dir, _ = write_plan(tmp_path, operations, coverage=COVERAGE, claims=claims, destination_binding=binding)
     return load_plan_artifact(run_dir)

@@ -21,6 +21,7 @@ from ledger.plan.claims import Claim, ClaimChange, summarise_claims
 from ledger.plan.coverage import Difference, summarise_coverage
 from ledger.plan.errors import PlanArtifactUnreadableError
 from ledger.plan.files import CLAIMS_FILE, COVERAGE_FILE, MANIFEST_FILE, OPERATIONS_FILE, split_lines
+from ledger.plan.ids import TargetId
 from ledger.plan.manifest import plan_checksum
 from ledger.plan.read import RawPlanArtifact, parse_artifact, read_raw_artifact
 from ledger.plan.saved import SavedPlan, verify_stored_plan
@@ -45,7 +46,7 @@ COVERAGE = [
     coverage_line("skip", "LabSite", {"name": "bad"}, tier=1, reason="invalid"),
     coverage_line("none", "LabSite", {"name": "same"}, tier=2),
 ]
-CLAIMS = [ClaimChange(kind="LabSite", node=node, claim=Claim(values={"asset": "B"})) for node in "ba"]
+CLAIMS = [ClaimChange(kind="LabSite", node=TargetId(node), claim=Claim(values={"asset": "B"})) for node in "ba"]
 
 
 @pytest.fixture(scope="module")

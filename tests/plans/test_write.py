@@ -15,6 +15,7 @@ from ledger.plan import write
 from ledger.plan.claims import ClaimChange
 from ledger.plan.errors import PlanArtifactError
 from ledger.plan.files import MANIFEST_FILE, OPERATIONS_FILE
+from ledger.plan.ids import TargetId
 from ledger.plan.manifest import PlanHeader
 from ledger.plan.read import load_plan_artifact
 from ledger.plan.write import write_plan_artifact
@@ -74,7 +75,7 @@ def test_empty_plan_has_an_empty_file(tmp_path: Path) -> None:
         {"operations": [*tags("a"), *tags("a", tier=1)]},
         {"operations": [operation("update", destination_id=None)]},
         {"operations": [], "coverage": [coverage_line("none", "Tag", {"name": "a"})] * 2},
-        {"operations": [], "claims": [ClaimChange(kind="Tag", node="a")] * 2},
+        {"operations": [], "claims": [ClaimChange(kind="Tag", node=TargetId("a"))] * 2},
         {"operations": tags("a" * 2000)},
     ],
 )

@@ -8,18 +8,19 @@ from typing import Any
 
 from ledger.ownership import ObjectOwnership
 from ledger.plan.claims import Claim, ClaimChange
+from ledger.plan.ids import TargetId
 from ledger.plan.model import PlannedOperation, RemovedObject
 from ledger.store.ledger import Ledger
 from tests.support.ledgers.audit_scenario import TAG, make_covered_plan
 from tests.support.ledgers.recorded_runs import RecordedPlan, Recorder
 from tests.support.plans.operations import executed_delete
 
-RED, BLUE = "node-red", "node-blue"
+RED, BLUE = TargetId("node-red"), TargetId("node-blue")
 
 
 def claim(name: str, *, node: str = "", forced: Sequence[str] = (), links: Any = None, **values: Any) -> ClaimChange:
     asserted = Claim(identity={"name": name}, values=values, links=links or {})
-    return ClaimChange(kind=TAG, node=node or f"node-{name}", claim=asserted, forced=list(forced))
+    return ClaimChange(kind=TAG, node=TargetId(node or f"node-{name}"), claim=asserted, forced=list(forced))
 
 
 def delete_tags(*names: str) -> PlannedOperation:

@@ -18,6 +18,7 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from ledger.plan.claims import ClaimChange
+from ledger.plan.ids import NodeId, get_node_target
 from producers.planner.extract.records import Node, ObjectRef
 from producers.planner.match.duplicates import waits_for_twin
 from producers.planner.model import Context, Matches, Row
@@ -85,7 +86,7 @@ def update_ids_of_skipped_rows(
     if not new_ids:
         return list(changes)
     issuers = choose_issuers(context, matches)
-    changes_by_node = {change.node: change for change in changes}
+    changes_by_node: dict[str, ClaimChange] = {change.node: change for change in changes}
     for node, ids_by_endpoint in new_ids.items():
         change = changes_by_node.get(node.id) or _restate_claim(context, node)
         changes_by_node[node.id] = _with_row_ids(change, ids_by_endpoint, issuers[node.kind])
@@ -141,7 +142,7 @@ def _restate_claim(context: Context, node: Node) -> ClaimChange:
     """Return a change that records the source's claim on a node as it is."""
     claim, state = context.claims.get_own_claim(node.id), context.claims.get(node.id)
     contested = state.find_contested(context.source, claim) if state else {}
-    return ClaimChange(kind=node.kind, node=node.id, claim=claim, contested=contested)
+    return ClaimChange(kind=node.kind, node=get_node_target(NodeId(node.id)), claim=claim, contested=contested)
 
 
 def _with_row_ids(change: ClaimChange, ids_by_endpoint: dict[str, str], issuer: str) -> ClaimChange:
@@ -159,7 +160,7 @@ def find_nodes_with_distrusted_ids(context: Context) -> set[str]:
 
     A new id is recorded with the row's claim, which can take many passes if its write fails or waits for a merge.
     """
-    node_ids = set()
+    node_ids: set[str] = set()
     for change in context.ledger.rejected:
         if not change.is_doubted_rename:
             continue

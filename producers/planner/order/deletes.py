@@ -18,10 +18,12 @@ from dataclasses import dataclass, field, replace
 from ledger.infrahub.cascades import DeleteGraph, Link
 from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.canonical import canonical_operation_id, identity_bytes
+from ledger.plan.ids import NodeId
 from ledger.plan.model import NODE_ID, PlannedOperation, RemovedObject
 from producers.planner.extract.destination import DestinationSide
 from producers.planner.model import Context, Draft, Need
 from producers.planner.order.links import is_required_by_peer
+from producers.planner.order.needs import list_operation_needs
 from producers.planner.problems import RootCause, get_blocked_delete_cause
 
 Cascade = list[str]
@@ -44,6 +46,7 @@ class DeletePlan:
         removed: The id of the operation that removes each node, by node id.
         prerequisites: The ids of the writes and deletes that each delete must follow, by its operation id.
         outer_causes: The result of :func:`find_outer_causes` for the blocked roots.
+        needs: The prerequisites, as needs between changes.
     """
 
     objects: Mapping[str, RemovedObject] = field(default_factory=dict)
@@ -52,13 +55,7 @@ class DeletePlan:
     removed: Mapping[str, str] = field(default_factory=dict)
     prerequisites: Mapping[str, Set[str]] = field(default_factory=dict)
     outer_causes: Mapping[str, RootCause] = field(default_factory=dict)
-
-    def list_needs(self) -> list[Need]:
-        """Return that each delete needs its prerequisites."""
-        needs = []
-        for delete, prerequisites in self.prerequisites.items():
-            needs += [Need(delete, prerequisite) for prerequisite in prerequisites]
-        return needs
+    needs: Sequence[Need] = ()
 
 
 def plan_deletes(
@@ -90,7 +87,7 @@ def plan_deletes(
     unlinking_writes = _find_unlinking_writes(before_writes, drafts)
     operations = []
     removed: dict[str, str] = {}  # By the deletes so far.
-    prerequisites = {}
+    prerequisites: dict[str, set[str]] = {}
     for tier, cascades in enumerate(tiers):
         for cascade in cascades:
             operation = _build_delete(cascade, objects, tier)
@@ -99,7 +96,9 @@ def plan_deletes(
                 after_writes, cascade, removed, unlinking_writes
             )
             removed.update(dict.fromkeys(cascade, operation.operation_id))
-    return DeletePlan(objects, blocked, operations, removed, prerequisites, find_outer_causes(after_writes, blocked))
+    needs = list_operation_needs([*operations, *(draft.operation for draft in drafts)], prerequisites)
+    outer_causes = find_outer_causes(after_writes, blocked)
+    return DeletePlan(objects, blocked, operations, removed, prerequisites, outer_causes, needs)
 
 
 def _explain_protected(context: Context, graph: DeleteGraph, node_id: str) -> str | None:
@@ -188,7 +187,7 @@ def _build_delete(cascade: Cascade, objects: Mapping[str, RemovedObject], tier: 
         kind=target.kind,
         identity=target.identity,
         tier=tier,
-        destination_id=target.id,
+        destination_id=NodeId(target.id),
         cascade=[objects[member] for member in cascade],
     )
 

@@ -33,6 +33,7 @@ from producers.planner.extract.records import ObjectRef
 from producers.planner.model import Context, Draft, Matches, Need
 from producers.planner.order.deletes import DeletePlan
 from producers.planner.order.dependencies import AwaitedWrite, Dependencies
+from producers.planner.order.needs import list_operation_needs
 from producers.planner.order.steps import (
     Split,
     TemporaryRename,
@@ -43,6 +44,8 @@ from producers.planner.order.steps import (
 )
 from producers.planner.order.tiers import Edge, Graph, assign_tiers, follow_positions
 from producers.planner.order.unique import UniqueValue
+
+_Operations = dict[str, PlannedOperation]
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +60,7 @@ class Ordering:
 class _OperationGraph(NamedTuple):
     """Some operations and their edges. Both have the same keys, which are the vertices."""
 
-    operations: dict[str, PlannedOperation]
+    operations: _Operations
     edges: Graph
 
 
@@ -125,8 +128,8 @@ class _WriteGraphBuilder:
     def build(self) -> _OperationGraph:
         """Return the drafts and the temporary renames. Their edges lead to each other and to executed deletes."""
         drafts = list(self._drafts.values())
-        operations = {draft.operation_id: draft.operation for draft in drafts}
-        edges = {draft.operation_id: self._list_edges(draft) for draft in drafts}
+        operations: _Operations = {draft.operation_id: draft.operation for draft in drafts}
+        edges: Graph = {draft.operation_id: self._list_edges(draft) for draft in drafts}
         for rename in find_temporary_renames(self._context, self._dependencies, drafts):
             vertex, key_taker = rename.operation.operation_id, rename.key_taker.operation_id
             operations[vertex] = rename.operation
@@ -219,7 +222,9 @@ def _build_awaited_deletes(writes: _OperationGraph, delete_plan: DeletePlan) -> 
     """Return the executed deletes that a write waits for, directly or not. The others stay out of the graph."""
     targets = {edge.target for edges in writes.edges.values() for edge in edges}
     awaited = find_reachable(delete_plan.prerequisites, targets & delete_plan.prerequisites.keys())
-    operations = {delete.operation_id: delete for delete in delete_plan.operations if delete.operation_id in awaited}
+    operations: _Operations = {
+        item.operation_id: item for item in delete_plan.operations if item.operation_id in awaited
+    }
     edges = {vertex: [Edge(earlier) for earlier in delete_plan.prerequisites[vertex]] for vertex in operations}
     return _OperationGraph(operations, edges)
 
@@ -279,7 +284,9 @@ def _add_steps(
         edges[main] = [edge for edge in edges[main] if edge.field not in split.deferred] + null_edges[main]
 
     # A delete that waits for a draft must wait for its step too, if the old links stay until then.
-    steps = {split.main.operation_id: split.step.operation_id for split in splits if split.keeps_old_links}
+    steps: dict[str, str] = {
+        split.main.operation_id: split.step.operation_id for split in splits if split.keeps_old_links
+    }
     for delete in delete_plan.prerequisites.keys() & edges.keys():  # The other deletes follow all writes anyway.
         edges[delete] += [Edge(steps[main]) for main in delete_plan.prerequisites[delete] if main in steps]
     return _OperationGraph(operations, edges)
@@ -328,7 +335,7 @@ def _list_cycle_drafts(
 def _set_tiers(graph: _OperationGraph, delete_plan: DeletePlan, tiers: Mapping[str, int]) -> list[PlannedOperation]:
     # The deletes that no write waits for go last, so that a run that stops has deleted as little as possible.
     first_free_tier = max(tiers.values(), default=-1) + 1
-    final_tiers = {delete.operation_id: first_free_tier + delete.tier for delete in delete_plan.operations}
+    final_tiers: dict[str, int] = {item.operation_id: first_free_tier + item.tier for item in delete_plan.operations}
     final_tiers.update(tiers)
     operations = [item for item in graph.operations.values() if not item.is_executed_delete]
     operations += delete_plan.operations
@@ -336,7 +343,5 @@ def _set_tiers(graph: _OperationGraph, delete_plan: DeletePlan, tiers: Mapping[s
 
 
 def _list_needs(graph: _OperationGraph, delete_plan: DeletePlan) -> list[Need]:
-    needs = delete_plan.list_needs()
-    for vertex, edges in graph.edges.items():
-        needs += [Need(vertex, edge.target) for edge in edges if not edge.soft]
-    return needs
+    awaited = {vertex: [edge.target for edge in edges if not edge.soft] for vertex, edges in graph.edges.items()}
+    return [*delete_plan.needs, *list_operation_needs(graph.operations.values(), awaited)]

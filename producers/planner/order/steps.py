@@ -124,7 +124,7 @@ def find_temporary_renames(
 
     An object that is in several cycles may appear several times, with the same operation.
     """
-    waiting = {draft.operation_id: draft for draft in drafts if draft in dependencies.awaited_writes}
+    waiting: dict[str, Draft] = {draft.operation_id: draft for draft in drafts if draft in dependencies.awaited_writes}
     key_graph = {vertex: list_key_edges(context, dependencies, draft) for vertex, draft in waiting.items()}
     renames = []
     for cycle in assign_tiers(key_graph).cycles:

@@ -17,8 +17,10 @@ from collections import defaultdict
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 
+from ledger.plan.changes import join_records
+from ledger.plan.ids import TargetId
 from ledger.plan.model import PlannedOperation
-from ledger.plan.split import PlanContent, find_reachable
+from ledger.plan.split import find_reachable
 from producers.errors import InvalidRowError, PlanningError
 from producers.planner.model import ComputedPlan, Context, Draft, Matches, Need, ObjectId, shift_tiers
 from producers.planner.order.graph import Ordering
@@ -37,7 +39,7 @@ def find_circular_creates(
     unmet = _compute_delays(ordering.operations, template_needs)
     if not unmet:
         return {}
-    needs = group_needs(PlanContent(ordering.operations), [*ordering.needs, *template_needs])
+    needs = group_needs(join_records(ordering.operations), [*ordering.needs, *template_needs])
     prerequisites = {change: find_reachable(needs, [change]) for change in {need.needed for need in unmet}}
     circular = {need.dependant for need in unmet if need.dependant in prerequisites[need.needed]}
     return {
@@ -75,7 +77,7 @@ def _list_template_needs(
     if not creates:
         return []
     tree = TemplateTree(context, matches)
-    changes: dict[ObjectId, list[str]] = defaultdict(list)  # By template.
+    changes: dict[ObjectId, list[TargetId]] = defaultdict(list)  # By template.
     for target, object_ids in _find_changed_templates(context, drafts, operations).items():
         for template_id in tree.find_templates(object_ids):
             changes[template_id].append(target)
@@ -87,7 +89,7 @@ def _list_template_needs(
 
 def _find_changed_templates(
     context: Context, drafts: Sequence[Draft], operations: Sequence[PlannedOperation]
-) -> dict[str, list[ObjectId]]:
+) -> dict[TargetId, list[ObjectId]]:
     """Return the templates that each change affects directly: the object of a write, or the parents of a delete."""
     schema = context.schema
     changed = {draft.operation.target: [draft.desired.id] for draft in drafts if schema.is_template(draft.row.kind)}
@@ -103,7 +105,7 @@ def _compute_delays(operations: Sequence[PlannedOperation], needs: Collection[Ne
     """Return the needs that the order does not meet, each with the number of tiers by which its create is too early."""
     if not needs:
         return {}
-    tiers: dict[str, list[int]] = defaultdict(list)
+    tiers: dict[TargetId, list[int]] = defaultdict(list)
     for operation in operations:
         tiers[operation.target].append(operation.tier)
     delays = {}
@@ -114,11 +116,11 @@ def _compute_delays(operations: Sequence[PlannedOperation], needs: Collection[Ne
     return delays
 
 
-def _find_moved_changes(context: Context, plan: ComputedPlan, unmet: Collection[Need]) -> set[str]:
+def _find_moved_changes(context: Context, plan: ComputedPlan, unmet: Collection[Need]) -> set[TargetId]:
     """Return the creates that are too early, and the changes that must move by as much to keep their order."""
     # Claims are left out. They have no tier, so what they need says nothing about the order.
-    needs = group_needs(PlanContent(plan.operations), plan.needs)
-    dependants: dict[str, list[str]] = defaultdict(list)
+    needs = group_needs(join_records(plan.operations), plan.needs)
+    dependants: dict[TargetId, list[TargetId]] = defaultdict(list)
     for dependant, targets in needs.items():
         for target in targets:
             dependants[target].append(dependant)
@@ -129,7 +131,7 @@ def _find_moved_changes(context: Context, plan: ComputedPlan, unmet: Collection[
     return find_reachable(dependants, early_creates | (_find_trailing_deletes(context, plan) - before_creates))
 
 
-def _find_trailing_deletes(context: Context, plan: ComputedPlan) -> set[str]:
+def _find_trailing_deletes(context: Context, plan: ComputedPlan) -> set[TargetId]:
     """Return the executed deletes that follow all writes, without those of templates."""
     last_write = max(operation.tier for operation in plan.operations if operation.action != "delete")
     deletes = [item for item in plan.operations if item.is_executed_delete and item.tier > last_write]

@@ -22,6 +22,7 @@ from ledger.core.text import format_count
 from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.canonical import canonical_operation_id, same_bytes
 from ledger.plan.claims import Claim, ClaimChange
+from ledger.plan.ids import TargetId
 from producers.planner.match.row_ids import choose_issuers
 from producers.planner.model import Context, DesiredObject, ObjectId
 from producers.planner.ownership.resolution import Resolution
@@ -163,9 +164,9 @@ class _PlannedClaims:
         """Return the objects of the rows, and the peers on which they claim a link. An object can be listed twice."""
         return [*self._objects, *self._links]
 
-    def get_target(self, object_id: ObjectId) -> str:
+    def get_target(self, object_id: ObjectId) -> TargetId:
         """Return the id by which claims name an object."""
-        return self.create_ids.get(object_id, object_id)
+        return TargetId(self.create_ids.get(object_id, object_id))
 
     def get_kind(self, object_id: ObjectId) -> str:
         """Return the kind of a listed object."""
@@ -175,7 +176,7 @@ class _PlannedClaims:
     def build_claim(self, object_id: ObjectId) -> Claim | None:
         """Return what the rows claim about an object, or None if they claim nothing."""
         item = self._objects.get(object_id)
-        links = {name: self.get_target(peer) for name, peer in self._links.get(object_id, {}).items()}
+        links: dict[str, str] = {name: self.get_target(peer) for name, peer in self._links.get(object_id, {}).items()}
         if item is None:  # The object has no planned row, but another row may set a link from the other end.
             return Claim(links=links) if links else None
         rows = {}

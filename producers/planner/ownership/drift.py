@@ -28,6 +28,7 @@ from typing import Any
 from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.canonical import same_bytes
 from ledger.plan.holds import Hold
+from ledger.plan.ids import NodeId, get_node_target
 from producers.config.model import DriftPolicy
 from producers.planner.extract.mapping import FieldMapping
 from producers.planner.extract.records import Node, ObjectRef, SourceRecord
@@ -106,7 +107,7 @@ def find_undone_edits(context: Context, matches: Matches, drafts: Sequence[Draft
         if context.sync.on_drift != "overwrite":
             holds[draft.record] = _HOLD
         # Only the claim on the old node shows the deletion, so it must not be released before the create.
-        needs.append(Need(deleted_id, draft.operation_id))
+        needs.append(Need(get_node_target(NodeId(deleted_id)), draft.operation.target))
     return UndoneEdits(notes, StageHolds(writes=holds), needs)
 
 

@@ -13,8 +13,9 @@ from typing import Literal, NamedTuple
 
 from ledger.approvals import Approval
 from ledger.held_changes import HeldChange, HeldClaim, list_standalone_claims, split_rejections
+from ledger.plan.changes import Change, PlanContent
 from ledger.plan.holds import Hold
-from ledger.plan.split import PlanContent
+from ledger.plan.ids import TargetId
 from producers.planner.match.row_ids import find_nodes_with_distrusted_ids, find_nodes_with_reassigned_ids
 from producers.planner.request import LedgerState
 from producers.planner.triage.wanted import WantedPlan
@@ -59,19 +60,19 @@ def collect_earlier_changes(ledger: LedgerState) -> EarlierChanges:
 # Changes that the source asks for again
 
 
-def find_rejected(wanted: WantedPlan, earlier: EarlierChanges) -> dict[str, str]:
+def find_rejected(wanted: WantedPlan, earlier: EarlierChanges) -> dict[TargetId, str]:
     """Return why each wanted change that was rejected is left out, by target."""
     reasons = {}
     for change in earlier.forbidden:
         repeat = wanted.find_repeat(change)
         if repeat is not None and change.forbids(repeat):
-            reasons[repeat.target] = f"{repeat.operation.action} {change.approval.describe_rejection()}"
+            reasons[repeat.target] = f"{repeat.action} {change.approval.describe_rejection()}"
     return reasons
 
 
 def find_lasting_holds(
-    wanted: WantedPlan, earlier: EarlierChanges, new_holds: Iterable[tuple[str, Hold]]
-) -> list[tuple[str, Hold]]:
+    wanted: WantedPlan, earlier: EarlierChanges, new_holds: Iterable[tuple[TargetId, Hold]]
+) -> list[tuple[TargetId, Hold]]:
     """Return the earlier holds of the wanted changes with their targets, except those that an option waives.
 
     One of the ``new_holds`` replaces an earlier hold of the same cause, whose numbers may be out of date.
@@ -109,7 +110,9 @@ def find_withdrawals(wanted: WantedPlan, earlier: EarlierChanges, safe: PlanCont
     return _withdraw_without_losing_holds(ended, replaced)
 
 
-def _judge_write(wanted: WantedPlan, change: HeldChange, safe_targets: Set[str], held_targets: Set[str]) -> _Fate:
+def _judge_write(
+    wanted: WantedPlan, change: HeldChange, safe_targets: Set[TargetId], held_targets: Set[TargetId]
+) -> _Fate:
     repeat = wanted.find_repeat(change)
     if repeat is None:
         return "ended" if wanted.is_abandoned_if_absent(change) else "kept"
@@ -118,7 +121,7 @@ def _judge_write(wanted: WantedPlan, change: HeldChange, safe_targets: Set[str],
     return "replaced" if repeat.target in held_targets else "kept"  # It is wanted, but this pass leaves it out.
 
 
-def _judge_claim(wanted: WantedPlan, claim: HeldClaim, held_targets: Set[str]) -> _Fate:
+def _judge_claim(wanted: WantedPlan, claim: HeldClaim, held_targets: Set[TargetId]) -> _Fate:
     if not wanted.could_plan_claim(claim):  # The source may still want it.
         return "kept"
     return "replaced" if claim.target in held_targets else "ended"
@@ -128,7 +131,7 @@ def _judge_doubted_rename(wanted: WantedPlan, rename: HeldChange, unsettled: Set
     return "ended" if rename.target not in unsettled and wanted.is_abandoned_if_absent(rename) else "kept"
 
 
-def _find_unsettled_nodes(wanted: WantedPlan, safe_targets: Set[str]) -> set[str]:
+def _find_unsettled_nodes(wanted: WantedPlan, safe_targets: Set[TargetId]) -> set[str]:
     """Return the nodes whose doubted renames must stay rejected.
 
     Suppose that sw1 is on record with the id 17, and its rename to sw9 was rejected. That makes the id *distrusted*.
@@ -155,17 +158,17 @@ def _withdraw_without_losing_holds(ended: list[HeldItem], replaced: list[HeldIte
 
 
 def _is_waiting_dependant_with_hold(item: HeldItem) -> bool:
-    return isinstance(item, HeldChange) and not item.is_rejected and item.is_dependant and item.hold is not None
+    return isinstance(item, HeldChange) and not item.is_rejected and bool(item.change.needs) and item.hold is not None
 
 
 def _find_duplicate(
     wanted: WantedPlan, earlier: EarlierChanges, held: PlanContent, ended: Iterable[HeldItem]
 ) -> str | None:
     """Return the newest run with changes of the held plan, if all of them already wait exactly as they are."""
-    claims = {claim.node: claim for claim in list_standalone_claims(held)}
-    held_targets = {operation.target for operation in held.operations} | claims.keys()
+    claims = {change.target: change for change in list_standalone_claims(held.changes)}
+    held_targets = held.written_targets | claims.keys()
     repeated: list[HeldItem] = [change for change in earlier.waiting if _is_repeated_exactly(wanted, change)]
-    repeated += [item for item in earlier.waiting_claims if item.claim == claims.get(item.target)]
+    repeated += [item for item in earlier.waiting_claims if _is_same_claim(item.change, claims.get(item.target))]
 
     requests = _find_lasting_requests(repeated, ended)
     if not held_targets or not held_targets.issubset(requests):
@@ -173,16 +176,20 @@ def _find_duplicate(
     return max((requests[target] for target in held_targets), key=lambda request: request.requested_position).run_id
 
 
-def _find_lasting_requests(items: Iterable[HeldItem], ended: Iterable[HeldItem]) -> dict[str, Approval]:
+def _find_lasting_requests(items: Iterable[HeldItem], ended: Iterable[HeldItem]) -> dict[TargetId, Approval]:
     """Return the request of each item by target, unless it has been tried or this pass is about to close it."""
     closing_runs = {item.approval.run_id for item in ended}
     lasting = [item for item in items if item.approval.is_untried and item.approval.run_id not in closing_runs]
     return {item.target: item.approval for item in lasting}
 
 
-def _is_repeated_exactly(wanted: WantedPlan, change: HeldChange) -> bool:
-    repeat = wanted.find_repeat(change)
-    return repeat is not None and repeat.fingerprint == change.fingerprint
+def _is_repeated_exactly(wanted: WantedPlan, held: HeldChange) -> bool:
+    repeat = wanted.find_repeat(held)
+    return repeat is not None and repeat.fingerprint == held.change.fingerprint
+
+
+def _is_same_claim(earlier: Change, later: Change | None) -> bool:
+    return later is not None and later.claim == earlier.claim and set(later.needs) == set(earlier.needs)
 
 
 def group_by_run(changes: Iterable[HeldItem]) -> dict[str, list[str]]:

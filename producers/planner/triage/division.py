@@ -8,18 +8,20 @@ applied now, the delete is held, and the update is left out as a problem. Whatev
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import NamedTuple
 
 from ledger.approval_rules import AGNOSTIC_HOLD, find_agnostic_targets, match_approval_rules
 from ledger.core.errors import Finding
+from ledger.plan.changes import PlanContent
 from ledger.plan.describe import format_object
 from ledger.plan.holds import Hold
-from ledger.plan.model import collect_removed, list_deletes
+from ledger.plan.ids import TargetId
+from ledger.plan.model import collect_removed
 from ledger.plan.report import Problem
-from ledger.plan.split import PlanContent, find_dependants, leave_out
+from ledger.plan.split import find_dependants, leave_out, split_at_holds
 from producers.errors import PlanningError
 from producers.planner.model import ComputedPlan, Context
 from producers.planner.problem_report import Occurrence, group_occurrences
@@ -31,7 +33,7 @@ from producers.planner.triage.decisions import (
     find_rejected,
 )
 from producers.planner.triage.guards import find_guard_holds
-from producers.planner.triage.parts import PlanPart, TargetHolds, divide_changes, split_at_holds
+from producers.planner.triage.parts import PlanPart, divide_changes
 from producers.planner.triage.proposals import ProposalQueue
 from producers.planner.triage.retries import find_retries, keep_new_row_ids, postpone_retries
 from producers.planner.triage.selection import Selection
@@ -51,14 +53,6 @@ class Triage(NamedTuple):
     warnings: list[str]
 
 
-class _JudgedPlan(NamedTuple):
-    """The changes that remain of a plan, why some of them must wait, and why others were left out."""
-
-    content: PlanContent
-    holds: TargetHolds
-    problems: list[Problem]
-
-
 def triage_changes(
     context: Context, computed: ComputedPlan, content: PlanContent, request: PlanRequest, selection: Selection | None
 ) -> Triage:
@@ -69,20 +63,23 @@ def triage_changes(
 
     # Guards and rules judge the full plan first, so that --only and max_deletes get nothing past them. For example, the
     # creates of a wrong export stay held although its deletes are left out.
-    plan = _judge_full_plan(wanted, earlier, queue, request, selection)
+    content, problems = _judge_full_plan(wanted, earlier, queue, request, selection)
     if selection is not None:
-        plan = plan._replace(content=selection.narrow_changes(plan.content))
-        earlier = selection.select_earlier_changes(plan.content)  # It may withdraw only these.
-    plan = _limit_deletes(context, plan)
+        content = selection.narrow_changes(content)
+        earlier = selection.select_earlier_changes(content)  # It may withdraw only these.
 
-    report = queue.postpone(plan.content, {target for target, _ in plan.holds})
-    return Triage(divide_changes(wanted, report, plan.holds, earlier), plan.problems, report.warnings)
+    excess = _find_excess_deletes(context, content)
+    problems += _group_problems(content, excess.values(), excess)
+    content = _leave_out_as_problems(content, excess)
+
+    report = queue.postpone(content)
+    return Triage(divide_changes(wanted, report, earlier), problems, report.warnings)
 
 
 def _judge_full_plan(
     wanted: WantedPlan, earlier: EarlierChanges, queue: ProposalQueue, request: PlanRequest, selection: Selection | None
-) -> _JudgedPlan:
-    """Leave out what was rejected, is on its way or keeps failing, and find the holds of the rest."""
+) -> tuple[PlanContent, list[Problem]]:
+    """Leave out what was rejected, is on its way or keeps failing, and give the other changes their holds."""
     content = leave_out(wanted.content, find_rejected(wanted, earlier))
     content = leave_out(content, queue.find_queued())
 
@@ -95,14 +92,16 @@ def _judge_full_plan(
 
     holds = _find_holds(wanted, earlier, content)
     if retries.left_out:  # Their writes are left out, but their nodes still get the new ids of their rows.
-        content = keep_new_row_ids(wanted.context, content, attempted, {target for target, _ in holds})
-    return _JudgedPlan(content, holds, problems)
+        content = keep_new_row_ids(wanted.context, content, attempted, holds.keys())
+    changes = [replace(change, holds=holds.get(change.target, ())) for change in content.changes]
+    return replace(content, changes=changes), problems
 
 
 # What is held
 
 
-def _find_holds(wanted: WantedPlan, earlier: EarlierChanges, content: PlanContent) -> TargetHolds:
+def _find_holds(wanted: WantedPlan, earlier: EarlierChanges, content: PlanContent) -> dict[TargetId, list[Hold]]:
+    """Return the holds of each change that has any. Some are those of changes that are already left out."""
     context = wanted.context
     holds = [
         *find_guard_holds(context, content),
@@ -110,13 +109,17 @@ def _find_holds(wanted: WantedPlan, earlier: EarlierChanges, content: PlanConten
         *_find_rule_holds(context, content),
     ]
     if context.ledger.deliver == "proposed_change":
-        agnostic = find_agnostic_targets(content.operations, content.coverage, context.schema)
+        agnostic = find_agnostic_targets(content.changes, context.schema)
         holds += [(target, AGNOSTIC_HOLD) for target in agnostic]
     holds += find_lasting_holds(wanted, earlier, new_holds=holds)
-    return holds
+
+    holds_by_target = defaultdict(list)
+    for target, hold in holds:
+        holds_by_target[target].append(hold)
+    return holds_by_target
 
 
-def _collect_stage_holds(computed: ComputedPlan) -> TargetHolds:
+def _collect_stage_holds(computed: ComputedPlan) -> list[tuple[TargetId, Hold]]:
     """Return the holds that the stages of the pipeline have recorded for rows and nodes."""
     by_record, by_node = computed.holds.writes, computed.holds.deletes
     holds = {draft.operation.target: by_record[draft.record] for draft in computed.drafts if draft.record in by_record}
@@ -127,9 +130,9 @@ def _collect_stage_holds(computed: ComputedPlan) -> TargetHolds:
     return list(holds.items())
 
 
-def _find_rule_holds(context: Context, content: PlanContent) -> TargetHolds:
+def _find_rule_holds(context: Context, content: PlanContent) -> list[tuple[TargetId, Hold]]:
     holds = []
-    for reason, targets in match_approval_rules(content, context.schema, context.ledger.approval).items():
+    for reason, targets in match_approval_rules(content.changes, context.schema, context.ledger.approval).items():
         hold = Hold(cause="approval_rule", reason=reason)
         holds += [(target, hold) for target in targets]
     return holds
@@ -138,16 +141,16 @@ def _find_rule_holds(context: Context, content: PlanContent) -> TargetHolds:
 # What is left out
 
 
-def _limit_deletes(context: Context, plan: _JudgedPlan) -> _JudgedPlan:
-    """Leave out all deletes of the safe or the held plan, if the writer would refuse it because of ``max_deletes``."""
+def _find_excess_deletes(context: Context, content: PlanContent) -> dict[TargetId, Occurrence]:
+    """Return all deletes of the safe or the held plan, if the writer would refuse it because of ``max_deletes``."""
     limit = context.ledger.max_deletes
-    if limit is None or len(collect_removed(plan.content.operations)) <= limit:
-        return plan
+    if limit is None or len(collect_removed(content.deletes)) <= limit:
+        return {}
     if not context.options.continue_on_error:  # The plan stays whole, and the writer refuses it.
-        return plan
+        return {}
     excess = {}
-    for part in split_at_holds(plan.content, plan.holds):
-        count = len(collect_removed(part.operations))
+    for part in split_at_holds(content):
+        count = len(collect_removed(part.deletes))
         if count <= limit:
             continue
         finding = Finding(
@@ -155,27 +158,29 @@ def _limit_deletes(context: Context, plan: _JudgedPlan) -> _JudgedPlan:
             message=f"The plan would delete more objects ({count:,}) than max_deletes allows ({limit:,}).",
             next_action="restore the rows, or raise max_deletes under [[destination]] and restart the worker",
         )
-        for delete in list_deletes(part.operations):
+        for delete in part.deletes:
             excess[delete.target] = Occurrence("max_deletes", format_object(delete.kind, delete.identity), finding)
-    problems = _group_problems(plan.content, excess.values(), excess)
-    return _JudgedPlan(_leave_out_as_problems(plan.content, excess), plan.holds, [*plan.problems, *problems])
+    return excess
 
 
 def _group_problems(
-    content: PlanContent, reported: Iterable[Occurrence], left_out: Mapping[str, Occurrence]
+    content: PlanContent, reported: Iterable[Occurrence], left_out: Mapping[TargetId, Occurrence]
 ) -> list[Problem]:
     """Return one problem per root cause. It counts the dependants of the reported changes that are ``left_out``."""
-    dependants = Counter(left_out[needed].key for needed in find_dependants(content, left_out).values())
+    dependants = Counter(left_out[needed].key for needed in find_dependants(content.changes, left_out).values())
     return group_occurrences(reported, held_back=dependants)
 
 
-def _leave_out_as_problems(content: PlanContent, occurrences: Mapping[str, Occurrence]) -> PlanContent:
+def _leave_out_as_problems(content: PlanContent, occurrences: Mapping[TargetId, Occurrence]) -> PlanContent:
     """Leave out some changes, given by target, and name the problem of each on its line."""
     if not occurrences:
         return content
-    coverage = []
-    for line in content.coverage:
-        occurrence = occurrences.get(line.target or "")
-        coverage.append(line if occurrence is None else line.model_copy(update={"problem": occurrence.key}))
+    changes = []
+    for change in content.changes:
+        if change.target in occurrences and change.line is not None:
+            line = change.line.model_copy(update={"problem": occurrences[change.target].key})
+            changes.append(replace(change, line=line))
+        else:
+            changes.append(change)
     reasons = {target: occurrence.finding.message for target, occurrence in occurrences.items()}
-    return leave_out(replace(content, coverage=coverage), reasons)
+    return leave_out(replace(content, changes=changes), reasons)

@@ -13,18 +13,19 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from ledger.core.text import remove_invisible
 from ledger.plan.canonical import canonical_json_text
+from ledger.plan.changes import PlanContent
 from ledger.plan.holds import Hold
+from ledger.plan.ids import TargetId
 from ledger.plan.model import PlannedOperation
-from ledger.plan.split import PlanContent
 from producers.planner.extract.records import ObjectRef
 from producers.planner.model import Context, Row, StageHolds
 from producers.planner.triage.fingerprints import describe_changed_settings
 
 
-def find_guard_holds(context: Context, content: PlanContent) -> list[tuple[str, Hold]]:
+def find_guard_holds(context: Context, content: PlanContent) -> list[tuple[TargetId, Hold]]:
     """Return the target of each change that a guard doubts, with the hold. A target can have several."""
     holds = []
-    deletes = [operation for operation in content.operations if operation.is_executed_delete]
+    deletes = content.deletes
     if deletes:
         holds += _find_mass_deletes(context, content, deletes)
         for hold in _doubt_all_deletes(context):
@@ -47,7 +48,7 @@ def _doubt_all_deletes(context: Context) -> Iterator[Hold]:
 
 def _find_mass_deletes(
     context: Context, content: PlanContent, deletes: Sequence[PlannedOperation]
-) -> list[tuple[str, Hold]]:
+) -> list[tuple[TargetId, Hold]]:
     """Hold the deletes of each kind of which the source has lost more than half, and its creates.
 
     New rows do not make up for missing ones: a wrong export or a wrong key replaces every object with another.
@@ -62,10 +63,10 @@ def _find_mass_deletes(
             reason = f"the source has lost more than half of its {kind} objects ({lost[kind]:,} of {count:,})"
             holds_by_kind[kind] = Hold(cause="mass_delete", reason=reason)
     holds = []
-    for operation in content.operations:
-        if operation.action == "create" or operation.is_executed_delete:
-            doubted_kinds = sorted(operation.affected_kinds & holds_by_kind.keys())
-            holds += [(operation.target, holds_by_kind[kind]) for kind in doubted_kinds]
+    for change in content.changes:
+        if change.operation is not None and change.action in ("create", "delete"):
+            doubted_kinds = sorted(change.operation.affected_kinds & holds_by_kind.keys())
+            holds += [(change.target, holds_by_kind[kind]) for kind in doubted_kinds]
     return holds
 
 
@@ -80,8 +81,8 @@ def _count_lost_objects(
     """
     removed = {item.id: item.kind for delete in deletes for item in delete.cascade or ()}
     kinds = set(removed.values())
-    released = {change.node for change in content.claims or () if context.claims.is_release(change)}
-    rejected = {item.id for change in context.ledger.rejected for item in change.operation.cascade or ()}
+    released = {change.target for change in content.changes if change.claim and context.claims.is_release(change.claim)}
+    rejected = {item.id for held in context.ledger.rejected for item in held.change.cascade}
     lost: Counter[str] = Counter()
     total: Counter[str] = Counter()
     for node in context.destination.nodes.values():

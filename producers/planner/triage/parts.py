@@ -10,17 +10,15 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from ledger.plan.holds import HOLD_CAUSES, Hold
-from ledger.plan.split import PlanContent, find_dependants, split_plan
+from ledger.plan.changes import PlanContent
+from ledger.plan.holds import Hold
+from ledger.plan.split import split_at_holds
 from ledger.proposals import Backlog
 from producers.planner.request import LedgerState
 from producers.planner.triage.decisions import EarlierChanges, HeldItem, find_withdrawals
 from producers.planner.triage.fingerprints import select_fingerprints
 from producers.planner.triage.proposals import QueueReport
 from producers.planner.triage.wanted import WantedPlan
-
-TargetHolds = Sequence[tuple[str, Hold]]
-"""Targets, each with a reason for which it waits. A target can have several."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,18 +41,15 @@ class PlanPart:
     backlog: Backlog = field(default_factory=Backlog)
 
 
-def divide_changes(
-    wanted: WantedPlan, queue: QueueReport, all_holds: TargetHolds, withdrawable: EarlierChanges
-) -> list[PlanPart]:
+def divide_changes(wanted: WantedPlan, queue: QueueReport, withdrawable: EarlierChanges) -> list[PlanPart]:
     """Divide ``queue.ready`` into the safe plan, the held plan, or both in that order.
 
-    The first also lists what does not change. The holds of changes that are not ready are ignored.
+    The first also lists what does not change.
     """
     context, matches = wanted.context, wanted.computed.matches
-    targets = queue.ready.targets
-    holds = [(target, hold) for target, hold in all_holds if target in targets]
-    content = _record_causes(queue.ready, holds)
-    safe_content, held_content = split_at_holds(content, holds)
+    content = queue.ready
+    holds = {hold for change in content.changes for hold in change.holds}
+    safe_content, held_content = split_at_holds(content)
     withdrawals = find_withdrawals(wanted, withdrawable, safe_content, held_content)
 
     safe = PlanPart(
@@ -66,7 +61,7 @@ def divide_changes(
     if not holds:
         return [safe]
 
-    reasons = sorted({hold for _, hold in holds}, key=lambda hold: (hold.cause, hold.reason))
+    reasons = sorted(holds, key=lambda hold: (hold.cause, hold.reason))
     held = PlanPart(
         held_content,
         holds=reasons,
@@ -80,30 +75,9 @@ def divide_changes(
     return [replace(held, content=content, withdraws=[*safe.withdraws, *held.withdraws], backlog=safe.backlog)]
 
 
-def split_at_holds(content: PlanContent, holds: TargetHolds) -> tuple[PlanContent, PlanContent]:
-    """Return the safe changes, and the held ones with those that need them."""
-    if not holds:
-        return content, PlanContent()
-    targets = {target for target, _ in holds}
-    return split_plan(content, targets.union(find_dependants(content, targets)))
-
-
-def _record_causes(content: PlanContent, holds: TargetHolds) -> PlanContent:
-    """Return a plan in which the line of each change that has holds names the cause of one."""
-    if not holds:
-        return content
-    by_precedence = sorted(holds, key=lambda item: HOLD_CAUSES[item[1].cause].rank)
-    causes = {target: hold.cause for target, hold in by_precedence}  # The last hold of a target counts.
-    coverage = []
-    for line in content.coverage:
-        cause = causes.get(line.target or "")
-        coverage.append(line if cause is None else line.model_copy(update={"hold": cause}))
-    return replace(content, coverage=coverage)
-
-
 def _needs_safe_plan(ledger: LedgerState, safe: PlanPart, held: PlanPart, *, closes_proposal: bool) -> bool:
     """Return whether the safe plan has changes, or must record something that cannot wait for the held plan."""
-    if safe.content.targets:
+    if safe.content.changes:
         return True
     # A guard then holds every change. Applying even an empty plan would end it, which outweighs the reasons below.
     if ledger.lost_run:

@@ -24,8 +24,10 @@ from typing import NamedTuple
 from ledger.approval_rules import find_agnostic_targets
 from ledger.core.text import format_count
 from ledger.held_changes import HeldChange
-from ledger.plan.model import PlannedOperation, collect_removed, list_deletes
-from ledger.plan.split import PlanContent, find_dependants, leave_out
+from ledger.plan.changes import PlanContent
+from ledger.plan.ids import TargetId
+from ledger.plan.model import PlannedOperation, collect_removed
+from ledger.plan.split import find_dependants, find_held, leave_out
 from ledger.proposals import Backlog, Proposal
 from producers.planner.model import Context
 from producers.planner.triage.selection import Selection
@@ -64,7 +66,7 @@ class ProposalQueue:
         self._is_proposing = ledger.deliver == "proposed_change"
         proposed = ledger.proposed
         if selection is not None:  # --only closes no proposal over a change that it was not asked about.
-            proposed = [change for change in proposed if selection.selects(change.operation.kind, change.target)]
+            proposed = [item for item in proposed if selection.selects(item.change)]
         self._outdated = [change for change in proposed if wanted.is_outdated(change)]
         # An outdated proposal is about to be closed, and a pass that writes directly does not wait for one.
         self._blocking_proposal = ledger.proposal if self._is_proposing and not self._outdated else None
@@ -72,7 +74,7 @@ class ProposalQueue:
         # The writer would refuse a run that has a rival, so no pass tries to propose it.
         self._next_run_id = next((run.run_id for run in self._deferred if run.rival is None), None)
 
-    def find_queued(self) -> dict[str, str]:
+    def find_queued(self) -> dict[TargetId, str]:
         """Return why each change that is already on its way is left out, by target."""
         reasons = {}
         for run in self._deferred:
@@ -83,10 +85,10 @@ class ProposalQueue:
                 reasons[change.target] = f"it has a change in the open proposal of run {proposal.run_id}"
         return reasons
 
-    def postpone(self, content: PlanContent, targets_with_holds: Set[str]) -> QueueReport:
+    def postpone(self, content: PlanContent) -> QueueReport:
         """Leave out the changes that must wait for a later pass, and return the effect of the others."""
         ledger = self._context.ledger
-        ready = leave_out(content, self._find_postponed(content, targets_with_holds))
+        ready = leave_out(content, self._find_postponed(content))
         written = ready.written_targets
 
         if self._outdated:
@@ -112,12 +114,12 @@ class ProposalQueue:
         )
         return QueueReport(ready, withdrawn, backlog, warnings)
 
-    def _find_postponed(self, content: PlanContent, targets_with_holds: Set[str]) -> dict[str, str]:
+    def _find_postponed(self, content: PlanContent) -> dict[TargetId, str]:
         """Apply each rule to the whole plan. If several postpone a change, the last one gives the reason."""
         reasons = _postpone_contested_deletes(self._context, content)
         if not self._is_proposing:
             return reasons
-        in_held_plan = {*targets_with_holds, *find_dependants(content, targets_with_holds)}
+        in_held_plan = find_held(content.changes)
         reasons |= _postpone_mixed_writes(self._context, content, in_held_plan)
         if self._blocking_proposal or self._next_run_id:
             return reasons | _postpone_until_next_proposal(content, in_held_plan)
@@ -149,36 +151,36 @@ def _find_rival(context: Context, operations: Sequence[PlannedOperation]) -> Pro
 # The rules for postponing. Each returns its reasons by target. Whatever is not ``in_held_plan`` is in the safe plan.
 
 
-def _postpone_contested_deletes(context: Context, content: PlanContent) -> dict[str, str]:
+def _postpone_contested_deletes(context: Context, content: PlanContent) -> dict[TargetId, str]:
     """Postpone each delete whose object will belong to another source if a proposal is merged."""
     reasons = {}
-    for delete in list_deletes(content.operations):
+    for delete in content.deletes:
         if rival := _find_rival(context, [delete]):
             reasons[delete.target] = f"{rival.source} claims it in the open proposal of run {rival.run_id}"
     return reasons
 
 
-def _postpone_until_next_proposal(content: PlanContent, in_held_plan: Set[str]) -> dict[str, str]:
+def _postpone_until_next_proposal(content: PlanContent, in_held_plan: Set[TargetId]) -> dict[TargetId, str]:
     """Postpone the writes of the safe plan. Its claims need no proposal, so they do not wait."""
     return dict.fromkeys(content.written_targets - in_held_plan, "it waits for the next proposal")
 
 
-def _postpone_until_merged(content: PlanContent, in_held_plan: Set[str]) -> dict[str, str]:
+def _postpone_until_merged(content: PlanContent, in_held_plan: Set[TargetId]) -> dict[TargetId, str]:
     """Postpone the held changes that need the safe plan, because the default branch lacks that until it is merged."""
     if content.written_targets <= in_held_plan:  # The safe plan writes nothing, so it is not proposed.
         return {}
-    need_safe_plan = find_dependants(content, content.targets - in_held_plan)
+    need_safe_plan = find_dependants(content.changes, content.targets - in_held_plan)
     return dict.fromkeys(need_safe_plan, "it is held, and needs a change that must be merged first")
 
 
-def _postpone_mixed_writes(context: Context, content: PlanContent, in_held_plan: Set[str]) -> dict[str, str]:
+def _postpone_mixed_writes(context: Context, content: PlanContent, in_held_plan: Set[TargetId]) -> dict[TargetId, str]:
     """Give the held plan to the branch-agnostic writes alone, unless all of them need an ordinary write first."""
-    agnostic = find_agnostic_targets(content.operations, content.coverage, context.schema)
+    agnostic = find_agnostic_targets(content.changes, context.schema)
     if not agnostic:
         return {}
     unproposable = _add_inseparable(content, agnostic)
     ordinary = content.written_targets - unproposable
-    blocked = unproposable.intersection(find_dependants(content, ordinary))
+    blocked = unproposable.intersection(find_dependants(content.changes, ordinary))
     reasons = dict.fromkeys(blocked, "it is branch-agnostic, and needs a change that must be merged first")
     can_any_go_now = bool(unproposable - blocked)
     if can_any_go_now:
@@ -186,7 +188,7 @@ def _postpone_mixed_writes(context: Context, content: PlanContent, in_held_plan:
     return reasons
 
 
-def _add_inseparable(content: PlanContent, agnostic: Set[str]) -> set[str]:
+def _add_inseparable(content: PlanContent, agnostic: Set[TargetId]) -> set[TargetId]:
     """Return the branch-agnostic changes, with those that need one which needs them in turn.
 
     Neither could ever go first, so they are held and applied together. If the destination requires proposals, that
@@ -195,8 +197,8 @@ def _add_inseparable(content: PlanContent, agnostic: Set[str]) -> set[str]:
     import networkx as nx  # It is slow to import, and few plans have branch-agnostic writes.
 
     graph = nx.DiGraph()
-    for target, needs in content.needs.items():
-        graph.add_edges_from((target, needed) for needed in needs)
+    for change in content.changes:
+        graph.add_edges_from((change.target, needed) for needed in change.needs)
     together = set(agnostic)
     for component in nx.strongly_connected_components(graph):
         if not agnostic.isdisjoint(component):

@@ -10,22 +10,22 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, replace
 from itertools import chain
-from typing import Any, TypeVar
+from typing import Any
 
 from ledger.core.errors import Finding
 from ledger.plan.canonical import same_bytes
+from ledger.plan.changes import Change, PlanContent
 from ledger.plan.claims import ClaimChange
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.describe import format_object
+from ledger.plan.ids import TargetId
 from ledger.plan.model import PlannedOperation, is_placeholder
-from ledger.plan.split import PlanContent, find_dependants
+from ledger.plan.split import find_dependants
 from ledger.retries import Attempts, FailedWrite, UnstableWrite, build_repeat_key
 from producers.errors import PlanningError
 from producers.planner.model import Context
 from producers.planner.problem_report import Occurrence
 from producers.planner.request import PlanRequest
-
-_Item = TypeVar("_Item", PlannedOperation, CoverageLine)
 
 _MAX_ORDERED = 10
 """The number of failures whose retries get tiers of their own, at the cost of a copy of the plan for each."""
@@ -39,7 +39,7 @@ _RETRY_ADVICE = (
 class Retry:
     """A change that was tried before. ``is_whole_change`` is False if the change also writes values that were not."""
 
-    target: str
+    target: TargetId
     problem: Occurrence
     attempts: Attempts
     is_whole_change: bool = True
@@ -56,7 +56,7 @@ class RetryVerdicts:
     """
 
     reported: Sequence[Occurrence]
-    left_out: Mapping[str, Occurrence]
+    left_out: Mapping[TargetId, Occurrence]
     due: Sequence[Retry]
 
 
@@ -64,7 +64,7 @@ def find_retries(content: PlanContent, request: PlanRequest) -> RetryVerdicts:
     """Find the changes of a plan that have failed or did not stay, and apply the request's retry policy to them."""
     now, policy = request.clock(), request.retry_policy
     due, reported = [], []
-    left_out: dict[str, Occurrence] = {}
+    left_out: dict[TargetId, Occurrence] = {}
     for retry in _match_failed_writes(content, request.ledger.failed_writes):
         if policy.leaves_out(retry.attempts, now):
             reported.append(retry.problem)
@@ -86,9 +86,9 @@ def _match_failed_writes(content: PlanContent, writes: Sequence[FailedWrite]) ->
     by_id = {write.operation.operation_id: write for write in writes}
     denied = {(write.operation.kind, write.operation.action): write for write in writes if write.is_denied}
     retries = {}  # By target, because a change with steps has several operations.
-    for operation in content.operations:
+    for operation in _iter_operations(content.changes):
         write = denied.get((operation.kind, operation.action)) or by_id.get(operation.operation_id)
-        if write is None or operation.is_recorded_delete:
+        if write is None:
             continue
         attempts = write.attempts
         if not write.is_denied and not same_bytes(operation.field_values, write.operation.field_values):
@@ -102,16 +102,19 @@ def _match_unstable_writes(content: PlanContent, writes: Sequence[UnstableWrite]
     if not writes:
         return
     by_field = {(write.target, write.field): write for write in writes}
-    for line in content.coverage:
+    for change in content.changes:
+        line = change.line
+        if line is None:
+            continue
         values = _get_written_values(line)
         repeated = []
         for field, value in values.items():
-            write = by_field.get((line.target or "", field))
+            write = by_field.get((change.target, field))
             if write is not None and same_bytes(value, write.value):
                 repeated.append(write)
         is_whole_change = len(repeated) == len(values)
         for write in repeated:
-            yield Retry(write.target, _describe_repeats(line, write), write.attempts, is_whole_change)
+            yield Retry(change.target, _describe_repeats(line, write), write.attempts, is_whole_change)
 
 
 def _get_written_values(line: CoverageLine) -> dict[str | None, Any]:
@@ -149,7 +152,7 @@ def postpone_retries(content: PlanContent, retries: Sequence[Retry]) -> PlanCont
     """Move retries to the end of the plan, the longest untried first, so that each gets its turn."""
     planned = content.targets  # A retry may be missing, because it needs a change that is left out.
     # By the log position of the last attempt. Several share one if a denied write stands for their whole kind.
-    targets_by_attempt: dict[int, list[str]] = defaultdict(list)
+    targets_by_attempt: dict[int, list[TargetId]] = defaultdict(list)
     for retry in retries:
         if retry.target in planned:
             targets_by_attempt[retry.attempts.position].append(retry.target)
@@ -160,40 +163,53 @@ def postpone_retries(content: PlanContent, retries: Sequence[Retry]) -> PlanCont
     return _move_to_end(content, others) if others else content
 
 
-def _move_to_end(content: PlanContent, targets: Collection[str]) -> PlanContent:
+def _move_to_end(content: PlanContent, targets: Collection[TargetId]) -> PlanContent:
     """Give some changes and their dependants later tiers than all others, without changing their own order."""
-    moved = {*targets, *find_dependants(content, targets)}
-    first_free_tier = 1 + max(operation.tier for operation in content.operations)
-    first_moved_tier = min(operation.tier for operation in content.operations if operation.target in moved)
+    moved = {*targets, *find_dependants(content.changes, targets)}
+    operations = list(_iter_operations(content.changes))
+    first_free_tier = 1 + max(operation.tier for operation in [*operations, *content.recorded_deletes])
+    first_moved_tier = min(operation.tier for operation in operations if operation.target in moved)
     offset = first_free_tier - first_moved_tier
-
-    def move(item: _Item) -> _Item:
-        return item.model_copy(update={"tier": item.tier + offset}) if item.target in moved else item
-
-    operations = sorted(map(move, content.operations), key=lambda operation: operation.order)
-    return replace(content, operations=operations, coverage=[move(line) for line in content.coverage])
+    changes = [_delay(change, offset) if change.target in moved else change for change in content.changes]
+    changes.sort(key=lambda change: [operation.order for operation in change.operations])
+    return replace(content, changes=changes)
 
 
-def keep_new_row_ids(context: Context, content: PlanContent, attempted: PlanContent, held: Set[str]) -> PlanContent:
+def _delay(change: Change, tiers: int) -> Change:
+    if change.operation is None:  # A claim has no tier.
+        return change
+    main, *steps = (item.model_copy(update={"tier": item.tier + tiers}) for item in change.operations)
+    line = change.line.model_copy(update={"tier": main.tier}) if change.line else None
+    return replace(change, operation=main, steps=steps, line=line)
+
+
+def _iter_operations(changes: Sequence[Change]) -> Iterator[PlannedOperation]:
+    for change in changes:
+        yield from change.operations
+
+
+def keep_new_row_ids(
+    context: Context, content: PlanContent, attempted: PlanContent, held: Set[TargetId]
+) -> PlanContent:
     """Return ``content`` with a claim on the new row ids of each change that is in ``attempted`` but was left out.
 
     Which row describes a node does not depend on a write. The old id would lead another row to the node. The ids of
     ``held`` changes are not recorded, because they may be the very thing that is in doubt.
     """
-    if content.claims is None:
-        return content
     planned_or_held = content.targets | held
-    claims = list(content.claims)
-    for change in attempted.claims or ():
-        if change.node in planned_or_held or change.claim is None:
+    changes = list(content.changes)
+    for change in attempted.changes:
+        wanted = change.claim.claim if change.claim else None
+        if change.target in planned_or_held or wanted is None:
             continue
-        state, previous = context.claims.get(change.node), context.claims.get_own_claim(change.node)
+        state, previous = context.claims.get(change.target), context.claims.get_own_claim(change.target)
         if state is None or previous is None:
             continue
-        replaces_ids = bool(previous.rows) and bool(change.claim.rows) and previous.rows != change.claim.rows
+        replaces_ids = bool(previous.rows) and bool(wanted.rows) and previous.rows != wanted.rows
         if not replaces_ids:
             continue
-        claim = previous.model_copy(update={"rows": change.claim.rows, "issuer": change.claim.issuer})
+        claim = previous.model_copy(update={"rows": wanted.rows, "issuer": wanted.issuer})
         contested = state.find_contested(context.source, claim)
-        claims.append(ClaimChange(kind=change.kind, node=change.node, claim=claim, contested=contested))
-    return replace(content, claims=claims)
+        record = ClaimChange(kind=state.kind, node=change.target, claim=claim, contested=contested)
+        changes.append(Change(change.target, change.kind, claim=record))
+    return replace(content, changes=changes)

@@ -14,10 +14,12 @@ from dataclasses import replace
 from functools import cached_property
 from itertools import chain
 
+from ledger.plan.changes import Change, PlanContent
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.describe import format_object
-from ledger.plan.model import collect_removed, list_deletes
-from ledger.plan.split import PlanContent, find_dependants, find_needed, skip_changes
+from ledger.plan.ids import TargetId
+from ledger.plan.model import collect_removed
+from ledger.plan.split import find_dependants, find_needed, skip_changes
 from producers.planner.model import ComputedPlan, Context, Matches
 from producers.planner.triage.decisions import EarlierChanges, HeldItem
 from producers.planner.triage.named_objects import find_named_objects, get_line_key
@@ -46,12 +48,12 @@ class Selection:
         self._objects = list(chain.from_iterable(self.named.values()))
         self._line_keys = {key for item in self._objects for key in item.line_keys}
 
-    def selects(self, kind: str, key: str) -> bool:
-        """Return whether an object is selected. ``key`` is that of its line, or the target of its change or claim."""
-        return kind in self._kinds or key in self._line_keys
+    def selects(self, change: Change) -> bool:
+        """Return whether the object of a change is selected."""
+        return change.kind in self._kinds or change.target in self._line_keys
 
     def _selects_line(self, line: CoverageLine) -> bool:
-        return self.selects(line.kind, get_line_key(line))
+        return line.kind in self._kinds or get_line_key(line) in self._line_keys
 
     # The new plan
 
@@ -70,25 +72,15 @@ class Selection:
 
     def narrow_changes(self, full: PlanContent) -> PlanContent:
         """Return the selected changes with those that they need, and the lines of the other selected objects."""
-        selected = {line.target for line in full.coverage if line.target and self._selects_line(line)}
-        selected.update(claim.node for claim in full.claims or () if self.selects(claim.kind, claim.node))
-
+        selected = {change.target for change in full.changes if self.selects(change)}
         skipped = self._find_skipped(full, selected)
         content = skip_changes(full, skipped)
-        included = find_needed(content, selected - skipped.keys())
+        included = find_needed(content.changes, selected - skipped.keys())
         included |= self._find_following_claims(content, included)
-        return self._keep_only(content, included)
+        changes = [change for change in content.changes if change.target in included]
+        return content.select(changes, [line for line in content.other_lines if self._selects_line(line)])
 
-    def _keep_only(self, content: PlanContent, included: Set[str]) -> PlanContent:
-        """Return a plan with the ``included`` changes, which also reports on the other selected objects."""
-        coverage = [line for line in content.coverage if line.target in included or self._selects_line(line)]
-        # A recorded delete is not a change, so it is never included. It stays if its line does.
-        kept_ids = {line.operation_id for line in coverage}
-        operations = [item for item in content.operations if item.target in included or item.operation_id in kept_ids]
-        claims = None if content.claims is None else [claim for claim in content.claims if claim.node in included]
-        return PlanContent(operations, coverage, claims)
-
-    def _find_skipped(self, content: PlanContent, selected: Set[str]) -> dict[str, str]:
+    def _find_skipped(self, content: PlanContent, selected: Set[TargetId]) -> dict[TargetId, str]:
         """Return why some changes cannot be part of this pass, even if a selected change needs them, by target."""
         removals = self._describe_unselected_removals(content, selected)
         waiting = {target: self.left_waiting[target] for target in content.targets.intersection(self.left_waiting)}
@@ -97,36 +89,39 @@ class Selection:
         reasons = dict(removals)  # The description of a removal also serves as its reason.
         for target, run_id in waiting.items():
             reasons[target] = f"it waits in run {run_id}, along with changes that are not selected"
-        for dependant, obstacle in find_dependants(content, obstacles).items():
+        for dependant, obstacle in find_dependants(content.changes, obstacles).items():
             reasons[dependant] = f"it needs {obstacles[obstacle]}"
         return reasons
 
-    def _describe_unselected_removals(self, content: PlanContent, selected: Set[str]) -> dict[str, str]:
+    def _describe_unselected_removals(self, content: PlanContent, selected: Set[TargetId]) -> dict[TargetId, str]:
         """Describe each release and each delete that is not selected, by target. A selected delete has its cascade."""
-        deletes = list_deletes(content.operations)
+        deletes = content.deletes
         cascaded = collect_removed([delete for delete in deletes if delete.target in selected])
         descriptions = {}
-        for claim in content.claims or ():
-            is_selected = claim.node in selected or claim.node in cascaded
-            if not is_selected and self._context.claims.is_release(claim):
-                descriptions[claim.node] = f"the release of {claim.kind} {claim.node}, which is not selected"
+        for change in content.changes:
+            is_selected = change.target in selected or change.target in cascaded
+            if not is_selected and change.claim and self._context.claims.is_release(change.claim):
+                descriptions[change.target] = f"the release of {change.kind} {change.target}, which is not selected"
         for delete in deletes:
             if delete.target not in selected:
                 name = format_object(delete.kind, delete.identity)
                 descriptions[delete.target] = f"the delete of {name}, which is not selected"
         return descriptions
 
-    def _find_following_claims(self, content: PlanContent, targets: Set[str]) -> set[str]:
+    def _find_following_claims(self, content: PlanContent, targets: Set[TargetId]) -> set[TargetId]:
         """Return the claims on other objects that merely record what the changes ``targets`` do to those objects.
 
         Examples are the claims on the interfaces of a device that is renamed or deleted.
         """
-        removed = collect_removed([operation for operation in content.operations if operation.target in targets])
+        removed = collect_removed([delete for delete in content.deletes if delete.target in targets])
         following = set()
-        for claim in content.claims or ():
-            needs_only_targets = bool(claim.needs) and set(claim.needs) <= targets
-            if claim.node in removed or (needs_only_targets and not self._context.claims.is_release(claim)):
-                following.add(claim.node)
+        for change in content.changes:
+            if change.claim is None:
+                continue
+            is_plain_claim = change.operation_line is None and not self._context.claims.is_release(change.claim)
+            needs_only_targets = bool(change.needs) and set(change.needs) <= targets
+            if change.target in removed or (is_plain_claim and needs_only_targets):
+                following.add(change.target)
         return following
 
     # Earlier requests
@@ -137,11 +132,11 @@ class Selection:
 
         To withdraw a change also withdraws those that need it, and this pass would not ask for an unselected one again.
         """
-        dependants = [item for item in self._context.ledger.waiting if item.is_dependant]
-        return {item.approval.run_id for item in dependants if not self.selects(item.operation.kind, item.target)}
+        dependants = [item for item in self._context.ledger.waiting if item.change.needs]
+        return {item.approval.run_id for item in dependants if not self.selects(item.change)}
 
     @cached_property
-    def left_waiting(self) -> dict[str, str]:
+    def left_waiting(self) -> dict[TargetId, str]:
         """The run id of each change or claim in the runs that this pass leaves alone, by target."""
         waiting: list[HeldItem] = [*self._context.ledger.waiting, *self._context.ledger.waiting_claims]
         return {item.target: item.approval.run_id for item in waiting if item.approval.run_id in self._runs_to_keep}
@@ -155,6 +150,6 @@ class Selection:
         writes = [item for item in ledger.waiting if item.approval.run_id not in self._runs_to_keep]
         claims = [item for item in ledger.waiting_claims if item.approval.run_id not in self._runs_to_keep]
         return EarlierChanges(
-            [item for item in writes if item.target in targets or self.selects(item.operation.kind, item.target)],
-            [item for item in claims if self.selects(item.claim.kind, item.target)],
+            [item for item in writes if item.target in targets or self.selects(item.change)],
+            [item for item in claims if self.selects(item.change)],
         )

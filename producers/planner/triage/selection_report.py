@@ -9,9 +9,11 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from ledger.core.text import with_close_match
+from ledger.plan.changes import build_records
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.describe import format_object, quote_object
 from ledger.plan.holds import Hold
+from ledger.plan.ids import TargetId
 from ledger.plan.report import SelectedObject, SelectedOutcome
 from producers.planner.model import ComputedPlan, Context, Matches
 from producers.planner.triage.named_objects import NamedObject, get_line_key, iter_objects
@@ -28,7 +30,7 @@ def explain_selection(
     """Return the result for each named object, given the full plan and the ``parts`` that are saved."""
     verdicts = _judge_cascades(computed, parts)  # By line key, which for an existing object is its node id.
     for part in parts:
-        for line in part.content.coverage:
+        for line in build_records(part.content).coverage:  # As they are saved, with the causes of their holds.
             key = get_line_key(line)
             is_left_waiting = key in selection.left_waiting and line.action == "skip"
             verdicts[key] = ("held", line.reason or "") if is_left_waiting else _judge_line(line, part.holds)
@@ -80,7 +82,7 @@ def _explain_unknown(context: Context, matches: Matches, term: str) -> SelectedO
 
 def _judge_cascades(computed: ComputedPlan, parts: Sequence[PlanPart]) -> dict[str, _Verdict]:
     """Return the verdict on each object that would be deleted along with another, and so has no line, by node id."""
-    outcomes: dict[str, SelectedOutcome] = {}
+    outcomes: dict[TargetId, SelectedOutcome] = {}
     for part in parts:
         outcomes.update(dict.fromkeys(part.content.targets, "held" if part.holds else "delete"))
     verdicts: dict[str, _Verdict] = {}

@@ -14,10 +14,10 @@ from __future__ import annotations
 from collections.abc import Set
 from functools import cached_property
 
-from ledger.held_changes import Change, HeldChange, HeldClaim
+from ledger.held_changes import HeldChange, HeldClaim
 from ledger.plan.canonical import canonical_operation_id
-from ledger.plan.model import group_steps, merge_steps
-from ledger.plan.split import PlanContent
+from ledger.plan.changes import Change, PlanContent
+from ledger.plan.ids import NodeId, TargetId, get_create_target, get_node_target
 from producers.planner.extract.records import ObjectRef
 from producers.planner.model import ComputedPlan, Context, End
 from producers.planner.skipped import find_skipped_nodes
@@ -38,7 +38,7 @@ class WantedPlan:
 
     def find_repeat(self, earlier: HeldChange) -> Change | None:
         """Return the change of this plan that repeats an earlier one, at least in part."""
-        change = self._changes.get(earlier.target)
+        change = self._writes.get(earlier.target)
         if change is None or not earlier.overlaps(change):
             return None
         return change
@@ -52,22 +52,24 @@ class WantedPlan:
 
     def is_abandoned_if_absent(self, earlier: HeldChange) -> bool:
         """Return True if lacking a change would be case 2, and False if it would be case 3."""
-        operation = earlier.operation
-        if operation.action == "create":
-            return earlier.target not in self._skipped_creates and operation.kind not in self._unidentified_kinds
-        if operation.action == "update":
+        if earlier.change.action == "create":
+            return self._could_plan_create(earlier.change)
+        if earlier.change.action == "update":
             return self._could_plan_update(earlier)
         # A plan also lacks a delete without --prune, or if it is blocked. It therefore takes more than its absence.
         return self._is_delete_obsolete(earlier)
 
     def could_plan_claim(self, earlier: HeldClaim) -> bool:
         """Return whether nothing keeps this plan from having an earlier claim, if the source still asks for it."""
-        forced = {(earlier.target, name) for name in earlier.claim.forced}
+        forced = {(earlier.target, name) for name in earlier.change.forced}
         return earlier.target not in self._skipped_nodes and forced.isdisjoint(self._conflicting_fields)
+
+    def _could_plan_create(self, create: Change) -> bool:
+        return create.target not in self._skipped_creates and create.kind not in self._unidentified_kinds
 
     def _could_plan_update(self, update: HeldChange) -> bool:
         node_id = update.target
-        fields = {(node_id, name) for name in update.observed}
+        fields = {(node_id, name) for name in update.change.observed}
         if node_id in self._skipped_nodes or fields & self._unusable_fields:
             return False
         if update.forced & self._conflicting_fields:  # Only a pass with --force-conflicts would plan it.
@@ -83,7 +85,7 @@ class WantedPlan:
         if delete.is_rejected:
             return self._is_in_use(node_id)
         # A waiting delete also ends if a component is in use again, because it would take that along.
-        return any(self._is_in_use(member.id) for member in delete.operation.cascade or ())
+        return any(self._is_in_use(member.id) for member in delete.change.cascade)
 
     def _is_gone_or_has_row(self, node_id: str) -> bool:
         if node_id in self._unmatched_nodes:
@@ -101,21 +103,14 @@ class WantedPlan:
     # Indexes. Most passes have no earlier change, and build none of them.
 
     @cached_property
-    def _changes(self) -> dict[str, Change]:
-        """The changes by target. A delete is also listed under each object in its cascade."""
-        lines = {line.target: line for line in self.content.coverage if line.action == "update"}
-        steps = group_steps(self.content.operations)
-        changes = {}
-        for operation in self.content.operations:
-            if operation.step is not None or operation.is_recorded_delete:
-                continue
-            differences = lines[operation.target].differences if operation.target in lines else {}
-            observed = {name: difference.observed for name, difference in differences.items()}
-            change = Change(merge_steps(operation, steps.get(operation.target, ())), observed)
-            changes[operation.target] = change
-            for member in operation.cascade or ():
-                changes[member.id] = change
-        return changes
+    def _writes(self) -> dict[TargetId, Change]:
+        """The changes that write. A delete is also listed under each object in its cascade."""
+        writes = {}
+        for change in self.content.writes:
+            writes[change.target] = change
+            for member in change.cascade:
+                writes[get_node_target(NodeId(member.id))] = change
+        return writes
 
     @cached_property
     def _unmatched_nodes(self) -> Set[str]:
@@ -126,10 +121,10 @@ class WantedPlan:
         return find_skipped_nodes(self.context, self.computed.matches, self.computed.problems)
 
     @cached_property
-    def _skipped_creates(self) -> Set[str]:
+    def _skipped_creates(self) -> Set[TargetId]:
         """The targets that the creates of the skipped rows would have."""
         skipped = [row for row in self.computed.matches.rows if self.computed.problems.is_skipped(row.record)]
-        return {canonical_operation_id("create", row.kind, row.ref.identity) for row in skipped}
+        return {get_create_target(canonical_operation_id("create", row.kind, row.ref.identity)) for row in skipped}
 
     @cached_property
     def _unidentified_kinds(self) -> Set[str]:
@@ -153,7 +148,7 @@ class WantedPlan:
     def _conflicting_fields(self) -> Set[End]:
         """The fields that the plan would write with ``--force-conflicts``."""
         fields: set[End] = set()
-        for line in self.content.coverage:
+        for line in self.content.lines:
             for conflict in line.conflicts:
                 if conflict.status != "open":
                     continue

@@ -317,7 +317,7 @@ def _has_run(change: HeldChange, writes: Writes, synced: Set[Identity]) -> bool:
         return old is not None and new is None
     if old is None or new is None:
         return False
-    fields = set(ATTRIBUTES).intersection(change.observed)
+    fields = set(ATTRIBUTES).intersection(change.change.observed)
     if change.is_doubted_rename and change.approval.rejection is not None:
         fields &= {"name", "serial"}  # The node's own row is matched by key now, and may have the same other values.
     return any(old.values[name] != new.values[name] == operation.field_values[name] for name in fields)
@@ -334,7 +334,7 @@ def _resolves(change: HeldChange, difference: Difference) -> bool:
     if not is_from_row and node.id not in _list_targets(change):
         return False
     if item is None or field is None:
-        return operation.action == "delete" or "serial" in change.observed
+        return operation.action == "delete" or "serial" in change.change.observed
     if field in ATTRIBUTES:
         return field in written and bool(written[field] == item.exported_values[field])
     return field in written

@@ -19,6 +19,7 @@ from ledger.events.commit import Policy
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.claims import ClaimChange
 from ledger.plan.coverage import CoverageLine, summarise_coverage
+from ledger.plan.ids import TargetId
 from ledger.plan.manifest import encode_checksum_body, plan_checksum
 from ledger.plan.model import PlannedOperation
 from tests.support.ledgers.events import BRANCH, URL
@@ -141,7 +142,10 @@ DOUBTED = make_covered_plan(
     {"red": {"description": "warm"}, "blue": {"description": "b"}},
 )
 DELETED = make_covered_plan(
-    "run-delete", "netbox", [delete(TAG, {"name": "green"})], claims=[ClaimChange(kind=TAG, node="node-green")]
+    "run-delete",
+    "netbox",
+    [delete(TAG, {"name": "green"})],
+    claims=[ClaimChange(kind=TAG, node=TargetId("node-green"))],
 )
 SCENARIO_PLANS = (CREATED, UPDATED, DOUBTED, DELETED)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from ledger.plan.canonical import canonical_operation_id
+from ledger.plan.ids import NodeId
 from ledger.plan.model import PlannedOperation, RelationshipReference, RemovedObject
 from scripts.servers.sandbox.model.branch import BranchStore
 
@@ -55,7 +56,7 @@ def update(
         tier=0,
         payload=payload,
         relationships=list(references) or None,
-        destination_id=destination_id,
+        destination_id=None if destination_id is None else NodeId(destination_id),
     )
 
 

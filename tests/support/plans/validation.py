@@ -16,6 +16,7 @@ from ledger.plan.coverage import (
     Providers,
     summarise_coverage,
 )
+from ledger.plan.ids import NodeId
 from ledger.plan.manifest import plan_checksum
 from ledger.plan.model import Action, PlannedOperation, RelationshipReference
 from scripts.paths import ROOT
@@ -62,7 +63,7 @@ def operation(
         tier=tier,
         payload=None if action == "delete" else {**own, **(payload or {})},
         relationships=list(references) or None,
-        destination_id=(destination_id or DESTINATION_ID) if action == "update" else None,
+        destination_id=NodeId(destination_id or DESTINATION_ID) if action == "update" else None,
     )
 
 

@@ -1,0 +1,280 @@
+"""Changes: everything that a plan does to one object.
+
+Suppose that a plan moves device sw1 to a new site. Its files have three records of that:
+
+* ``operations.jsonl`` has the update, which the writer sends.
+* ``coverage.jsonl`` has a line with the old site, which also says that the update needs the create of the new one.
+* ``claims.jsonl`` has what the source asserts about sw1 from now on.
+
+In memory, these are one :class:`Change`. :func:`join_records` makes changes from records, and :func:`build_records`
+turns them back into records.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, replace
+from typing import Any, NamedTuple
+
+from ledger.plan.canonical import Identity, canonical_json_bytes
+from ledger.plan.claims import ClaimChange
+from ledger.plan.coverage import CoverageLine
+from ledger.plan.holds import HOLD_CAUSES, Hold, HoldCause
+from ledger.plan.ids import TargetId, get_node_target
+from ledger.plan.model import Action, PlannedOperation, RemovedObject, group_steps, merge_steps
+
+
+@dataclass(frozen=True, slots=True)
+class Change:
+    """What a plan writes to one object and claims about it. It is applied, held or left out as a whole.
+
+    Attributes:
+        target: The object's node id or, for a new object, the id of its create.
+        operation: The main operation. None if only the claim changes.
+        steps: Further updates of the object, before or after the main operation.
+        line: Its line in the coverage report, if the plan has a report. A change without an operation has one only if
+            it forces a conflict, or if the plan records a delete of the object.
+        claim: The source's new claim, if that differs from the one in the ledger.
+        needs: The changes without which this one cannot be applied.
+        holds: Every reason why it waits for a person. A saved plan keeps only :attr:`hold_cause`.
+    """
+
+    target: TargetId
+    kind: str
+    operation: PlannedOperation | None = None
+    steps: Sequence[PlannedOperation] = ()
+    line: CoverageLine | None = None
+    claim: ClaimChange | None = None
+    needs: Sequence[TargetId] = ()
+    holds: Sequence[Hold] = ()
+
+    @property
+    def identity(self) -> Identity | None:
+        """The object's identity after the change. None if the plan has only a claim on it."""
+        record = self.operation or self.line
+        return record.identity if record else None
+
+    @property
+    def action(self) -> Action | None:
+        """The action of the main operation, if there is one."""
+        return self.operation.action if self.operation else None
+
+    @property
+    def operations(self) -> Sequence[PlannedOperation]:
+        """The main operation, and then the steps."""
+        return (self.operation, *self.steps) if self.operation else ()
+
+    @property
+    def cascade(self) -> Sequence[RemovedObject]:
+        """The objects that a delete removes, its own first."""
+        if self.operation is None:
+            return ()
+        return self.operation.cascade or ()
+
+    @property
+    def observed(self) -> dict[str, Any]:
+        """The previous value of each field that an update changes. Empty if the plan has no coverage report."""
+        if self.line is None or self.line.action != "update":
+            return {}
+        return {name: difference.observed for name, difference in self.line.differences.items()}
+
+    @property
+    def forced(self) -> Sequence[str]:
+        """The fields that the change takes from their owners."""
+        return self.claim.forced if self.claim else ()
+
+    @property
+    def operation_line(self) -> CoverageLine | None:
+        """The line, if it is that of an operation or a recorded delete. No other line records needs or a hold."""
+        return self.line if self.line and self.line.operation_id else None
+
+    @property
+    def hold_cause(self) -> HoldCause | None:
+        """The one cause that a saved plan records. None if the change is safe, or only needs a held one."""
+        if self.holds:
+            by_rank = sorted(self.holds, key=lambda hold: HOLD_CAUSES[hold.cause].rank)
+            return by_rank[-1].cause
+        return self.line.hold if self.line else None
+
+    @property
+    def fingerprint(self) -> str:
+        """The SHA-256 hex digest of the write, regardless of its place in a plan. The change must have an operation."""
+        operation = self.merge_operations()
+        cascade = {removed.id: [removed.values, removed.links] for removed in self.cascade}
+        parts = [operation.operation_id, operation.destination_id, operation.field_values, cascade, self.observed]
+        return hashlib.sha256(canonical_json_bytes(parts)).hexdigest()
+
+    def merge_operations(self) -> PlannedOperation:
+        """Return the main operation with the last value that it or a step writes to each field.
+
+        Raises:
+            ValueError: Only the claim changes.
+        """
+        if self.operation is None:
+            raise ValueError(f"the change to {self.target} has no operation")
+        return merge_steps(self.operation, self.steps)
+
+
+@dataclass(frozen=True, slots=True)
+class PlanContent:
+    """The changes of a plan, and what else it reports.
+
+    Attributes:
+        other_lines: The lines that belong to no change, such as those of skipped rows and lost conflicts.
+        recorded_deletes: The deletes that the writer only records. They are not changes.
+        knows_ownership: False if the plan was made without the ledger's claims. It then has no claims file.
+    """
+
+    changes: Sequence[Change] = ()
+    other_lines: Sequence[CoverageLine] = ()
+    recorded_deletes: Sequence[PlannedOperation] = ()
+    knows_ownership: bool = False
+
+    @property
+    def writes(self) -> list[Change]:
+        """The changes that write to the destination."""
+        return [change for change in self.changes if change.operation]
+
+    @property
+    def deletes(self) -> list[PlannedOperation]:
+        """The executed deletes."""
+        return [change.operation for change in self.changes if change.operation and change.cascade]
+
+    @property
+    def lines(self) -> list[CoverageLine]:
+        """The lines of the changes, and then the others."""
+        return [*(change.line for change in self.changes if change.line), *self.other_lines]
+
+    @property
+    def targets(self) -> set[TargetId]:
+        """The targets of all changes."""
+        return {change.target for change in self.changes}
+
+    @property
+    def written_targets(self) -> set[TargetId]:
+        """The targets of the changes that write to the destination."""
+        return {change.target for change in self.writes}
+
+    def select(self, changes: Sequence[Change], other_lines: Sequence[CoverageLine] = ()) -> PlanContent:
+        """Return a plan with only these changes and lines. A recorded delete stays if its line does."""
+        part = replace(self, changes=changes, other_lines=other_lines)
+        covered = {line.operation_id for line in part.lines}
+        return replace(part, recorded_deletes=[item for item in self.recorded_deletes if item.operation_id in covered])
+
+
+# From records to changes
+
+
+def join_records(
+    operations: Sequence[PlannedOperation],
+    coverage: Iterable[CoverageLine] | None = None,
+    claims: Iterable[ClaimChange] | None = None,
+) -> PlanContent:
+    """Return the content of a plan: a change for each main operation, in order, and then one for each other claim.
+
+    Approval rules judge the result, and a plan may be made by hand, so no record is dropped even if it makes no sense.
+    Two main operations on one node give two changes, which share the target and the steps.
+    """
+    recorded_deletes = [operation for operation in operations if operation.is_recorded_delete]
+    writes = [operation for operation in operations if not operation.is_recorded_delete]
+    written = {operation.target for operation in writes if operation.step is None}
+    steps = group_steps(operation for operation in writes if operation.target in written)
+    # A step without a main operation stands in for one.
+    main_operations = [operation for operation in writes if operation.step is None or operation.target not in written]
+
+    claims_of_writes: dict[TargetId, ClaimChange] = {}
+    other_claims = []
+    for claim in claims or ():
+        if claim.node in written and claim.node not in claims_of_writes:
+            claims_of_writes[claim.node] = claim
+        else:
+            other_claims.append(claim)
+
+    main_ids = {operation.operation_id for operation in main_operations}
+    claimed = {claim.node for claim in other_claims}
+    lines_of_writes, lines_of_claims, other_lines = {}, {}, []
+    for line in coverage or ():
+        if line.operation_id in main_ids and line.operation_id not in lines_of_writes:
+            lines_of_writes[line.operation_id] = line
+        elif (target := _find_claim_target(line)) in claimed and target not in lines_of_claims:
+            lines_of_claims[target] = line
+        else:
+            other_lines.append(line)
+
+    changes = []
+    for operation in main_operations:
+        change = Change(
+            target=operation.target,
+            kind=operation.kind,
+            operation=operation,
+            steps=steps.get(operation.target, ()),
+            line=lines_of_writes.pop(operation.operation_id, None),
+            claim=claims_of_writes.pop(operation.target, None),
+        )
+        changes.append(_read_needs(change))
+    for claim in other_claims:
+        change = Change(claim.node, claim.kind, line=lines_of_claims.pop(claim.node, None), claim=claim)
+        changes.append(_read_needs(change))
+    return PlanContent(changes, other_lines, recorded_deletes, knows_ownership=claims is not None)
+
+
+def _find_claim_target(line: CoverageLine) -> TargetId | None:
+    """Return the target of the claim that a line without a write goes with, if any.
+
+    A recorded delete goes with the release of its object. A claim can also force a value that the node already has.
+    Its line then has no operation, but the writer requires it.
+    """
+    forced = [conflict for conflict in line.conflicts if conflict.status == "forced"]
+    if line.destination_id and forced and all(conflict.peer is None for conflict in forced):
+        return get_node_target(line.destination_id)
+    return line.target
+
+
+def _read_needs(change: Change) -> Change:
+    claim, line = change.claim, change.operation_line
+    if claim is not None and claim.needs:  # Without its needs, the claim equals the same one of a plan in the making.
+        return replace(change, needs=claim.needs, claim=claim.model_copy(update={"needs": []}))
+    if line is not None and line.needs:
+        return replace(change, needs=line.needs)
+    return change
+
+
+# From changes to records
+
+
+class PlanRecords(NamedTuple):
+    """The records of a plan's three files. ``claims`` is None if it has no such file."""
+
+    operations: Sequence[PlannedOperation]
+    coverage: Sequence[CoverageLine]
+    claims: Sequence[ClaimChange] | None
+
+
+def build_records(content: PlanContent) -> PlanRecords:
+    """Return the records to write, in no particular order.
+
+    The needs of a change and the cause of its hold go on its line. Without such a line, the needs go on its claim.
+    """
+    operations, coverage, claims = [], [], []
+    steps = {}  # By operation id, because the changes of a hand-made plan can share them.
+    for change in content.changes:
+        line, claim = change.line, change.claim
+        if change.operation_line is not None and (change.needs or change.holds):
+            line = change.operation_line.model_copy(update={"needs": list(change.needs), "hold": change.hold_cause})
+        elif claim is not None and change.needs:
+            claim = claim.model_copy(update={"needs": list(change.needs)})
+
+        if change.operation is not None:
+            operations.append(change.operation)
+        for step in change.steps:
+            steps[step.operation_id] = step
+        if line is not None:
+            coverage.append(line)
+        if claim is not None:
+            claims.append(claim)
+    return PlanRecords(
+        operations=[*operations, *steps.values(), *content.recorded_deletes],
+        coverage=[*coverage, *content.other_lines],
+        claims=claims if content.knows_ownership else None,
+    )
