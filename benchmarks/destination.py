@@ -11,7 +11,7 @@ import httpx
 from pydantic import SecretStr
 
 from ledger.infrahub.destination import InfrahubOpener
-from ledger.infrahub.gateway import InfrahubSettings
+from ledger.infrahub.settings import InfrahubSettings
 from ledger.plan.model import PlannedOperation
 from scripts.servers.sandbox.faults import FaultRule
 from scripts.servers.sandbox.server import serve

@@ -19,7 +19,7 @@ from ledger.plan.model import collect_removed
 from ledger.plan.read import PlanArtifact, parse_artifact, read_raw_artifact, require_applicable
 from ledger.plan.remote import ObjectStore
 from ledger.plan.verify import check_canonical_manifest, check_checksum, check_run_id
-from producers.config.loader import load_configuration
+from producers.config_loader import load_configuration
 from producers.documents.reader import compute_digest, read_files
 from producers.errors import UnexpectedChecksumError
 from producers.run_directory import RUN_FILE, RunRecord, read_run_record

@@ -29,8 +29,9 @@ from ledger.infrahub.reader import InfrahubReader
 from ledger.ownership import Ownership
 from ledger.plan.manifest import Account
 from ledger.plan.read import load_plan_artifact
-from producers.config.loader import LoadedConfiguration, load_configuration
+from producers.config.model import LoadedConfiguration
 from producers.config.transforms import apply_transforms
+from producers.config_loader import load_configuration
 from producers.planner.extract.mapping import CompiledMapping, compile_mapping
 from producers.planner.extract.source import get_path_value
 from producers.planner.request import LedgerState, PlanOptions, PlanRequest

@@ -19,11 +19,11 @@ from ledger.events.commit import PlanCommit, commit_id, format_utc
 from ledger.held_changes import fingerprint_plan
 from ledger.plan.changes import PlanContent, build_records
 from ledger.plan.files import generate_run_id
-from ledger.plan.holds import Hold, may_apply
+from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
 from ledger.plan.manifest import PlanHeader, PlanManifest
 from ledger.plan.read import PlanArtifact, RawPlanArtifact, parse_artifact
-from ledger.plan.split import find_dependants, split_plan
+from ledger.plan.split import find_dependants, may_apply, split_plan
 from ledger.plan.write import encode_plan
 from ledger.store.ledger import Ledger
 

@@ -22,7 +22,8 @@ from ledger.core.errors import ApplyLedgerError, UnavailableError
 from ledger.core.text import with_close_match
 from ledger.infrahub.branches import BranchClient
 from ledger.infrahub.errors import DestinationReadError, DestinationUnavailableError, UnknownBranchError
-from ledger.infrahub.gateway import InfrahubSettings, open_gateway
+from ledger.infrahub.gateway import open_gateway
+from ledger.infrahub.settings import InfrahubSettings
 
 _log = structlog.get_logger(__name__)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from datetime import UTC, datetime
 
 from pydantic import SecretStr
 
@@ -12,14 +13,15 @@ from consumers.writer.narrowing import narrow_rejected
 from ledger.app.branches import try_noticing_endings
 from ledger.app.context import Context
 from ledger.app.destinations import Target
-from ledger.app.lookup import parse_run_id
-from ledger.app.plans import describe_outdated_request
+from ledger.app.lookup import (
+    parse_run_id,
+)
 from ledger.app.runs import WaitOptions, wait_for_run
 from ledger.app.submit import parse_checksum, select_run_binding, validate_reason
 from ledger.app.tokens import parse_token_id
 from ledger.approvals import Approval, Decision
 from ledger.core.errors import ConflictError, UnavailableError, UsageError
-from ledger.core.text import shorten_text, with_close_match
+from ledger.core.text import format_duration, shorten_text, with_close_match
 from ledger.events.catalog import EventKind
 from ledger.plan.changes import join_records
 from ledger.plan.describe import format_name, format_object, list_spellings
@@ -181,3 +183,20 @@ def _resolve_names(names: Sequence[str], plan: PlanArtifact, run: str) -> list[T
             )
         targets.append(matches[0].target)
     return targets
+
+
+async def describe_outdated_request(ledger: Ledger, binding_id: int, approval: Approval) -> str | None:
+    """Return a warning if a request is waiting and its source is failing. A pass that fails withdraws nothing."""
+    request = approval.request
+    if approval.state != "waiting" or request.reverts is not None:
+        return None
+    planned_at = datetime.fromisoformat(request.created_at)
+    for sync in await ledger.list_syncs():
+        is_same_source = (sync.binding_id, sync.source) == (binding_id, request.source)
+        if is_same_source and sync.error and sync.last_check is not None and sync.last_check > planned_at:
+            age = format_duration((datetime.now(UTC) - planned_at).total_seconds())
+            return (
+                f"This request is {age} old and may be out of date. The last pass of {sync.name} has failed since,"
+                " so the source may no longer ask for these changes."
+            )
+    return None

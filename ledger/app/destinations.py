@@ -22,12 +22,12 @@ from ledger.app.lookup import find_plan_origin, parse_url_option
 from ledger.app.settings import DestinationSettings, ImplicitDestination, Settings
 from ledger.core.binding import DEFAULT_BRANCH, DestinationBinding, normalise_url
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
-from ledger.infrahub.gateway import InfrahubSettings
 from ledger.infrahub.reader import InfrahubReader, open_reader
 from ledger.infrahub.server import SchemaCache
-from producers.config.loader import load_configuration
+from ledger.infrahub.settings import InfrahubSettings
 from producers.config.model import SyncConfiguration
 from producers.config.settings import ADDRESS_VARIABLES, BRANCH_VARIABLE, resolve_binding, resolve_file_token
+from producers.config_loader import load_configuration
 from producers.sources.context import InfrahubConnector, InfrahubSourceSettings
 
 

@@ -30,7 +30,7 @@ from ledger.infrahub.reader import InfrahubReader
 from ledger.plan.remote import ObjectStore
 from ledger.precedence import resolve_precedence
 from producers import sources
-from producers.config.loader import LoadedConfiguration
+from producers.config.model import LoadedConfiguration
 from producers.documents.parser import parse_document
 from producers.documents.reader import read_files
 from producers.planner.extract.mapping import CompiledMapping, compile_mapping

@@ -20,10 +20,11 @@ from ledger.app.settings import DestinationSettings, Settings, SyncSettings
 from ledger.core.binding import DestinationBinding, normalise_url
 from ledger.core.errors import ConfigurationError, UsageError
 from ledger.events.commit import SourceName
-from ledger.infrahub.gateway import InfrahubSettings
+from ledger.infrahub.settings import InfrahubSettings
 from ledger.store.syncs import SyncTarget
-from producers.config.loader import LoadedConfiguration, load_configuration
+from producers.config.model import LoadedConfiguration
 from producers.config.settings import resolve_file_token
+from producers.config_loader import load_configuration
 from producers.planner.request import PlanOptions
 
 

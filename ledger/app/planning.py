@@ -43,7 +43,7 @@ from ledger.retries import RetryPolicy
 from ledger.store.errors import LedgerUnavailableError
 from ledger.store.ledger import Ledger
 from ledger.store.log import BindingRow
-from producers.config.loader import LoadedConfiguration
+from producers.config.model import LoadedConfiguration
 from producers.documents.parser import parse_document
 from producers.documents.planning import make_document_plan
 from producers.documents.reader import is_stream, read_files

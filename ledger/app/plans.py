@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import dataclass, replace
-from datetime import UTC, datetime
 from pathlib import Path
 
 from consumers.writer.staleness import check_staleness
 from ledger.app.context import Context, Reporter, get_embedded_server, is_occupied, ledger_exists
+from ledger.app.decisions import describe_outdated_request
 from ledger.app.lookup import (
     find_run_binding,
     find_run_directory,
@@ -20,7 +20,7 @@ from ledger.app.lookup import (
 from ledger.approvals import Approval
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, Finding, NotFoundError
-from ledger.core.text import format_count, format_duration
+from ledger.core.text import format_count
 from ledger.events.run_state import RunState
 from ledger.plan import SavedPlan, read_saved_plan
 from ledger.plan.manifest import APPLICABLE_FORMATS, PlanManifest
@@ -143,23 +143,6 @@ async def find_rejected_targets(ledger: Ledger, binding_id: int, approval: Appro
     if approval.state != "rejected":
         return set()
     return {change.target for change in await ledger.list_changes(binding_id, approval)}
-
-
-async def describe_outdated_request(ledger: Ledger, binding_id: int, approval: Approval) -> str | None:
-    """Return a warning if a request is waiting and its source is failing. A pass that fails withdraws nothing."""
-    request = approval.request
-    if approval.state != "waiting" or request.reverts is not None:
-        return None
-    planned_at = datetime.fromisoformat(request.created_at)
-    for sync in await ledger.list_syncs():
-        is_same_source = (sync.binding_id, sync.source) == (binding_id, request.source)
-        if is_same_source and sync.error and sync.last_check is not None and sync.last_check > planned_at:
-            age = format_duration((datetime.now(UTC) - planned_at).total_seconds())
-            return (
-                f"This request is {age} old and may be out of date. The last pass of {sync.name} has failed since,"
-                " so the source may no longer ask for these changes."
-            )
-    return None
 
 
 async def _warn_about_new_conflicts(ledger: Ledger, binding_id: int, plan: SavedPlan, reporter: Reporter) -> None:

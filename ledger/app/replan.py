@@ -25,7 +25,7 @@ from ledger.plan.errors import StalePlanError
 from ledger.plan.manifest import PlanManifest
 from ledger.plan.model import PlannedOperation, collect_removed, group_steps, merge_steps
 from ledger.plan.read import PlanArtifact, load_plan_artifact
-from producers.config.loader import load_configuration
+from producers.config_loader import load_configuration
 from producers.planner.request import PlanOptions, PlanRequest
 from producers.run_directory import RunRecord, read_run_record
 

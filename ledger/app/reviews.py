@@ -11,8 +11,9 @@ from typing import Any, Literal
 
 from pydantic import BaseModel, ConfigDict, Field
 
+from ledger.app.decisions import describe_outdated_request
 from ledger.app.lookup import get_run_name, read_manifest, read_plan_origin
-from ledger.app.plans import describe_outdated_request, find_rejected_targets, find_staleness
+from ledger.app.plans import find_rejected_targets, find_staleness
 from ledger.app.settings import Settings
 from ledger.approvals import Approval
 from ledger.core.binding import DestinationBinding

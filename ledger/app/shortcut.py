@@ -38,7 +38,7 @@ from ledger.infrahub.revisions import Revision, Watch
 from ledger.plan.files import write_durably
 from ledger.retries import RetryPolicy
 from ledger.store.errors import LedgerUnavailableError
-from producers.config.loader import LoadedConfiguration
+from producers.config.model import LoadedConfiguration
 from producers.config.settings import expand_variables
 from producers.config.transforms import is_deterministic
 from producers.documents.reader import compute_digest, is_stream, read_files

@@ -40,7 +40,7 @@ from ledger.core.errors import UsageError
 from ledger.core.exit_codes import ExitCode
 from ledger.core.text import format_count, shorten_text
 from ledger.events.commit import FreshnessMode, Policy, PolicyChanges
-from producers.config.loader import find_configuration
+from producers.config_loader import find_configuration
 
 _AS_COMMITTED = "See `apply`. Default: as committed."
 

@@ -44,7 +44,7 @@ from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.review.document import build_review_document
 from ledger.review.render import render_markdown, render_review
-from producers.config.loader import find_configuration
+from producers.config_loader import find_configuration
 from producers.planner.request import PlanOptions
 from producers.planner.result import Plan
 

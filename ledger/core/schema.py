@@ -402,3 +402,20 @@ def _parse_relationship(raw: Mapping[str, Any]) -> Relationship:
         is_branch_agnostic=raw.get("branch") == "agnostic",
         on_delete=raw.get("on_delete") or "no-action",
     )
+
+
+def find_default_key(kind: Kind) -> tuple[str, ...]:
+    """Return the fields of the human-friendly id or else of a uniqueness constraint, if a document can set them.
+
+    A computed attribute stands for the fields that it is computed from.
+    """
+    writable = {name for name, item in kind.attributes.items() if not item.read_only and not item.is_secret}
+    writable |= {name for name, item in kind.relationships.items() if not item.read_only}
+    for paths in (kind.human_friendly_id, *kind.uniqueness_constraints):
+        names: list[str] = []
+        for path in paths:
+            attribute = kind.attributes.get(path.field)
+            names += attribute.computed_from if attribute and attribute.computed_from else [path.field]
+        if names and writable.issuperset(names):
+            return tuple(dict.fromkeys(names))
+    return ()

@@ -31,13 +31,14 @@ from ledger.infrahub.errors import (
     ProvenUnwrittenError,
     StaleDestinationIdError,
 )
-from ledger.infrahub.gateway import DispatchGuard, InfrahubGateway, InfrahubSettings, TransportFactory, open_gateway
+from ledger.infrahub.gateway import DispatchGuard, InfrahubGateway, TransportFactory, open_gateway
 from ledger.infrahub.mutations import Mutation, Peers
 from ledger.infrahub.nodes import FieldSelection, NodeReader
 from ledger.infrahub.peers import InfrahubPeerResolver
 from ledger.infrahub.reader import InfrahubReader
 from ledger.infrahub.responses import REJECTIONS, Cause, Exchange, classify
 from ledger.infrahub.server import SchemaCache, fetch_schema
+from ledger.infrahub.settings import InfrahubSettings
 from ledger.plan.describe import SecretFields, format_object
 from ledger.plan.errors import UnserializablePayloadValueError
 from ledger.plan.manifest import Lineage

@@ -1,4 +1,4 @@
-"""Requests to one Infrahub branch, with their settings, transport, retries and redaction.
+"""Requests to one Infrahub branch, with their transport, retries and redaction.
 
 Each request holds one operation, with a constant document and all values in variables. Mutations and the schema go
 through infrahub-sdk, on top of :class:`Transport`. Queries do not, because importing the SDK would take a third of a
@@ -14,84 +14,22 @@ import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import replace
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
-from urllib.parse import quote, urlsplit
+from urllib.parse import quote
 
 import httpx
 import tenacity
-from pydantic import BaseModel, ConfigDict, Field, SecretStr, field_validator
 
 from ledger.core import telemetry
-from ledger.core.binding import DestinationBinding, normalise_url
 from ledger.core.credentials import create_tls_context
 from ledger.core.errors import ConfigurationError, format_sentence
 from ledger.core.text import shorten_text
 from ledger.infrahub.errors import DestinationReadError, DestinationUnavailableError
 from ledger.infrahub.responses import Exchange, FailedExchange, RequestEnd, ResponseBody, Shape, classify, parse_body
+from ledger.infrahub.settings import InfrahubSettings
 
 if TYPE_CHECKING:
     from ledger.infrahub.sdk import SdkClient
-
-
-class InfrahubSettings(BaseModel):
-    """The settings of a declared Infrahub destination. None of them is read from the environment.
-
-    Times are in seconds. ``request_timeout`` limits a whole request during an apply, and ``read_timeout`` the request
-    for one page during planning. A retryable request is sent at most ``attempts`` times, with a backoff that grows from
-    ``retry_wait`` to ``retry_wait_max``.
-    """
-
-    model_config = ConfigDict(frozen=True, extra="forbid", hide_input_in_errors=True)
-
-    url: str
-    branch: str = Field(min_length=1)
-    token: SecretStr | None = None
-    ca_file: Path | None = None
-    verify_tls: bool = True
-    request_timeout: float = Field(default=30.0, gt=0)
-    read_timeout: float = Field(default=120.0, gt=0)
-    connect_timeout: float = Field(default=5.0, gt=0)
-    page_size: int = Field(default=200, ge=2, le=1000)
-    attempts: int = Field(default=4, ge=1, le=20)
-    retry_wait: float = Field(default=0.25, ge=0)
-    retry_wait_max: float = Field(default=5.0, ge=0)
-
-    @field_validator("url")
-    @classmethod
-    def _validate_url(cls, url: str) -> str:
-        """Reject an address that could carry a credential into logs and proxies (G12)."""
-        normalise_url(url)  # Raises ConfigurationError for an invalid URL.
-        parts = urlsplit(url.strip())
-        if "@" in parts.netloc or parts.query or parts.fragment:
-            raise ConfigurationError(
-                "The Infrahub address must not contain user info, a query or a fragment.",
-                next_action="remove it from the address, and put the token in INFRAHUB_API_TOKEN or a token file",
-            )
-        return url.strip().rstrip("/")
-
-    @field_validator("token")
-    @classmethod
-    def _validate_token(cls, token: SecretStr | None) -> SecretStr | None:
-        """Reject a token that is not a valid header value, before an HTTP library prints it in an error (G12)."""
-        if token is None or token.get_secret_value() == "":
-            return None
-        if not all("\x21" <= character <= "\x7e" for character in token.get_secret_value()):
-            raise ConfigurationError(
-                "The Infrahub token contains whitespace or a character that is not printable ASCII.",
-                next_action="check the token file or variable, for example for a trailing line break",
-            )
-        return token
-
-    @property
-    def binding(self) -> DestinationBinding:
-        """The normalized address and branch."""
-        return DestinationBinding(url=self.url, branch=self.branch).normalised()
-
-    @property
-    def secrets(self) -> tuple[str, ...]:
-        """The values that must be redacted."""
-        return () if self.token is None else (self.token.get_secret_value(),)
 
 
 # The transport

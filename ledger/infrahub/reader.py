@@ -19,12 +19,13 @@ from ledger.core.schema import DestinationSchema, Kind
 from ledger.infrahub import queries
 from ledger.infrahub.branches import Branch, BranchClient
 from ledger.infrahub.errors import IncompleteExtractionError
-from ledger.infrahub.gateway import InfrahubGateway, InfrahubSettings, TransportFactory, open_gateway
+from ledger.infrahub.gateway import InfrahubGateway, TransportFactory, open_gateway
 from ledger.infrahub.nodes import FieldSelection, ObservedObject, Protection, iter_batches
 from ledger.infrahub.queries import ProtectionQuery
 from ledger.infrahub.responses import FailedExchange, RequestEnd
 from ledger.infrahub.revisions import Watch
 from ledger.infrahub.server import SchemaCache, fetch_schema
+from ledger.infrahub.settings import InfrahubSettings
 from ledger.plan.errors import SchemaMismatchError, SecretValueRefusedError
 from ledger.plan.manifest import Account
 

@@ -19,7 +19,7 @@ from pydantic import ValidationError
 from pydantic_settings import BaseSettings, PydanticBaseSettingsSource
 
 from ledger.core.errors import ConfigurationError
-from ledger.infrahub.gateway import InfrahubSettings
+from ledger.infrahub.settings import InfrahubSettings
 
 _SCHEMA_SECTIONS = {
     "nodes": NodeSchemaAPI,

@@ -37,6 +37,7 @@ from ledger.plan.ids import TargetId
 from ledger.plan.manifest import CoverageRecord
 from ledger.plan.model import (
     DECODED,
+    CoverageAction,
     NodeIdText,
     OperationIdText,
     PlannedOperation,
@@ -47,7 +48,6 @@ from ledger.plan.model import (
     merge_steps,
 )
 
-CoverageAction = Literal["create", "update", "remove", "skip", "none"]
 COVERAGE_ACTIONS: tuple[CoverageAction, ...] = get_args(CoverageAction)
 """All actions, in the order in which summaries list them."""
 

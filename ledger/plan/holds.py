@@ -9,15 +9,12 @@ To add a cause, name it in :data:`HoldCause`, give it a row in :data:`HOLD_CAUSE
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Literal
+from typing import Literal
 
 from ledger.core.errors import SafeText
-from ledger.plan.model import StrictModel
-
-if TYPE_CHECKING:
-    from ledger.plan.coverage import CoverageAction, CoverageLine
+from ledger.plan.model import CoverageAction, StrictModel
 
 HoldCause = Literal[
     "approval_rule",
@@ -88,20 +85,3 @@ def needs_approver(holds: Iterable[Hold]) -> bool:
 def bypasses_proposal(holds: Iterable[Hold]) -> bool:
     """Return whether approving these holds sends the plan to the default branch without a Proposed Change."""
     return any(hold.cause == "branch_agnostic" for hold in holds)
-
-
-def may_apply(cause: HoldCause, lines: Collection[CoverageLine]) -> bool:
-    """Return whether a cause for which the planner held a plan may apply to the part that has these lines.
-
-    A plan does not record which causes are hidden, so this counts each one that could be.
-    """
-    traits = HOLD_CAUSES[cause]
-    if traits.scope == "plan":
-        return True
-    for line in lines:
-        if line.hold is None:
-            continue
-        could_hide = line.action in traits.scope and HOLD_CAUSES[line.hold].rank >= traits.rank
-        if line.hold == cause or could_hide:
-            return True
-    return False

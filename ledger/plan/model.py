@@ -399,3 +399,6 @@ def get_step_values(step: PlannedOperation, main: PlannedOperation) -> dict[str,
         if not only_names_object:
             values[name] = value
     return values
+
+
+CoverageAction = Literal["create", "update", "remove", "skip", "none"]

@@ -16,18 +16,12 @@ from pathlib import Path, PurePosixPath
 from ledger.core.errors import Finding
 from ledger.plan.changes import Change, join_records
 from ledger.plan.claims import ClaimChange
-from ledger.plan.coverage import (
-    COVERAGE_ACTIONS,
-    CoverageAction,
-    CoverageLine,
-    Difference,
-    FieldConflict,
-)
+from ledger.plan.coverage import COVERAGE_ACTIONS, CoverageLine, Difference, FieldConflict
 from ledger.plan.errors import InvalidPlanError
 from ledger.plan.holds import HoldCause
 from ledger.plan.ids import NodeId, TargetId
 from ledger.plan.manifest import PlanManifest
-from ledger.plan.model import PlannedOperation, RemovedObject, collect_removed, list_deletes
+from ledger.plan.model import CoverageAction, PlannedOperation, RemovedObject, collect_removed, list_deletes
 from ledger.plan.read import PlanArtifact, load_plan_artifact
 from ledger.plan.verify import check_contents, check_stored_plan, verify_plan
 

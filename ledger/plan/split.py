@@ -7,7 +7,7 @@ destination. If the create of a device is held or left out, so are those of its 
 from __future__ import annotations
 
 from collections import defaultdict, deque
-from collections.abc import Iterable, Mapping, Sequence, Set
+from collections.abc import Collection, Iterable, Mapping, Sequence, Set
 from dataclasses import replace
 from itertools import chain
 from typing import TypeVar
@@ -15,6 +15,7 @@ from typing import TypeVar
 from ledger.plan.changes import Change, PlanContent
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.describe import format_object
+from ledger.plan.holds import HOLD_CAUSES, HoldCause
 from ledger.plan.ids import TargetId
 from ledger.plan.model import RemovedObject
 
@@ -171,3 +172,20 @@ def _mark_skipped(line: CoverageLine, reason: str) -> CoverageLine:
         "conflicts": [conflict for conflict in line.conflicts if conflict.is_lost],  # A skipped change wins nothing.
     }
     return line.model_copy(update=values)
+
+
+def may_apply(cause: HoldCause, lines: Collection[CoverageLine]) -> bool:
+    """Return whether a cause for which the planner held a plan may apply to the part that has these lines.
+
+    A plan does not record which causes are hidden, so this counts each one that could be.
+    """
+    traits = HOLD_CAUSES[cause]
+    if traits.scope == "plan":
+        return True
+    for line in lines:
+        if line.hold is None:
+            continue
+        could_hide = line.action in traits.scope and HOLD_CAUSES[line.hold].rank >= traits.rank
+        if line.hold == cause or could_hide:
+            return True
+    return False

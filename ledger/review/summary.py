@@ -10,10 +10,10 @@ from rich.text import Text
 
 from ledger.core.errors import Finding, format_sentence
 from ledger.core.text import format_count, sanitize_message, shorten_text
-from ledger.plan.coverage import COVERAGE_ACTIONS, CoverageAction
+from ledger.plan.coverage import COVERAGE_ACTIONS
 from ledger.plan.describe import escape_name
 from ledger.plan.manifest import APPLICABLE_FORMATS, Lineage
-from ledger.plan.model import collect_removed
+from ledger.plan.model import CoverageAction, collect_removed
 from ledger.plan.report import Problem, SelectedObject
 from ledger.plan.saved import PlanSummary, Resource, SavedPlan, format_counts
 from ledger.review.context import PlanOrigin

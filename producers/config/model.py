@@ -6,6 +6,9 @@ and ``static: 0`` are valid constants.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 from pydantic import BaseModel, ConfigDict, Field, StringConstraints, field_validator
@@ -173,3 +176,24 @@ class SyncConfiguration(ConfigTable):
     def kinds(self) -> tuple[str, ...]:
         """The mapped kinds, in order of first appearance."""
         return tuple(dict.fromkeys(entry.name for entry in self.schema_mapping))
+
+
+@dataclass(frozen=True, slots=True)
+class LoadedConfiguration:
+    """A configuration file with its overrides.
+
+    ``document`` is the input of ``config_version``. It may contain credentials, so ``repr()`` omits it. In ``config``,
+    credentials are ``SecretStr``.
+    """
+
+    config: SyncConfiguration
+    path: Path
+    config_version: str
+    source_settings: Mapping[str, str] = field(default_factory=dict)
+    warnings: tuple[str, ...] = ()
+    document: Mapping[str, Any] = field(default_factory=dict, repr=False)
+
+    @property
+    def base_directory(self) -> Path:
+        """The directory against which relative paths in settings are resolved."""
+        return self.path.parent

@@ -9,9 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
-from ledger.core.schema import TEMPLATE_FIELD, TEMPLATE_PREFIX, DestinationSchema, Kind
+from ledger.core.schema import TEMPLATE_FIELD, TEMPLATE_PREFIX, DestinationSchema, Kind, find_default_key
 from producers.documents.graph import Graph
-from producers.documents.model import find_default_key
 from producers.planner.declared import DeclaredObject, build_mapping
 
 

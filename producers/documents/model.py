@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple
 
 from ledger.core.errors import Finding
-from ledger.core.schema import Kind
+from ledger.core.schema import Kind, find_default_key
 from producers.errors import PlanningError, PlanRefusedError
 
 Action = Literal["create", "update", "upsert", "reconcile", "destroy"]
@@ -200,20 +200,3 @@ class Document:
     operations: list[Operation]
     digest: str = ""
     warnings: list[str] = field(default_factory=list)
-
-
-def find_default_key(kind: Kind) -> tuple[str, ...]:
-    """Return the fields of the human-friendly id or else of a uniqueness constraint, if a document can set them.
-
-    A computed attribute stands for the fields that it is computed from.
-    """
-    writable = {name for name, item in kind.attributes.items() if not item.read_only and not item.is_secret}
-    writable |= {name for name, item in kind.relationships.items() if not item.read_only}
-    for paths in (kind.human_friendly_id, *kind.uniqueness_constraints):
-        names: list[str] = []
-        for path in paths:
-            attribute = kind.attributes.get(path.field)
-            names += attribute.computed_from if attribute and attribute.computed_from else [path.field]
-        if names and writable.issuperset(names):
-            return tuple(dict.fromkeys(names))
-    return ()

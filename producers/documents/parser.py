@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from functools import cache
 from typing import Any, cast
 
-from ledger.core.schema import DestinationSchema, Kind
+from ledger.core.schema import DestinationSchema, Kind, find_default_key
 from ledger.core.text import with_close_match
 from producers.documents.fields import parse_field, parse_reference, require_name
 from producers.documents.model import (
@@ -22,7 +22,6 @@ from producers.documents.model import (
     Reference,
     Report,
     Selector,
-    find_default_key,
 )
 from producers.documents.object_files import ObjectFileConverter
 from producers.documents.reader import DocumentFile, LocatedTable, compute_digest, read_tables

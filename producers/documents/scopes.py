@@ -10,10 +10,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from ledger.core.schema import PROFILES_FIELD, Kind
+from ledger.core.schema import PROFILES_FIELD, Kind, find_default_key
 from ledger.plan.model import RemovedObject
 from producers.documents.graph import Fields, Graph, to_comparable
-from producers.documents.model import Operation, find_default_key
+from producers.documents.model import Operation
 from producers.documents.resolver import Resolver
 
 

@@ -21,11 +21,10 @@ from dataclasses import dataclass
 from graphlib import CycleError, TopologicalSorter
 from typing import Any, NamedTuple
 
-from ledger.core.schema import PROFILES_FIELD, TEMPLATE_FIELD, DestinationSchema, Kind, Relationship
+from ledger.core.schema import PROFILES_FIELD, TEMPLATE_FIELD, DestinationSchema, Kind, Relationship, find_default_key
 from ledger.infrahub.errors import IncompleteExtractionError
 from ledger.infrahub.nodes import FieldSelection, ObservedObject, PeerPointer
 from ledger.infrahub.reader import InfrahubReader
-from producers.documents.model import find_default_key
 from producers.errors import InvalidRowError
 
 _SERVER_KIND = re.compile(r"(?!CoreStandardGroup$)(Core|Internal)[A-Z]")

@@ -15,10 +15,9 @@ from dataclasses import dataclass, field
 from itertools import chain
 from typing import Any
 
-from ledger.core.schema import DestinationSchema, Kind
+from ledger.core.schema import DestinationSchema, Kind, find_default_key
 from ledger.plan.keys import Key, is_usable
 from ledger.plan.model import NODE_ID, build_placeholder
-from producers.documents.model import find_default_key
 from producers.planner.extract.mapping import (
     NAMESPACE_FIELD,
     CompiledMapping,

@@ -31,10 +31,10 @@ from ledger.plan.ids import OperationId, TargetId
 from ledger.plan.keys import is_usable
 from ledger.plan.model import NODE_ID, PlannedOperation
 from producers.config.model import DriftPolicy
+from producers.planner.claim_index import ClaimIndex
 from producers.planner.extract.destination import DestinationSide
 from producers.planner.extract.mapping import CompiledMapping
 from producers.planner.extract.records import ExcludedRows, Node, ObjectRef, SourceRecord
-from producers.planner.ownership.claim_index import ClaimIndex
 from producers.planner.problems import Problems
 from producers.planner.request import LedgerState, PlanOptions
 

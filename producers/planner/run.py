@@ -27,11 +27,11 @@ from ledger.plan.table import write_plan_table
 from ledger.plan.write import write_plan_artifact
 from producers.cache import CachePolicy, FullReadRequiredError, ReadMode
 from producers.config.model import FULL_RESYNC_EVERY
+from producers.planner.claim_index import ClaimIndex
 from producers.planner.extract.cache import CachingReader
 from producers.planner.extract.destination import DestinationSide
 from producers.planner.extract.mapping import CompiledMapping, compute_schema_hash
 from producers.planner.model import Context
-from producers.planner.ownership.claim_index import ClaimIndex
 from producers.planner.pipeline import DecidedPlan
 from producers.planner.request import PlanRequest, ProgressReporter
 from producers.planner.result import Plan

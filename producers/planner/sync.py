@@ -16,8 +16,7 @@ from pydantic import SecretStr
 
 from ledger.infrahub.cascades import read_graph_for_review
 from ledger.plan.coverage import Providers
-from producers.config.loader import LoadedConfiguration
-from producers.config.model import IncrementalTable, SyncConfiguration
+from producers.config.model import IncrementalTable, LoadedConfiguration, SyncConfiguration
 from producers.config.settings import expand_variables
 from producers.errors import PlanningError
 from producers.planner.extract.destination import DestinationSide

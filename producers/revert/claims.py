@@ -18,8 +18,8 @@ from ledger.plan.coverage import FieldConflict
 from ledger.plan.describe import is_reference
 from ledger.plan.ids import TargetId
 from ledger.plan.model import NODE_ID
+from producers.planner.claim_index import ClaimIndex
 from producers.planner.declared_planner import DeclaredPlan
-from producers.planner.ownership.claim_index import ClaimIndex
 from producers.revert.model import Conflict, RevertContext
 from producers.revert.ownership import OwnershipHistory
 

@@ -13,10 +13,10 @@ from ledger.core.schema import POOL_SUFFIX, PROFILES_FIELD, TEMPLATE_FIELD, TEMP
 from ledger.infrahub.cascades import DeleteGraph, Link, iter_links
 from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.model import RemovedObject
+from producers.planner.claim_index import ClaimIndex
 from producers.planner.declared import DeclaredObject
 from producers.planner.extract.mapping import NAMESPACE_FIELD
 from producers.planner.order.deletes import schedule_deletes
-from producers.planner.ownership.claim_index import ClaimIndex
 from producers.revert.model import Conflict, RevertContext, build_conflict, list_ends
 
 _NOT_CREATED = "was not created by the run"

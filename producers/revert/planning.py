@@ -14,6 +14,7 @@ from ledger.infrahub.cascades import read_graph
 from ledger.infrahub.nodes import is_readable
 from ledger.plan.model import RemovedObject, collect_removed
 from producers.errors import PlanRefusedError
+from producers.planner.claim_index import ClaimIndex
 from producers.planner.declared import DeclaredObject
 from producers.planner.declared_planner import (
     DeclaredPlan,
@@ -25,7 +26,6 @@ from producers.planner.declared_planner import (
 )
 from producers.planner.model import ComputedPlan, Context
 from producers.planner.order.deletes import find_outer_causes
-from producers.planner.ownership.claim_index import ClaimIndex
 from producers.planner.result import Plan
 from producers.planner.run import PlanningRun
 from producers.revert.changes import read_changes

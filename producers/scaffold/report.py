@@ -19,6 +19,7 @@ from ledger.plan.coverage import Providers
 from ledger.plan.report import Problem
 from producers.config.model import SyncConfiguration
 from producers.errors import SourceUnreadableError
+from producers.planner.claim_index import ClaimIndex
 from producers.planner.extract.cache import CachingReader
 from producers.planner.extract.destination import DestinationSide, load_destination
 from producers.planner.extract.mapping import CompiledMapping
@@ -27,7 +28,6 @@ from producers.planner.extract.references import format_row_id
 from producers.planner.extract.snapshots import SnapshotSet
 from producers.planner.extract.source import load_source
 from producers.planner.model import ComputedPlan, Context, SyncContext
-from producers.planner.ownership.claim_index import ClaimIndex
 from producers.planner.pipeline import compute_plan
 from producers.planner.problem_report import list_problems
 from producers.planner.request import PlanOptions

@@ -36,8 +36,7 @@ import structlog
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
 from ledger.core.schema import DestinationSchema
 from ledger.core.text import with_close_match
-from producers.config.loader import LoadedConfiguration
-from producers.config.model import SyncConfiguration
+from producers.config.model import LoadedConfiguration, SyncConfiguration
 from producers.config.settings import expand_variables, list_secrets, omit_public_headers, redact_secrets
 from producers.errors import PlanningError, SourceUnreadableError
 from producers.sources.bridge import INTERPRETER_ADVICE, AdapterSource

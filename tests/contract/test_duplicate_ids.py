@@ -9,8 +9,9 @@ from typing import Any
 import httpx
 import pytest
 
-from ledger.infrahub.gateway import InfrahubSettings, open_gateway
+from ledger.infrahub.gateway import open_gateway
 from ledger.infrahub.mutations import build_client_id_query, count_objects_with_id
+from ledger.infrahub.settings import InfrahubSettings
 from tests.contract.harness.session import Session, peer, values
 from tests.contract.harness.write_surface import create_site_and_device
 

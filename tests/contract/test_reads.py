@@ -10,9 +10,9 @@ import pytest
 from pydantic import SecretStr
 
 from ledger.infrahub.errors import DestinationReadError
-from ledger.infrahub.gateway import InfrahubSettings
 from ledger.infrahub.nodes import FieldSelection, ObservedObject
 from ledger.infrahub.reader import InfrahubReader, open_reader
+from ledger.infrahub.settings import InfrahubSettings
 from tests.contract.harness.recording import open_target
 from tests.contract.harness.session import Session, peer, peers, values
 

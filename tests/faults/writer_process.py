@@ -27,7 +27,7 @@ from consumers.writer.settings import Failpoint, WriterHooks, WriterSettings
 from consumers.writer.worker import Worker
 from consumers.writer.writer import BindingWriter
 from ledger.infrahub.destination import InfrahubOpener
-from ledger.infrahub.gateway import InfrahubSettings
+from ledger.infrahub.settings import InfrahubSettings
 from ledger.store.errors import FencedError, LedgerUnavailableError
 from ledger.store.ledger import Ledger
 from scripts.servers.sandbox.journal import SENDER_HEADER

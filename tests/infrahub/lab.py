@@ -8,10 +8,11 @@ from dataclasses import dataclass
 from typing import Any
 
 from ledger.infrahub.destination import InfrahubWriteSurface
-from ledger.infrahub.gateway import InfrahubSettings, open_gateway
+from ledger.infrahub.gateway import open_gateway
 from ledger.infrahub.nodes import FieldSelection, ObservedObject
 from ledger.infrahub.reader import open_reader
 from ledger.infrahub.server import fetch_schema
+from ledger.infrahub.settings import InfrahubSettings
 from ledger.plan.model import PlannedOperation
 from tests.support.fakes.scripted_infrahub import RUN_ID, lab_settings
 from tests.support.servers.sandbox import RunningSandbox

@@ -12,8 +12,8 @@ from pydantic import SecretStr
 
 from ledger.core.schema import DestinationSchema
 from ledger.infrahub.destination import InfrahubOpener, InfrahubWriteSurface
-from ledger.infrahub.gateway import InfrahubSettings
 from ledger.infrahub.peers import InfrahubPeerResolver
+from ledger.infrahub.settings import InfrahubSettings
 from ledger.plan.model import PlannedOperation
 from tests.live.infrahub import LiveBranch
 from tests.support.fakes.scripted_infrahub import RUN_ID, Guard

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 from pydantic import SecretStr
 
-from ledger.infrahub.gateway import InfrahubSettings
 from ledger.infrahub.reader import open_reader
+from ledger.infrahub.settings import InfrahubSettings
 from ledger.plan.saved import read_saved_plan
 from producers.errors import PlanRefusedError
 from producers.planner.result import Plan

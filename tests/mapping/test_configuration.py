@@ -10,7 +10,7 @@ import yaml
 
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, UsageError
 from ledger.core.exit_codes import ExitCode
-from producers.config.loader import find_configuration, load_configuration
+from producers.config_loader import find_configuration, load_configuration
 from producers.errors import PlanRefusedError
 from tests.support.plans.planning import LIBRARY, NETBOX
 

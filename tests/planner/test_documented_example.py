@@ -8,8 +8,8 @@ from typing import Any, get_args
 
 import yaml
 
-from producers.config.loader import load_configuration
 from producers.config.model import FilterOperation
+from producers.config_loader import load_configuration
 from producers.planner.result import Plan
 from scripts.paths import ROOT
 from tests.support.fakes.reader import FakeDestination

@@ -8,7 +8,8 @@ from typing import Any
 
 import pytest
 
-from producers.config.loader import LoadedConfiguration, load_configuration
+from producers.config.model import LoadedConfiguration
+from producers.config_loader import load_configuration
 from producers.planner.extract.mapping import compile_mapping
 from producers.planner.triage.fingerprints import compute_fingerprints
 from producers.sources.context import SourceContext

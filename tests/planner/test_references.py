@@ -9,7 +9,7 @@ import pytest
 
 from ledger.plan.model import PlannedOperation
 from ledger.plan.report import list_occurrences
-from producers.config.loader import LoadedConfiguration
+from producers.config.model import LoadedConfiguration
 from producers.errors import PlanRefusedError
 from tests.support.fakes.reader import FakeDestination
 from tests.support.plans.planning import Rows, entry, mapped, operations, plan, write_config

@@ -9,6 +9,7 @@ import pytest
 
 from ledger.core.schema import parse_schema
 from ledger.plan.coverage import Providers
+from producers.planner.claim_index import ClaimIndex
 from producers.planner.diff import compute_diff
 from producers.planner.extract.mapping import compile_mapping
 from producers.planner.extract.records import SourceRecord
@@ -17,7 +18,6 @@ from producers.planner.match.matcher import match_rows
 from producers.planner.match.references import resolve_references
 from producers.planner.model import Context, Matches
 from producers.planner.order.changes import order_changes
-from producers.planner.ownership.claim_index import ClaimIndex
 from producers.planner.ownership.resolution import resolve_ownership
 from producers.planner.pipeline import compute_plan, decide_plan
 from producers.planner.problems import Problems

@@ -16,7 +16,7 @@ from ledger.plan.errors import InvalidPlanError, PlanArtifactError
 from ledger.plan.manifest import plan_checksum
 from ledger.plan.read import read_raw_artifact
 from producers.commit import build_commit
-from producers.config.loader import load_configuration
+from producers.config_loader import load_configuration
 from producers.errors import RunDirectoryError, UnexpectedChecksumError
 from producers.planner.result import Plan
 from tests.support.fakes.reader import FakeDestination

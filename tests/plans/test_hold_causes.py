@@ -7,8 +7,10 @@ from typing import get_args
 
 import pytest
 
-from ledger.plan.coverage import CoverageAction, CoverageLine
-from ledger.plan.holds import HOLD_CAUSES, HoldCause, may_apply
+from ledger.plan.coverage import CoverageLine
+from ledger.plan.holds import HOLD_CAUSES, HoldCause
+from ledger.plan.model import CoverageAction
+from ledger.plan.split import may_apply
 
 CAUSES = set(get_args(HoldCause))
 ONLY_DELETES = {"unconfirmed_delete", "incomplete_source", "source_changed"}

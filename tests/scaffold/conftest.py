@@ -16,10 +16,10 @@ import pytest
 import yaml
 from pydantic import SecretStr
 
-from ledger.infrahub.gateway import InfrahubSettings
 from ledger.infrahub.reader import open_reader
+from ledger.infrahub.settings import InfrahubSettings
 from ledger.plan.model import PlannedOperation
-from producers.config.loader import load_configuration
+from producers.config_loader import load_configuration
 from producers.planner.sync import make_plan
 from producers.scaffold.schema import apply_extension
 from scripts.paths import ROOT

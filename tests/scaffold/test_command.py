@@ -12,8 +12,9 @@ import pytest
 import yaml
 
 from ledger.core.errors import ConfigurationError
-from ledger.infrahub.gateway import InfrahubSettings, open_gateway
+from ledger.infrahub.gateway import open_gateway
 from ledger.infrahub.server import check_schema_file
+from ledger.infrahub.settings import InfrahubSettings
 from tests.scaffold.conftest import Trial, choice, dropdown, kind, row
 from tests.support.plans.lab_schema import attribute, node, relationship
 from tests.support.servers.rest_source import RestServer

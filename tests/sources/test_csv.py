@@ -10,7 +10,7 @@ import yaml
 
 from ledger.core.schema import Attribute
 from ledger.infrahub.nodes import FieldSelection
-from producers.config.loader import load_configuration
+from producers.config_loader import load_configuration
 from producers.errors import SourceUnreadableError
 from producers.planner.extract.cells import convert_cell
 from producers.planner.extract.mapping import FieldMapping

@@ -17,10 +17,10 @@ from ledger.plan.holds import Hold
 from producers.errors import PlanningError
 from producers.planner.extract.records import Node, SourceRecord
 from producers.planner.match.row_ids import IssuedIds, find_former_addresses
+from producers.planner.match.similar_keys import hold_similar_keys
 from producers.planner.model import Context, Matches, Row, StageHolds
 from producers.planner.problems import Problems
 from producers.planner.skipped import find_reserved_nodes
-from producers.planner.triage.guards import hold_similar_keys
 
 MIN_MASS_RENAMES = 10
 """The number of renames from which renaming most objects of a kind is doubted, even if all keys are new."""

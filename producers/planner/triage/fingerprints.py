@@ -15,8 +15,7 @@ from typing import Any
 
 from ledger.plan.canonical import config_version
 from ledger.plan.holds import Hold
-from producers.config.loader import LoadedConfiguration
-from producers.config.model import EntryTable, SyncConfiguration
+from producers.config.model import EntryTable, LoadedConfiguration, SyncConfiguration
 from producers.config.settings import find_secret_settings, list_secrets
 from producers.planner.extract.mapping import CompiledMapping
 from producers.planner.model import Context, Matches

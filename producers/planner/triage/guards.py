@@ -2,23 +2,20 @@
 
 A guard compares the plan with what the ledger knows about this destination, and keeps no state of its own.
 
-* :func:`find_guard_holds` judges a finished plan, above all its deletes.
-* :func:`hold_similar_keys` judges new keys while rows are matched. So does the guard in ``renames``.
+The guards here judge a finished plan, above all its deletes. Those in ``match.similar_keys`` and ``match.renames``
+judge new keys while rows are matched.
 """
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections import Counter
+from collections.abc import Iterator, Sequence
 
-from ledger.core.text import remove_invisible
-from ledger.plan.canonical import canonical_json_text
 from ledger.plan.changes import PlanContent
 from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
 from ledger.plan.model import PlannedOperation
-from producers.planner.extract.records import ObjectRef
-from producers.planner.model import Context, Row, StageHolds
+from producers.planner.model import Context
 from producers.planner.triage.fingerprints import describe_changed_settings
 
 
@@ -94,50 +91,3 @@ def _count_lost_objects(
         elif context.claims.is_mapped(node.id) and node.id not in rejected:
             total[node.kind] += 1
     return lost, total
-
-
-# Keys that look alike
-
-
-def hold_similar_keys(context: Context, rows: Iterable[Row]) -> StageHolds:
-    """Hold each of the created or renamed ``rows`` whose key looks like another, and the delete of that other node.
-
-    Keys that differ only in invisible characters, such as a space at the end, are nearly always pasting errors.
-    """
-    by_kind: dict[str, list[Row]] = defaultdict(list)
-    for row in rows:
-        if not context.destination.find(row.ref):  # Otherwise the key only passes to another object.
-            by_kind[row.kind].append(row)
-    holds = StageHolds()
-    for kind, new_rows in by_kind.items():
-        holds = holds.merge(_hold_in_kind(context, kind, new_rows))
-    return holds
-
-
-def _hold_in_kind(context: Context, kind: str, rows: Sequence[Row]) -> StageHolds:
-    existing = [node.ref for node in context.destination.get_nodes(kind) if node.ref is not None]
-    new = [row.ref for row in rows]
-    spellings: dict[str, set[ObjectRef]] = defaultdict(set)  # By the text of the key as it looks.
-    for ref in existing + new:
-        spellings[_get_visible_text(ref)].add(ref)
-
-    reason = f"a new key of {kind} differs from another one only in invisible characters"
-    hold = Hold(cause="similar_key", reason=reason)
-    writes, deletes = {}, {}
-    for row in rows:
-        visible = _get_visible_text(row.ref)
-        others = spellings[visible] - {row.ref}
-        nodes = [node for ref in others for node in context.destination.find(ref)]
-        # Of two new keys that look alike, the one without invisible characters is taken to be right.
-        has_invisible = visible != row.ref.text
-        if nodes or (others and has_invisible):
-            writes[row.record] = hold
-        for node in nodes:
-            deletes[node.id] = hold
-    return StageHolds(writes, deletes)
-
-
-def _get_visible_text(ref: ObjectRef) -> str:
-    """Return the text of an identity without invisible characters in its attributes. Peers have their own check."""
-    visible = {name: remove_invisible(part) if isinstance(part, str) else part for name, part in ref.identity.items()}
-    return ref.text if visible == ref.identity else canonical_json_text(visible)

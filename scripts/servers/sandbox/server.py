@@ -15,7 +15,7 @@ from starlette.types import ASGIApp
 
 from ledger.core.errors import ConfigurationError
 from ledger.core.http_server import get_listener_url, open_listener
-from producers.config.loader import read_yaml_document
+from producers.config_loader import read_yaml_document
 from producers.scaffold.schema import apply_extension
 from scripts.servers.sandbox.app import create_app
 from scripts.servers.sandbox.store.store import SandboxStore

@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from typing import Any
 
 from ledger.infrahub.destination import InfrahubOpener, InfrahubWriteSurface
-from ledger.infrahub.gateway import InfrahubSettings
 from ledger.infrahub.mutations import derive_client_id
+from ledger.infrahub.settings import InfrahubSettings
 from ledger.plan.model import PlannedOperation
 from tests.contract.harness.session import Session, peer, values
 from tests.support.fakes.scripted_infrahub import Guard

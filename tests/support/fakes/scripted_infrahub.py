@@ -14,8 +14,8 @@ import httpx
 
 from ledger.core.binding import DestinationBinding
 from ledger.infrahub.destination import InfrahubOpener, InfrahubWriteSurface
-from ledger.infrahub.gateway import InfrahubSettings
 from ledger.infrahub.reader import InfrahubReader, open_reader
+from ledger.infrahub.settings import InfrahubSettings
 from tests.support.plans.lab_schema import lab_document
 from tests.support.servers.sandbox import build_settings_lookup
 

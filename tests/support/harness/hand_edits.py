@@ -10,10 +10,10 @@ from typing import Any
 
 from pydantic import SecretStr
 
-from ledger.infrahub.gateway import InfrahubSettings
 from ledger.infrahub.reader import InfrahubReader, open_reader
 from ledger.infrahub.revisions import Revision, Watch
 from ledger.infrahub.server import SchemaCache
+from ledger.infrahub.settings import InfrahubSettings
 from ledger.plan.read import read_raw_artifact
 from producers.planner.result import Plan
 from producers.planner.sync import make_plan

@@ -24,15 +24,15 @@ from ledger.core.exit_codes import ExitCode
 from ledger.events.catalog import ApprovalPolicy, EventKind, Precedence, StoredEvent
 from ledger.events.commit import Delivery, PlanCommit, Policy
 from ledger.infrahub.destination import InfrahubOpener, InfrahubWriteSurface
-from ledger.infrahub.gateway import InfrahubSettings
 from ledger.infrahub.peers import InfrahubPeerResolver
 from ledger.infrahub.reader import InfrahubReader, open_reader
+from ledger.infrahub.settings import InfrahubSettings
 from ledger.ownership import Ownership
 from ledger.plan.model import PlannedOperation
 from ledger.plan.read import load_plan_artifact
 from ledger.plan.report import list_occurrences
 from ledger.store.ledger import Ledger
-from producers.config.loader import LoadedConfiguration
+from producers.config.model import LoadedConfiguration
 from producers.planner.result import Plan
 from producers.planner.sync import make_plan
 from scripts.servers.sandbox import JournalEntry

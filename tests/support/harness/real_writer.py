@@ -17,7 +17,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import OUTCOME_KINDS, StoredEvent
 from ledger.events.commit import PlanCommit, Policy
 from ledger.infrahub.destination import DestinationOpener, InfrahubOpener
-from ledger.infrahub.gateway import InfrahubSettings
+from ledger.infrahub.settings import InfrahubSettings
 from ledger.plan.model import PlannedOperation
 from ledger.store.ledger import Ledger
 from scripts.paths import ROOT

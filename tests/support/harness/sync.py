@@ -8,8 +8,8 @@ from typing import Any
 
 from consumers.writer.run import RunOutcome
 from ledger.events.commit import PlanCommit, Policy
-from ledger.infrahub.gateway import InfrahubSettings
 from ledger.infrahub.reader import open_reader
+from ledger.infrahub.settings import InfrahubSettings
 from producers.commit import build_commit
 from producers.planner.result import Plan
 from producers.planner.sync import make_plan

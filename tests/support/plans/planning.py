@@ -13,7 +13,8 @@ import yaml
 
 from ledger.plan.model import PlannedOperation
 from ledger.plan.read import load_plan_artifact
-from producers.config.loader import LoadedConfiguration, load_configuration
+from producers.config.model import LoadedConfiguration
+from producers.config_loader import load_configuration
 from producers.planner.request import LedgerState, PlanOptions, PlanRequest
 from producers.planner.result import Plan
 from producers.planner.sync import make_plan

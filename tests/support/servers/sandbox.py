@@ -19,8 +19,8 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError
 from ledger.core.http_server import get_listener_url, open_listener
 from ledger.infrahub.destination import SettingsLookup
-from ledger.infrahub.gateway import InfrahubSettings
 from ledger.infrahub.server import SchemaCache
+from ledger.infrahub.settings import InfrahubSettings
 from scripts.servers.sandbox.app import VERSION, Sandbox, create_app
 from scripts.servers.sandbox.faults import SandboxFaults
 from scripts.servers.sandbox.journal import Journal

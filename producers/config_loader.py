@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Hashable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
@@ -20,7 +19,7 @@ from producers.config.checks import (
     find_unknown_keys,
     format_unknown_keys,
 )
-from producers.config.model import SyncConfiguration
+from producers.config.model import LoadedConfiguration, SyncConfiguration
 from producers.config.settings import find_secret_settings, protect_settings
 from producers.errors import PlanRefusedError
 
@@ -86,27 +85,6 @@ def _build_unreadable_error(path: Path, reason: str) -> ConfigurationError:
     return ConfigurationError(
         f"Cannot read the configuration file {path}: {reason}.", next_action="check the path and the file"
     )
-
-
-@dataclass(frozen=True, slots=True)
-class LoadedConfiguration:
-    """A configuration file with its overrides.
-
-    ``document`` is the input of ``config_version``. It may contain credentials, so ``repr()`` omits it. In ``config``,
-    credentials are ``SecretStr``.
-    """
-
-    config: SyncConfiguration
-    path: Path
-    config_version: str
-    source_settings: Mapping[str, str] = field(default_factory=dict)
-    warnings: tuple[str, ...] = ()
-    document: Mapping[str, Any] = field(default_factory=dict, repr=False)
-
-    @property
-    def base_directory(self) -> Path:
-        """The directory against which relative paths in settings are resolved."""
-        return self.path.parent
 
 
 def load_configuration(path: Path, *, source_settings: Mapping[str, str] | None = None) -> LoadedConfiguration:

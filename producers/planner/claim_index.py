@@ -1,7 +1,7 @@
 """The claims that the ledger has recorded, indexed for the questions that the planning of one source asks.
 
 A source *claims* the objects that it maps, with their values and links. Of the sources that claim a field, one *owns*
-it. ``ledger.ownership`` has those rules, and ``claims`` computes what a plan changes about them.
+it. ``ledger.ownership`` has those rules, and ``ownership.claims`` computes what a plan changes about them.
 
 A source can also have a claim on an object that it does not map: if a site's row lists a device, the source claims that
 device's ``site``. Such a claim has no identity. Only the sources that map an object are called its *claimants*.
