@@ -6,10 +6,10 @@ import time
 from collections.abc import Iterator
 
 from ledger.core.binding import DestinationBinding
+from ledger.database.embedded import Dsns
+from ledger.database.log import InFlight, Lease
 from ledger.events.catalog import NewEvent, OperationApplied, new_outcome
-from ledger.store.embedded import Dsns
 from ledger.store.ledger import Ledger
-from ledger.store.log import InFlight, Lease
 from ledger.store.writer import WriterStore
 
 

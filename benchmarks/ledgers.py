@@ -16,6 +16,8 @@ from typing import Any
 
 from benchmarks.server import open_connection
 from ledger.core.binding import DestinationBinding
+from ledger.database.embedded import Dsns
+from ledger.database.log import AppendResult, Lease
 from ledger.events.catalog import EventKind, OperationApplied, RunEnded, RunStarted, StoredEvent, new_event, new_outcome
 from ledger.events.chain import event_hash
 from ledger.events.commit import PlanCommit, Policy, commit_id
@@ -24,9 +26,7 @@ from ledger.plan.claims import Claim, ClaimChange, summarise_claims
 from ledger.plan.coverage import CoverageLine, MappingEntry, Providers, summarise_coverage
 from ledger.plan.manifest import artifact_digest, encode_checksum_body, plan_checksum
 from ledger.plan.model import PlannedOperation
-from ledger.store.embedded import Dsns
 from ledger.store.ledger import Ledger
-from ledger.store.log import AppendResult, Lease
 from ledger.store.writer import WriterStore
 from tests.support.plans.operations import create, one
 

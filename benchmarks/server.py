@@ -8,7 +8,7 @@ from pathlib import Path
 
 import asyncpg
 
-from ledger.store.embedded import Dsns, EmbeddedPostgres
+from ledger.database.embedded import Dsns, EmbeddedPostgres
 
 
 @asynccontextmanager

@@ -17,11 +17,11 @@ from aiokafka.errors import NoOffsetForPartitionError, OffsetOutOfRangeError
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, RefusalError, UnavailableError
 from ledger.core.telemetry import span
+from ledger.database.errors import LedgerPermissionError, LedgerSetupError, LedgerUnavailableError
 from ledger.kafka.client import call_brokers, open_consumer
 from ledger.kafka.messages import Message, decode_commit, encode_key
 from ledger.kafka.settings import KafkaSettings
 from ledger.kafka.topics import fetch_topic_id
-from ledger.store.errors import LedgerPermissionError, LedgerSetupError, LedgerUnavailableError
 from ledger.store.inbox import MessageLocation
 from ledger.store.ledger import Ledger
 

@@ -16,12 +16,12 @@ from aiokafka import AIOKafkaProducer
 
 from ledger.core.cancellation import run_shielded
 from ledger.core.errors import UnavailableError
+from ledger.database.errors import FencedError, LeaseHeldError
 from ledger.events.catalog import StoredEvent
 from ledger.kafka.client import call_brokers, open_producer
 from ledger.kafka.messages import encode_event
 from ledger.kafka.settings import KafkaSettings
 from ledger.kafka.topics import fetch_topic_id
-from ledger.store.errors import FencedError, LeaseHeldError
 from ledger.store.ledger import Ledger
 from ledger.store.workers import RelayClaim
 

@@ -26,7 +26,7 @@ from benchmarks.model import Case, Figure, RunOptions, Series, Target, compute_r
 from benchmarks.server import ledger_server
 from benchmarks.writer_runs import WriterRuns
 from ledger.core.binding import DestinationBinding
-from ledger.store.embedded import Dsns
+from ledger.database.embedded import Dsns
 from ledger.store.ledger import Ledger
 from ledger.store.writer import WriterStore
 from tests.support.harness.cli import run_main

@@ -15,10 +15,10 @@ from benchmarks.model import Case, Figure, RunOptions, Series, Target
 from benchmarks.server import ledger_server, open_connection
 from consumers.writer.settings import WriterSettings
 from consumers.writer.writer import BindingWriter
+from ledger.database.embedded import Dsns
 from ledger.events.commit import Policy
 from ledger.plan.model import PlannedOperation
 from ledger.plan.read import load_plan_artifact
-from ledger.store.embedded import Dsns
 from ledger.store.ledger import Ledger
 from producers.planner.request import LedgerState, PlanRequest
 from producers.planner.sync import make_plan

@@ -20,6 +20,7 @@ from consumers.writer.settings import Failpoint, WriterProgress
 from ledger.core import telemetry
 from ledger.core.errors import ApplyLedgerError, Finding, Remedy
 from ledger.core.text import sanitize_message
+from ledger.database.errors import SettlePeriodError, StoreError
 from ledger.events.catalog import (
     WRITER_ACTOR,
     WRITER_CANCELLED,
@@ -33,7 +34,6 @@ from ledger.events.commit import Policy
 from ledger.infrahub.errors import OutcomeUnknownError, ProvenUnwrittenError
 from ledger.plan.model import PartialUpdate, PlannedOperation
 from ledger.plan.validate import find_unsent_nulls
-from ledger.store.errors import SettlePeriodError, StoreError
 
 _log = structlog.get_logger(__name__)
 

@@ -21,6 +21,7 @@ from consumers.writer.lease import read_clock
 from consumers.writer.merges import find_merge
 from consumers.writer.session import BranchClaimer, WriterSession
 from ledger.core.errors import RefusalError, Remedy, UnavailableError
+from ledger.database.errors import LeaseHeldError
 from ledger.events.catalog import (
     WRITER_ACTOR,
     BranchClosed,
@@ -33,7 +34,6 @@ from ledger.events.catalog import (
 from ledger.held_changes import describe_as_request
 from ledger.infrahub.branches import Branch, BranchClient, Merge
 from ledger.store.branches import BranchLife
-from ledger.store.errors import LeaseHeldError
 from ledger.store.ledger import Ledger
 from ledger.store.runs import RunFilter
 

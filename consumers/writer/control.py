@@ -16,9 +16,9 @@ import structlog
 from tenacity import AsyncRetrying, retry_if_exception_type, stop_after_attempt, wait_exponential
 
 from consumers.writer.lease import LeaseExpiringError, LeaseKeeper, read_clock
+from ledger.database.errors import StoreError
 from ledger.infrahub.errors import DestinationUnavailableError
 from ledger.infrahub.nodes import FieldSelection, NodeReader, ObservedObject
-from ledger.store.errors import StoreError
 from ledger.store.inbox import RunCommand
 from ledger.store.ledger import Ledger
 

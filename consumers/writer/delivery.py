@@ -20,6 +20,7 @@ from consumers.writer.log import RunLog
 from consumers.writer.session import WriterSession
 from consumers.writer.settings import Failpoint
 from ledger.core.errors import ApplyLedgerError, ErrorGroup, RefusalError, Remedy
+from ledger.database.errors import LeaseHeldError
 from ledger.events.catalog import WRITER_ACTOR, DeliveryFailed, EventKind, RunProposed
 from ledger.events.commit import NAMESPACE, PlanCommit
 from ledger.events.run_state import RunState
@@ -31,7 +32,6 @@ from ledger.plan.read import PlanArtifact
 from ledger.plan.saved import verify_stored_plan
 from ledger.projections.run import Run
 from ledger.proposals import describe_branch, get_branch_name, must_be_proposed
-from ledger.store.errors import LeaseHeldError
 from ledger.store.inbox import RunCommand
 
 _T = TypeVar("_T")

@@ -21,10 +21,10 @@ from consumers.writer.settings import Failpoint, WriterHooks, WriterSettings
 from ledger.core.cancellation import run_shielded
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
+from ledger.database.errors import FencedError, LedgerUnavailableError, SettlePeriodError, StoreError
+from ledger.database.log import InFlight, Lease
 from ledger.events.catalog import Body, NewEvent, new_event
-from ledger.store.errors import FencedError, LedgerUnavailableError, SettlePeriodError, StoreError
 from ledger.store.inbox import CommandState
-from ledger.store.log import InFlight, Lease
 from ledger.store.writer import WriterStore
 
 _log = structlog.get_logger(__name__)

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from consumers.writer.history import RunHistory
 from consumers.writer.lease import LeaseKeeper, run_to_completion
 from consumers.writer.settings import Failpoint
+from ledger.database.log import InFlight
 from ledger.events.catalog import (
     MAX_EVENTS_PER_APPEND,
     Body,
@@ -28,7 +29,6 @@ from ledger.events.catalog import (
     new_outcome,
 )
 from ledger.store.inbox import CommandState
-from ledger.store.log import InFlight
 
 Outcome = OperationApplied | OperationFailed | OperationUnknown
 

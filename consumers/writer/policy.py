@@ -11,11 +11,11 @@ from consumers.writer.lease import LeaseKeeper
 from consumers.writer.settings import WriterSettings
 from ledger.approval_rules import validate_approval_kinds
 from ledger.core.schema import DestinationSchema
+from ledger.database.log import BindingRow
 from ledger.events.catalog import ApprovalRules, PolicyChanged
 from ledger.plan.read import PlanArtifact
 from ledger.precedence import resolve_precedence
 from ledger.store.ledger import Ledger
-from ledger.store.log import BindingRow
 
 _log = structlog.get_logger(__name__)
 

@@ -12,6 +12,7 @@ from consumers.writer.session import WriterSession
 from consumers.writer.settings import Failpoint
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.text import format_count
+from ledger.database.errors import LeaseHeldError, StoreError
 from ledger.events.catalog import BranchRemoved, ProposalWithdrawn
 from ledger.infrahub.branches import BranchClient
 from ledger.infrahub.errors import DestinationUnavailableError
@@ -20,7 +21,6 @@ from ledger.plan.manifest import PlanManifest
 from ledger.plan.model import collect_removed
 from ledger.plan.read import PlanArtifact
 from ledger.proposals import Proposal, collect_claimed_nodes, describe_branch
-from ledger.store.errors import LeaseHeldError, StoreError
 from ledger.store.ledger import Ledger
 
 _log = structlog.get_logger(__name__)

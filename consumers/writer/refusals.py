@@ -10,10 +10,10 @@ from consumers.writer.control import StopRequested
 from consumers.writer.lease import LeaseExpiringError, LeaseLostError
 from consumers.writer.log import RunLog
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding, RefusalError, UnavailableError
+from ledger.database.errors import StoreError
 from ledger.events.catalog import MAX_BODY_BYTES, MAX_DETAIL_BYTES, Freshness, PlanRefused, Truncation
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.errors import StoppedBeforeStartError
-from ledger.store.errors import StoreError
 from ledger.store.inbox import RunCommand
 from ledger.store.ledger import Ledger
 

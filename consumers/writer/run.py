@@ -45,6 +45,7 @@ from consumers.writer.settings import Failpoint
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding, RefusalError
 from ledger.core.exit_codes import ExitCode
 from ledger.core.telemetry import Attributes, span
+from ledger.database.log import BindingRow
 from ledger.events.catalog import (
     WRITER_ACTOR,
     ApprovalRequested,
@@ -61,7 +62,6 @@ from ledger.plan.read import PlanArtifact, RawPlanArtifact
 from ledger.projections.run import Run
 from ledger.proposals import get_branch_name
 from ledger.store.inbox import RunCommand
-from ledger.store.log import BindingRow
 
 
 @dataclass(frozen=True, slots=True)

@@ -26,14 +26,14 @@ from consumers.writer.writer import BindingWriter, publish_policy
 from ledger.core.binding import ANY_BRANCH, DestinationBinding
 from ledger.core.cancellation import wait_unless_stopped
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
-from ledger.events.run_state import RunState
-from ledger.store.errors import (
+from ledger.database.errors import (
     IntegrityError,
     LeaseHeldError,
     LedgerPermissionError,
     LedgerUnavailableError,
     StoreError,
 )
+from ledger.events.run_state import RunState
 from ledger.store.inbox import CommandListener
 from ledger.store.ledger import Ledger
 

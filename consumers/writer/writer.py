@@ -26,13 +26,13 @@ from consumers.writer.settings import Failpoint, WriterHooks, WriterSettings
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError, RefusalError, UnavailableError
 from ledger.core.schema import DestinationSchema
+from ledger.database.errors import IntegrityError
+from ledger.database.log import InFlight
 from ledger.events.catalog import EventKind
 from ledger.events.commit import PlanCommit
 from ledger.infrahub.destination import DestinationOpener
-from ledger.store.errors import IntegrityError
 from ledger.store.inbox import RunCommand
 from ledger.store.ledger import Ledger
-from ledger.store.log import InFlight
 from ledger.store.writer import WriterStore
 
 _log = structlog.get_logger(__name__)

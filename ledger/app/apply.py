@@ -20,10 +20,10 @@ from ledger.app.lookup import read_manifest
 from ledger.app.settings import DestinationSettings
 from ledger.core.binding import DestinationBinding
 from ledger.core.text import shorten_text
+from ledger.database.errors import FencedError, LeaseHeldError
 from ledger.events.run_state import RunState
 from ledger.infrahub.destination import InfrahubOpener
 from ledger.projections.run import Run, RunSummary
-from ledger.store.errors import FencedError, LeaseHeldError
 from ledger.store.ledger import Ledger
 from producers.run_directory import update_run_record, write_rowcounts
 

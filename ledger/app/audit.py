@@ -28,10 +28,10 @@ from ledger.audit.export import ExportManifest, export_binding, read_export_chec
 from ledger.audit.keys import KeyFolder, PublicKey, load_public_key
 from ledger.audit.verify import VerifyReport, verify_binding
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, NotFoundError, TamperingError, UsageError
+from ledger.database.connections import Timeouts
+from ledger.database.log import BindingRow
 from ledger.events.catalog import Checkpoint
-from ledger.store.database import Timeouts
 from ledger.store.ledger import Ledger
-from ledger.store.log import BindingRow
 
 _log = structlog.get_logger(__name__)
 

@@ -7,9 +7,9 @@ from datetime import datetime
 from pydantic import Field
 
 from ledger.core.models import Position, Sha256, View
+from ledger.database.log import BindingRow
 from ledger.projections.run import InFlightView
 from ledger.store.ledger import Ledger
-from ledger.store.log import BindingRow
 
 
 class WriterView(View):

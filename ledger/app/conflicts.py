@@ -15,10 +15,10 @@ from ledger.app.branches import try_noticing_endings
 from ledger.app.context import Context
 from ledger.app.lookup import select_bindings
 from ledger.core.models import View
+from ledger.database.log import BindingRow
 from ledger.ownership import Conflict, ObjectOwnership
 from ledger.store.history import Node
 from ledger.store.ledger import Ledger
-from ledger.store.log import BindingRow
 
 
 class NodeView(View):

@@ -20,7 +20,7 @@ import structlog
 
 from ledger.app.settings import Settings, load_settings
 from ledger.core.errors import ConfigurationError
-from ledger.store.embedded import Dsns, EmbeddedPostgres, get_default_data_dir
+from ledger.database.embedded import Dsns, EmbeddedPostgres, get_default_data_dir
 from ledger.store.ledger import Ledger
 
 ProgressCallback = Callable[[str, int, int | None], None]

@@ -9,10 +9,10 @@ from contextlib import asynccontextmanager, suppress
 
 from ledger.app.context import Context, get_embedded_server
 from ledger.core.errors import ConfigurationError, UnavailableError
-from ledger.store.embedded import EmbeddedPostgres
-from ledger.store.errors import StoreError
+from ledger.database.embedded import EmbeddedPostgres
+from ledger.database.errors import StoreError
+from ledger.database.migrate import migrate
 from ledger.store.ledger import Ledger
-from ledger.store.migrate import migrate
 
 _SESSION_NAME = "apply-ledger down"
 _DISCONNECT_GRACE = 2.0

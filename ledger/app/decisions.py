@@ -22,15 +22,15 @@ from ledger.app.tokens import parse_token_id
 from ledger.approvals import Approval, Decision
 from ledger.core.errors import ConflictError, UnavailableError, UsageError
 from ledger.core.text import format_duration, shorten_text, with_close_match
+from ledger.database.errors import DecisionForbiddenError
+from ledger.database.log import BindingRow
 from ledger.events.catalog import EventKind
 from ledger.plan.changes import join_records
 from ledger.plan.describe import format_name, format_object, list_spellings
 from ledger.plan.ids import TargetId
 from ledger.plan.model import PlannedOperation
 from ledger.plan.read import PlanArtifact
-from ledger.store.errors import DecisionForbiddenError
 from ledger.store.ledger import Ledger
-from ledger.store.log import BindingRow
 
 MAX_DECISION_REASON = 4096
 

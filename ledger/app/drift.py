@@ -30,6 +30,7 @@ from ledger.app.settings import DestinationSettings
 from ledger.core.errors import ConfigurationError, UnavailableError
 from ledger.core.models import Position
 from ledger.core.schema import DestinationSchema
+from ledger.database.log import BindingRow
 from ledger.infrahub.nodes import (
     NodeLookup,
     ObservedObject,
@@ -42,7 +43,6 @@ from ledger.infrahub.reader import InfrahubReader
 from ledger.ownership import ObjectOwnership
 from ledger.store.history import FieldWrite, Node
 from ledger.store.ledger import Ledger
-from ledger.store.log import BindingRow
 
 # Version 0.3.0 documents ``find_conflicts`` as part of this module.
 __all__ = ["DriftView", "check_drift", "find_conflicts", "find_drift"]

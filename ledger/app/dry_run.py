@@ -18,12 +18,12 @@ from ledger.app.submit import prepare_commit
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ErrorGroup, Finding, RefusalError
 from ledger.core.exit_codes import ExitCode
+from ledger.database.log import UNREGISTERED_ID
 from ledger.events.catalog import ApprovalRequested, PlanSuperseded
 from ledger.events.commit import PlanCommit, Policy
 from ledger.infrahub.destination import InfrahubOpener
 from ledger.plan.errors import get_refusal_exit_code
 from ledger.store.ledger import Ledger
-from ledger.store.log import UNREGISTERED_ID
 
 
 class DryRunResult(BaseModel):

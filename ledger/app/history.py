@@ -16,10 +16,10 @@ from ledger.audit.bounds import Bound, resolve_lower_bound, resolve_upper_bound
 from ledger.audit.history import Blame, History, get_blame, get_history
 from ledger.audit.lookup import Identity, Selector, find_nodes, parse_selector, require_known_kind
 from ledger.audit.state import ObjectState, StateChange, get_state, list_state_changes, list_states
+from ledger.database.log import BindingRow
 from ledger.events.catalog import StoredEvent
 from ledger.store.history import Node, Order
 from ledger.store.ledger import Ledger
-from ledger.store.log import BindingRow
 
 
 @dataclass(frozen=True, slots=True)

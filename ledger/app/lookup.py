@@ -18,8 +18,8 @@ from producers.errors import RunDirectoryError
 from producers.run_directory import read_run_record
 
 if TYPE_CHECKING:
+    from ledger.database.log import BindingRow
     from ledger.store.ledger import Ledger
-    from ledger.store.log import BindingRow
 
 MAX_SUGGESTIONS = 5
 """Number of recent plans that are listed when a plan is not found."""

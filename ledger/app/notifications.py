@@ -21,13 +21,13 @@ from ledger.approvals import Approval
 from ledger.core.cancellation import wait_unless_stopped
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
 from ledger.core.text import format_count
+from ledger.database.log import BindingRow
 from ledger.events.catalog import EVENT_KINDS, EventKind, StoredEvent
 from ledger.events.run_state import RUN_STATES, RunState
 from ledger.plan.errors import OwnershipConflictError
 from ledger.projections.claims import OWNERSHIP_KINDS
 from ledger.proposals import BRANCH_PREFIX
 from ledger.store.ledger import Ledger
-from ledger.store.log import BindingRow
 from ledger.store.syncs import SyncStatus
 
 if TYPE_CHECKING:

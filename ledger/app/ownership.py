@@ -14,11 +14,11 @@ from ledger.app.submit import validate_reason
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import UnavailableError, UsageError
 from ledger.core.text import with_close_match
+from ledger.database.errors import HEAD_MOVED, StoreError
+from ledger.database.log import BindingRow
 from ledger.events.catalog import OwnershipTransferred, Precedence, new_event
 from ledger.ownership import Ownership
-from ledger.store.errors import HEAD_MOVED, StoreError
 from ledger.store.ledger import Ledger
-from ledger.store.log import BindingRow
 
 
 async def read_ownership(

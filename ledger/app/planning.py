@@ -32,6 +32,8 @@ from ledger.app.revert import plan_revert
 from ledger.approval_rules import validate_approval_kinds
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
+from ledger.database.errors import LedgerUnavailableError
+from ledger.database.log import BindingRow
 from ledger.events.commit import Delivery
 from ledger.infrahub.branches import Branch
 from ledger.infrahub.errors import IncompleteExtractionError
@@ -40,9 +42,7 @@ from ledger.infrahub.revisions import Watch
 from ledger.plan.files import write_durably
 from ledger.plan.manifest import PlanManifest, SourceRevision
 from ledger.retries import RetryPolicy
-from ledger.store.errors import LedgerUnavailableError
 from ledger.store.ledger import Ledger
-from ledger.store.log import BindingRow
 from producers.config.model import LoadedConfiguration
 from producers.documents.parser import parse_document
 from producers.documents.planning import make_document_plan

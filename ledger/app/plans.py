@@ -21,12 +21,12 @@ from ledger.approvals import Approval
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, Finding, NotFoundError
 from ledger.core.text import format_count
+from ledger.database.errors import LedgerUnavailableError
 from ledger.events.run_state import RunState
 from ledger.plan import SavedPlan, read_saved_plan
 from ledger.plan.manifest import APPLICABLE_FORMATS, PlanManifest
 from ledger.plan.saved import verify_stored_plan
 from ledger.review.context import PlanOrigin, ReviewContext
-from ledger.store.errors import LedgerUnavailableError
 from ledger.store.ledger import Ledger
 from producers.errors import RunDirectoryError
 from producers.planner.result import Plan

@@ -12,10 +12,10 @@ from ledger.app.context import Context, ledger_exists
 from ledger.app.destinations import read_destination
 from ledger.app.settings import DestinationSettings
 from ledger.core.binding import DEFAULT_BRANCH, DestinationBinding
+from ledger.database.errors import LedgerUnavailableError
+from ledger.database.log import UNREGISTERED_ID, BindingRow
 from ledger.events.catalog import PolicyChanged, Precedence
 from ledger.precedence import resolve_precedence
-from ledger.store.errors import LedgerUnavailableError
-from ledger.store.log import UNREGISTERED_ID, BindingRow
 from producers.planner.result import Plan
 
 

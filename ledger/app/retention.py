@@ -20,9 +20,9 @@ from consumers.writer.settings import WriterHooks
 from ledger.app.apply import create_writer
 from ledger.app.context import Context
 from ledger.app.settings import DestinationSettings
+from ledger.database.errors import StoreError
 from ledger.events.catalog import EventKind
 from ledger.plan.files import MANIFEST_FILE
-from ledger.store.errors import StoreError
 from producers.errors import RunDirectoryError
 from producers.planner.result import Plan
 from producers.run_directory import RUN_FILE, read_run_record, update_run_record

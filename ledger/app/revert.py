@@ -21,13 +21,13 @@ from ledger.app.policy import predict_policy, warn_about_max_deletes
 from ledger.app.submit import select_run_binding
 from ledger.approval_rules import match_approval_rules
 from ledger.core.errors import UnavailableError, UsageError
+from ledger.database.log import BindingRow
 from ledger.infrahub.mutations import derive_client_id
 from ledger.infrahub.reader import InfrahubReader
 from ledger.plan.manifest import decode_manifest, parse_manifest
 from ledger.plan.read import load_plan_artifact
 from ledger.proposals import get_branch_name
 from ledger.store.ledger import Ledger
-from ledger.store.log import BindingRow
 from producers.planner.request import LedgerState, PlanOptions, PlanRequest
 from producers.planner.result import Plan
 from producers.planner.run import open_run

@@ -16,11 +16,11 @@ from ledger.app.destinations import Target, resolve_run_destination
 from ledger.app.lookup import find_run_binding, find_run_directory, parse_run_id, parse_url_option
 from ledger.app.submit import Receipt, build_receipt, commit_plan, select_run_binding
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, NotFoundError, RefusalError, UnavailableError
+from ledger.database.log import BindingRow
 from ledger.events.commit import Policy
 from ledger.events.run_state import RunState
 from ledger.projections.run import Run
 from ledger.store.inbox import MessageLocation
-from ledger.store.log import BindingRow
 
 _INTAKE_NOTICE_DELAY = 3.0
 """Seconds after which the user is told that a commit is still on Kafka."""

@@ -18,7 +18,7 @@ from ledger.app.retention import remove_old_runs
 from ledger.app.settings import SyncSettings
 from ledger.app.submit import validate_reason
 from ledger.core.errors import ApplyLedgerError, ConflictError, NotFoundError, format_sentence
-from ledger.store.errors import StoreError
+from ledger.database.errors import StoreError
 from ledger.store.syncs import OpenProblem, SyncAction, SyncStatus, SyncTarget
 from producers.planner.result import Plan
 

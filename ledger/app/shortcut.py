@@ -30,6 +30,7 @@ from ledger.app.inputs import ResolvedSource
 from ledger.app.policy import has_unrecorded_policy
 from ledger.app.runs import get_run
 from ledger.core.errors import ApplyLedgerError
+from ledger.database.errors import LedgerUnavailableError
 from ledger.events.commit import Policy
 from ledger.events.run_state import RunState
 from ledger.infrahub.branches import Branch
@@ -37,7 +38,6 @@ from ledger.infrahub.reader import InfrahubReader, open_reader
 from ledger.infrahub.revisions import Revision, Watch
 from ledger.plan.files import write_durably
 from ledger.retries import RetryPolicy
-from ledger.store.errors import LedgerUnavailableError
 from producers.config.model import LoadedConfiguration
 from producers.config.settings import expand_variables
 from producers.config.transforms import is_deterministic

@@ -26,11 +26,11 @@ from ledger.core import telemetry
 from ledger.core.binding import DEFAULT_BRANCH, DestinationBinding
 from ledger.core.errors import ConfigurationError, ConflictError, NotFoundError, RefusalError, UsageError
 from ledger.core.models import View
+from ledger.database.log import BindingRow
 from ledger.events.commit import PlanCommit, Policy, PolicyChanges
 from ledger.plan.errors import DeletesNotAllowedError
 from ledger.store import inbox
 from ledger.store.ledger import Ledger
-from ledger.store.log import BindingRow
 from producers.commit import build_commit, store_run
 from producers.config.settings import BRANCH_VARIABLE
 

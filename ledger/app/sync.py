@@ -39,6 +39,7 @@ from ledger.app.shortcut import PendingShortcut, Shortcut
 from ledger.app.submit import Receipt, commit_plan, resume_run, validate_reason
 from ledger.core.errors import ApplyLedgerError, UsageError
 from ledger.core.exit_codes import ExitCode
+from ledger.database.errors import StoreError
 from ledger.events.commit import Policy
 from ledger.events.run_state import RunState
 from ledger.held_changes import fingerprint_plan
@@ -48,7 +49,6 @@ from ledger.plan import SavedPlan
 from ledger.plan.read import load_plan_artifact
 from ledger.projections.run import Run
 from ledger.retries import RetryPolicy
-from ledger.store.errors import StoreError
 from producers.errors import SyncBusyError
 from producers.planner.request import PlanOptions
 from producers.planner.result import Plan

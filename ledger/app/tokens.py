@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 from pydantic import SecretStr
 
 from ledger.core.errors import NotFoundError, UsageError
-from ledger.store.errors import LedgerPermissionError
+from ledger.database.errors import LedgerPermissionError
 from ledger.store.ledger import Ledger
 
 if TYPE_CHECKING:

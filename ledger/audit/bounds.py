@@ -10,8 +10,8 @@ import re
 from datetime import UTC, datetime
 
 from ledger.core.errors import UsageError
+from ledger.database.log import BindingRow
 from ledger.store.ledger import Ledger
-from ledger.store.log import BindingRow
 
 _WHOLE_SECONDS = re.compile(r"[T ]\d\d:\d\d:\d\d(?![.,\d])")
 _COMPACT_DATE = re.compile(r"20\d\d[01]\d[0-3]\d")

@@ -20,13 +20,13 @@ from pydantic import ValidationError
 from ledger.audit.keys import KeyFolder, PublicKey
 from ledger.core.cancellation import wait_unless_stopped
 from ledger.core.errors import ApplyLedgerError, ConflictError, TamperingError, UsageError
+from ledger.database.log import BindingRow
 from ledger.events.catalog import Checkpoint, StoredEvent, new_event
 from ledger.events.chain import ChainVerifier
 from ledger.events.commit import format_utc
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.files import translate_write_errors, write_durably
 from ledger.store.ledger import Ledger
-from ledger.store.log import BindingRow
 
 
 @dataclass(frozen=True, slots=True)

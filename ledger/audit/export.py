@@ -39,12 +39,12 @@ from ledger.audit.verify import (
     verify_log,
 )
 from ledger.core.errors import ApplyLedgerError, ConflictError, TamperingError
+from ledger.database.log import BindingRow
 from ledger.events.catalog import BranchClosed, Checkpoint, EventKind, StoredEvent
 from ledger.events.commit import format_utc
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.files import translate_write_errors
 from ledger.store.ledger import Ledger
-from ledger.store.log import BindingRow
 
 MANIFEST_FILE = "manifest.json"
 EVENTS_FILE = "events.ndjson"

@@ -27,6 +27,8 @@ from ledger.audit.keys import PublicKey
 from ledger.audit.records import is_canonical
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import NotFoundError, SafeText, TamperingError
+from ledger.database.errors import UnreadableValueError
+from ledger.database.log import UNREGISTERED_ID
 from ledger.events.catalog import (
     EVENT_KINDS,
     OUTCOME_KINDS,
@@ -54,9 +56,7 @@ from ledger.plan.manifest import artifact_digest, decode_manifest, parse_manifes
 from ledger.plan.model import PlannedOperation
 from ledger.plan.verify import check_stored_plan
 from ledger.proposals import get_branch_name, must_be_proposed
-from ledger.store.errors import UnreadableValueError
 from ledger.store.ledger import Ledger
-from ledger.store.log import UNREGISTERED_ID
 
 MAX_LISTED_PROBLEMS = 200
 _PROGRESS_INTERVAL = 1000

@@ -28,7 +28,7 @@ from ledger.cli.output import (
     write_rows,
 )
 from ledger.core.errors import UsageError
-from ledger.store.migrate import get_schema_state
+from ledger.database.migrate import get_schema_state
 
 if TYPE_CHECKING:
     from ledger.core.http_server import Certificate

@@ -12,10 +12,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from ledger.database.connections import Session
 from ledger.ownership import ObjectOwnership
 from ledger.plan.canonical import same_bytes
 from ledger.plan.claims import Claim, merge_claims
-from ledger.store.database import Session
 
 
 class Base(NamedTuple):

@@ -13,6 +13,7 @@ from typing import NamedTuple
 from pydantic import ValidationError
 
 from ledger.core.errors import TamperingError
+from ledger.database.connections import Record, Session
 from ledger.events.catalog import PolicyChanged, Precedence, SchemaRecorded
 from ledger.field_history import FieldHistory
 from ledger.ownership import ObjectOwnership
@@ -21,7 +22,6 @@ from ledger.plan.claims import Claim
 from ledger.projections.branches import Base, read_base
 from ledger.projections.names import Name, NodeIndex
 from ledger.projections.page import Transaction
-from ledger.store.database import Record, Session
 
 
 class StoredOwnership(Mapping[str, ObjectOwnership]):

@@ -9,11 +9,11 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from ledger.core.errors import TamperingError
+from ledger.database.connections import Connection, PinnedSession, Record, Session
+from ledger.database.log import BindingQueries, parse_event
+from ledger.database.plans import PlanQueries
 from ledger.events.catalog import EVENT_KINDS, SCHEMA_VERSION, Body, EventKind, StoredEvent, parse_kind
 from ledger.events.chain import GENESIS
-from ledger.store.database import Connection, PinnedSession, Record, Session
-from ledger.store.log import BindingQueries, parse_event
-from ledger.store.plans import PlanQueries
 
 
 @dataclass(frozen=True, slots=True)

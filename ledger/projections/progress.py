@@ -20,12 +20,12 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Any, NamedTuple
 
+from ledger.database.connections import Session
 from ledger.events.catalog import RUN_END_KINDS, EventKind
 from ledger.plan.claims import Claim, ClaimChange
 from ledger.plan.model import NODE_ID, PlannedOperation, is_placeholder
 from ledger.projections.page import Transaction
 from ledger.projections.plan_lines import iter_operations
-from ledger.store.database import Session
 
 
 class TargetProgress(NamedTuple):

@@ -13,11 +13,11 @@ from functools import partial
 from typing import NamedTuple, TypeVar
 
 from ledger.core.errors import TamperingError
+from ledger.database.connections import Connection, Session, transaction
 from ledger.projections.branches import BaseBehindError
 from ledger.projections.node_fold import fold_nodes
 from ledger.projections.page import PAGE_SIZE, Cursor, Transaction, build_mismatch_error, follow_chain, read_page
 from ledger.projections.run_fold import fold_runs
-from ledger.store.database import Connection, Session, transaction
 
 T = TypeVar("T")
 _LOCK_POLL_SECONDS = 0.05

@@ -15,13 +15,12 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import Finding, Remedy
 from ledger.core.exit_codes import ExitCode
 from ledger.core.models import Position, View
-from ledger.core.text import format_count
+from ledger.core.text import format_count, shorten_text
 from ledger.events.catalog import START_KINDS, EventKind, Freshness, Truncation
 from ledger.events.commit import PlanCommit, Policy, format_utc
 from ledger.events.run_state import RUN_STATES, RunState
 from ledger.plan.errors import get_refusal_exit_code
 from ledger.proposals import Proposal
-from ledger.store.inbox import describe_command
 
 RunStatus = RunState | Literal["running", "stalled", "deferred", "merged", "withdrawn"]
 OutcomeName = Literal["applied", "skipped", "failed", "unknown", "not_attempted"]
@@ -482,3 +481,9 @@ def format_policy(policy: Policy) -> str:
     choices = [f"{name} {value}" for name, value in settings.items() if isinstance(value, str)]
     flags = [name for name, value in settings.items() if value is True]
     return ", ".join(choices + flags)
+
+
+def describe_command(time: datetime, actor: str | None, reason: str | None) -> str:
+    """Return when, by whom and why a command was submitted, on one line."""
+    explanation = f": {reason}" if reason else ""
+    return shorten_text(f"{time.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ} by {actor}{explanation}")

@@ -16,6 +16,7 @@ from pydantic import ValidationError
 from ledger.approvals import advance_approval
 from ledger.core.errors import TamperingError
 from ledger.core.text import format_count
+from ledger.database.connections import Session
 from ledger.events.catalog import (
     EVENT_KINDS,
     ApprovalRequested,
@@ -48,7 +49,6 @@ from ledger.plan.describe import format_name
 from ledger.projections.page import LoadedEvent, Page, PlanLines, Transaction
 from ledger.projections.run import Attempt, Ending, Failure, OperationAttempts, Run, RunStep, format_policy
 from ledger.proposals import advance_proposal
-from ledger.store.database import Session
 
 Changes = dict[str, Any]
 """New values for some fields of a run."""

@@ -10,12 +10,12 @@ from itertools import groupby
 from pydantic import SecretStr
 
 from ledger.approvals import Approval, fold_approval
+from ledger.database.log import parse_event
+from ledger.database.plans import PlanQueries
 from ledger.events.catalog import ApprovalRequested, EventKind
 from ledger.events.commit import PlanCommit
 from ledger.held_changes import HeldChange, HeldClaim, describe_as_request, list_held_changes, list_held_claims
 from ledger.projections.run import Run
-from ledger.store.log import parse_event
-from ledger.store.plans import PlanQueries
 
 
 class ApprovalQueries(PlanQueries):

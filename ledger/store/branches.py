@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from ledger.core.binding import DestinationBinding
-from ledger.store.database import Session, build_record
+from ledger.database.connections import Session, build_record
 
 
 @dataclass(frozen=True, slots=True)

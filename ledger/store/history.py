@@ -11,8 +11,8 @@ from typing import Any, Literal, NamedTuple
 from pydantic import Field, computed_field
 
 from ledger.core.models import Position, View
+from ledger.database.connections import Record, Session, build_record
 from ledger.plan.canonical import object_key
-from ledger.store.database import Record, Session, build_record
 
 END_OF_LOG = 2**62
 """A position after every event."""

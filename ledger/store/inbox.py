@@ -8,7 +8,7 @@ import json
 import uuid
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from datetime import UTC, datetime
+from datetime import datetime
 from typing import Any, Literal
 
 import structlog
@@ -17,13 +17,13 @@ from pydantic import ValidationError
 from ledger.core.cancellation import wait_unless_stopped
 from ledger.core.errors import Finding
 from ledger.core.models import Sha256, View
-from ledger.core.text import shorten_text
+from ledger.database.connections import Connection, Record, Timeouts, build_record, open_connection
+from ledger.database.errors import DRIVER_ERRORS, CommandRefusedError, StoreError, UnreadableValueError
+from ledger.database.log import BindingQueries, BindingRow
 from ledger.events.catalog import EventKind, PlanRefused, derive_event_id, new_event
 from ledger.events.commit import MAX_ACTOR_BYTES, MAX_REASON_BYTES, PlanCommit, Policy
 from ledger.plan.canonical import canonical_json_text
-from ledger.store.database import Connection, Record, Timeouts, build_record, open_connection
-from ledger.store.errors import DRIVER_ERRORS, CommandRefusedError, StoreError, UnreadableValueError
-from ledger.store.log import BindingQueries, BindingRow
+from ledger.projections.run import describe_command
 
 CommandKind = Literal["commit", "resume", "stop", "narrow"]
 CommandState = Literal["done", "refused"]
@@ -255,12 +255,6 @@ def _check_position(commit: PlanCommit, head: int) -> None:
             found=str(commit.ledger_position),
             next_action="create a new plan with this ledger",
         )
-
-
-def describe_command(time: datetime, actor: str | None, reason: str | None) -> str:
-    """Return when, by whom and why a command was submitted, on one line."""
-    explanation = f": {reason}" if reason else ""
-    return shorten_text(f"{time.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ} by {actor}{explanation}")
 
 
 def parse_commit(body: str, run_id: str) -> PlanCommit:

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import NamedTuple, Self
 
+from ledger.database.connections import PooledSession, Timeouts
 from ledger.events.catalog import PolicyChanged
 from ledger.store.approvals import ApprovalQueries
 from ledger.store.branches import BranchQueries
-from ledger.store.database import PooledSession, Timeouts
 from ledger.store.history import HistoryQueries
 from ledger.store.inbox import InboxQueries
 from ledger.store.ownership import OwnershipQueries

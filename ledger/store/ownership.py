@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import UnavailableError
+from ledger.database.log import BindingQueries
 from ledger.events.catalog import SchemaRecorded
 from ledger.field_history import FieldHistory
 from ledger.ownership import ObjectOwnership, Ownership
@@ -18,7 +19,6 @@ from ledger.projections.claims import OWNERSHIP_KINDS
 from ledger.projections.ownership_table import StoredOwnership, read_field_history, read_nodes, read_precedence
 from ledger.projections.progress import list_attempt_ends
 from ledger.projections.projector import Projector
-from ledger.store.log import BindingQueries
 
 PROJECTOR_TIMEOUT = 120.0
 """The seconds for which a login that cannot update the tables waits for another process to do so."""

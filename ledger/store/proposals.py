@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from ledger.database.log import parse_event
+from ledger.database.plans import PlanQueries
 from ledger.events.catalog import DeliveryStarted
 from ledger.events.commit import PlanCommit, Policy
 from ledger.projections.page import parse_body
 from ledger.proposals import Proposal, advance_proposal, collect_claimed_nodes, get_branch_name
-from ledger.store.log import parse_event
-from ledger.store.plans import PlanQueries
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,6 +14,9 @@ from typing import Any, NamedTuple
 
 from pydantic import Field
 
+from ledger.database.connections import Record
+from ledger.database.log import BindingRow
+from ledger.database.plans import PlanQueries
 from ledger.events.catalog import EventKind
 from ledger.events.run_state import RunState
 from ledger.plan.describe import format_name
@@ -30,10 +33,7 @@ from ledger.projections.run import (
     Run,
 )
 from ledger.projections.run_fold import advance_runs, decode_run, encode_runs
-from ledger.store.database import Record
 from ledger.store.history import END_OF_LOG
-from ledger.store.log import BindingRow
-from ledger.store.plans import PlanQueries
 from ledger.store.workers import LiveWorker, WorkerQueries
 
 _WRITE_FIELDS = ("applied", "skipped", "created", "updated", "deleted", "attempts")

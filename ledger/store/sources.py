@@ -6,9 +6,9 @@ import json
 from collections.abc import Iterable
 from itertools import count
 
+from ledger.database.connections import Session
 from ledger.events.catalog import PolicyChanged, Precedence
 from ledger.plan.manifest import PlanManifest, SourceRevision, decode_manifest, parse_manifest
-from ledger.store.database import Session
 
 
 class SourceQueries:

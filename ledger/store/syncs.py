@@ -13,6 +13,7 @@ from pydantic import AwareDatetime, BaseModel, ConfigDict, Field, TypeAdapter, V
 
 from ledger.core.errors import SafeText, format_sentence
 from ledger.core.exit_codes import ExitCode
+from ledger.database.connections import Record
 from ledger.events.run_state import RUN_STATES, RunState
 from ledger.plan.report import Problem
 from ledger.projections.plan_lines import parse_operation
@@ -20,7 +21,6 @@ from ledger.projections.run import Run
 from ledger.projections.run_fold import decode_run, encode_runs
 from ledger.proposals import Proposal
 from ledger.retries import MIN_REPEATS, Attempts, FailedWrite, UnstableWrite, build_repeat_key
-from ledger.store.database import Record
 from ledger.store.proposals import ProposalQueries
 from ledger.store.runs import RunQueries
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Literal
 
-from ledger.store.database import Session
+from ledger.database.connections import Session
 
 TokenRole = Literal["reader", "auditor", "operator", "approver", "trigger"]
 

@@ -6,7 +6,7 @@ from collections.abc import Collection
 from dataclasses import dataclass
 
 from ledger.core.binding import ANY_BRANCH, DestinationBinding
-from ledger.store.log import BindingQueries, BindingRow
+from ledger.database.log import BindingQueries, BindingRow
 
 
 @dataclass(frozen=True, slots=True)

@@ -16,8 +16,7 @@ from typing import Any, Self
 from tenacity import AsyncRetrying, retry_if_exception, stop_after_attempt, wait_random_exponential
 
 from ledger.core.cancellation import run_shielded
-from ledger.events.catalog import NewEvent, WriterOpened, new_event
-from ledger.store.database import (
+from ledger.database.connections import (
     Connection,
     Timeouts,
     check_server,
@@ -26,9 +25,10 @@ from ledger.store.database import (
     open_connection,
     retry_transient,
 )
-from ledger.store.errors import EPOCH_MOVED, LeaseHeldError, StoreError, translate_errors
+from ledger.database.errors import EPOCH_MOVED, LeaseHeldError, StoreError, translate_errors
+from ledger.database.log import AppendResult, InFlight, Lease, encode_events, parse_in_flight
+from ledger.events.catalog import NewEvent, WriterOpened, new_event
 from ledger.store.inbox import CommandState
-from ledger.store.log import AppendResult, InFlight, Lease, encode_events, parse_in_flight
 
 _CLAIM_ATTEMPTS = 5
 _RELEASE_RETRY_SECONDS = 5.0

@@ -24,7 +24,7 @@ from ledger.app.reviews import Reviews
 from ledger.app.settings import ApiSettings, Settings
 from ledger.app.tokens import TokenVerifier, redact_tokens
 from ledger.core.errors import ApplyLedgerError
-from ledger.store.embedded import Dsns
+from ledger.database.embedded import Dsns
 from ledger.store.ledger import Ledger
 from ledger.web import api, dashboard
 from ledger.web.auth import Authenticator, get_authenticator, reject_cross_site_writes

@@ -22,12 +22,12 @@ from ledger.app.submit import Receipt, commit_plan, resume_run, stop_run
 from ledger.app.tokens import Caller
 from ledger.audit.verify import VerifyReport
 from ledger.core.errors import ForbiddenError, NotFoundError, TamperingError
+from ledger.database.log import BindingRow
 from ledger.events.catalog import StoredEvent
 from ledger.events.commit import NAMESPACE
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.projections.run import Run
 from ledger.store.ledger import Ledger
-from ledger.store.log import BindingRow
 from ledger.store.runs import Operation
 from ledger.store.syncs import SyncStatus
 from ledger.web.parameters import CommitRequest, ResumeRequest, StopRequest

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from ledger.audit.keys import KeyFolder
+from ledger.database.log import BindingRow
 from ledger.store.ledger import Ledger
-from ledger.store.log import BindingRow
 from tests.support.ledgers.audit_scenario import create_audit_database
 from tests.support.ledgers.recorded_runs import Recorder, recorder
 from tests.support.servers.postgres import PostgresServer

@@ -123,7 +123,7 @@ def test_keys_are_rotated(cli: CommandLine) -> None:
 async def test_edits_of_the_database_are_reported(
     cli: CommandLine, copy_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("ledger.store.database.check_server", AsyncMock())  # The test server runs without fsync.
+    monkeypatch.setattr("ledger.database.connections.check_server", AsyncMock())  # The test server runs without fsync.
     cli.variables["APPLY_LEDGER_DSN"] = copy_dsns["admin"]
     assert {item["equal"] for item in run_json(cli, "rebuild")} == {True}
     run_json(cli, "checkpoint", "key", "new", "audit")

@@ -21,8 +21,8 @@ from ledger.audit.export import export_binding, read_export_checkpoint, verify_e
 from ledger.audit.keys import KeyFolder, PublicKey
 from ledger.audit.verify import Check, VerifyReport
 from ledger.core.errors import ApplyLedgerError, ConflictError
+from ledger.database.log import BindingRow
 from ledger.store.ledger import Ledger
-from ledger.store.log import BindingRow
 from scripts.paths import ROOT
 from tests.support.ledgers.audit_scenario import CREATED, commit, create_audit_database, make_covered_plan, tag
 from tests.support.ledgers.recorded_runs import Recorder

@@ -138,7 +138,7 @@ async def test_partial_identity_can_be_ambiguous(ledger: Ledger) -> None:
 def test_ambiguous_name_lists_commands_that_work(
     cli: CommandLine, dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("ledger.store.database.check_server", AsyncMock())  # The test server runs without fsync.
+    monkeypatch.setattr("ledger.database.connections.check_server", AsyncMock())  # The test server runs without fsync.
     cli.variables["APPLY_LEDGER_DSN"] = dsns["reader"]
     result = cli.run("blame", "r1")
     commands = [shlex.split(line) for line in result.stderr.splitlines() if line.startswith("apply-ledger ")]

@@ -10,8 +10,8 @@ import pytest
 from ledger.audit.bounds import parse_bound, resolve_lower_bound, resolve_upper_bound
 from ledger.audit.state import list_state_changes, list_states
 from ledger.core.errors import UsageError
+from ledger.database.log import BindingRow
 from ledger.store.ledger import Ledger
-from ledger.store.log import BindingRow
 
 pytestmark = pytest.mark.usefixtures("projected")
 

@@ -9,7 +9,7 @@ import pytest
 
 from ledger.app.settings import DestinationSettings, Settings
 from ledger.core.binding import ANY_BRANCH, DestinationBinding
-from ledger.store.errors import LedgerPermissionError
+from ledger.database.errors import LedgerPermissionError
 from ledger.store.ledger import Ledger
 from tests.service.workers import run_worker
 from tests.support.harness.branching import Team

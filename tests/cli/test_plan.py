@@ -107,7 +107,7 @@ def test_read_only_login_plans_with_ownership(cli: CommandLine) -> None:
 
 @pytest.mark.rules("A85", "G12")
 def test_plan_and_show_work_without_the_ledger(cli: CommandLine, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("ledger.store.database.is_transient", lambda _: False)  # Do not spend seconds on retries.
+    monkeypatch.setattr("ledger.database.connections.is_transient", lambda _: False)  # Do not spend seconds on retries.
     unreachable = {"APPLY_LEDGER_DSN": "postgresql://writer:canary-password@127.0.0.1:1/ledger"}
     planning = cli.run(*PLAN, "--output", "json", **unreachable)
     planned = cli.summary(planning, 0)

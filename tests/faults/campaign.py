@@ -22,8 +22,8 @@ from random import Random
 import structlog
 
 from consumers.writer.settings import Failpoint
+from ledger.database.errors import CommandRefusedError, LedgerUnavailableError
 from ledger.events.commit import Policy
-from ledger.store.errors import CommandRefusedError, LedgerUnavailableError
 from ledger.store.ledger import Ledger
 from scripts.servers.sandbox import FaultAnswer, FaultRule
 from tests.faults.checker import collect_evidence, find_violations

@@ -26,9 +26,9 @@ from consumers.writer.lease import LeaseGuard, LeaseKeeper, LeaseLostError
 from consumers.writer.settings import Failpoint, WriterHooks, WriterSettings
 from consumers.writer.worker import Worker
 from consumers.writer.writer import BindingWriter
+from ledger.database.errors import FencedError, LedgerUnavailableError
 from ledger.infrahub.destination import InfrahubOpener
 from ledger.infrahub.settings import InfrahubSettings
-from ledger.store.errors import FencedError, LedgerUnavailableError
 from ledger.store.ledger import Ledger
 from scripts.servers.sandbox.journal import SENDER_HEADER
 from tests.support.harness.processes import RealProcess

@@ -23,7 +23,7 @@ from pathlib import Path
 from unittest import mock
 
 from ledger.core.exit_codes import ExitCode
-from ledger.store.database import load_migrations
+from ledger.database.connections import load_migrations
 from scripts.paths import ROOT
 from scripts.servers.sandbox import FaultAnswer, FaultRule
 from tests.support.harness.cli import CONFIGURATION, TOKEN, CommandLine, reviewed

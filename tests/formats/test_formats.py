@@ -13,13 +13,13 @@ from ledger.audit.checkpoint import read_checkpoint
 from ledger.audit.export import EVENTS_FILE, verify_export
 from ledger.audit.keys import load_public_key
 from ledger.audit.verify import verify_binding
+from ledger.database.connections import BASE_VERSION, get_sql_dir, load_migrations
+from ledger.database.migrate import migrate
 from ledger.events.catalog import EVENT_KINDS
 from ledger.plan.manifest import EXTENDED_FORMAT_VERSION
 from ledger.plan.read import load_plan_artifact, require_applicable
 from ledger.plan.verify import verify_plan
-from ledger.store.database import BASE_VERSION, get_sql_dir, load_migrations
 from ledger.store.ledger import Ledger
-from ledger.store.migrate import migrate
 from tests.formats.record import RELEASES, summarise_projections
 from tests.support.ledgers.store import connection_to
 

@@ -9,9 +9,9 @@ import pytest
 
 from consumers.intake import Intake
 from ledger.core.errors import ApplyLedgerError, UnavailableError
+from ledger.database.errors import LedgerUnavailableError
 from ledger.events.commit import PlanCommit
 from ledger.kafka.messages import encode_commit
-from ledger.store.errors import LedgerUnavailableError
 from ledger.store.ledger import Ledger
 from producers.publish import publish_commit
 from scripts.servers.kafka_broker import KafkaCluster

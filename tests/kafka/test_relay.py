@@ -12,9 +12,9 @@ from aiokafka.errors import KafkaTimeoutError
 
 from consumers.relay import Relay
 from ledger.core.errors import UnavailableError
+from ledger.database.errors import FencedError, LeaseHeldError
 from ledger.kafka.messages import encode_key
 from ledger.kafka.settings import KafkaSettings
-from ledger.store.errors import FencedError, LeaseHeldError
 from ledger.store.ledger import Ledger
 from ledger.store.workers import RelayClaim
 from tests.kafka.topics import Topic, keep_running, make_commits

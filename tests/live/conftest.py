@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from ledger.store.embedded import EmbeddedPostgres
+from ledger.database.embedded import EmbeddedPostgres
 from ledger.store.ledger import Ledger
 from tests.live.infrahub import LiveBranch
 from tests.live.program import LiveProgram

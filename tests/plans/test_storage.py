@@ -11,14 +11,14 @@ from pathlib import Path
 import pytest
 
 from ledger.core.binding import DestinationBinding
+from ledger.database import plans
+from ledger.database.errors import IntegrityError, StoreError
 from ledger.plan.claims import ClaimChange
 from ledger.plan.coverage import Difference
 from ledger.plan.files import MANIFEST_FILE, OPERATIONS_FILE
 from ledger.plan.ids import TargetId
 from ledger.plan.read import PlanArtifact, load_plan_artifact
 from ledger.plan.verify import check_stored_plan
-from ledger.store import plans
-from ledger.store.errors import IntegrityError, StoreError
 from ledger.store.ledger import Ledger
 from tests.support.plans.artifacts import RUN_ID, tags, write_plan
 from tests.support.plans.operations import step

@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from ledger.core.binding import DestinationBinding
+from ledger.database.log import Lease
+from ledger.database.migrate import migrate
 from ledger.store.ledger import Ledger
-from ledger.store.log import Lease
-from ledger.store.migrate import migrate
 from ledger.store.writer import WriterStore
 from tests.support.ledgers.store import claim, connection_to, open_writer
 from tests.support.servers.postgres import PostgresServer, run_in_thread

@@ -14,8 +14,8 @@ import pytest
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError
 from ledger.core.exit_codes import ExitCode
-from ledger.store.database import PooledSession, Timeouts, get_sql_dir, transaction
-from ledger.store.errors import (
+from ledger.database.connections import PooledSession, Timeouts, get_sql_dir, transaction
+from ledger.database.errors import (
     LedgerPermissionError,
     LedgerSetupError,
     LedgerUnavailableError,
@@ -23,8 +23,8 @@ from ledger.store.errors import (
     is_transient,
     translate_errors,
 )
+from ledger.database.log import InFlight, Lease
 from ledger.store.ledger import Ledger
-from ledger.store.log import InFlight, Lease
 from tests.store.sql import rolled_back
 from tests.support.ledgers.store import (
     RUN,

@@ -19,7 +19,7 @@ import filelock
 import pytest
 
 from ledger.core.binding import DestinationBinding
-from ledger.store.embedded import (
+from ledger.database.embedded import (
     Cluster,
     EmbeddedPostgres,
     SystemAccount,
@@ -27,7 +27,7 @@ from ledger.store.embedded import (
     get_default_data_dir,
     get_server_account,
 )
-from ledger.store.errors import StoreError
+from ledger.database.errors import StoreError
 from ledger.store.ledger import Ledger
 from tests.support.ledgers.store import connection_to, until
 from tests.support.servers.postgres import run_in_thread

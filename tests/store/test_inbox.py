@@ -12,12 +12,12 @@ import pytest
 
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
+from ledger.database.errors import CommandRefusedError, StoreError
+from ledger.database.log import Lease
 from ledger.events.catalog import PlanCommitted
 from ledger.events.commit import PlanCommit, Policy
-from ledger.store.errors import CommandRefusedError, StoreError
 from ledger.store.inbox import CommandListener, StoredCommand
 from ledger.store.ledger import Ledger
-from ledger.store.log import Lease
 from ledger.store.writer import WriterStore
 from tests.store.sql import SUCCESS, rolled_back, try_statement
 from tests.support.ledgers.store import (

@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 
-from ledger.store.errors import FencedError, IntegrityError, LeaseHeldError, SettlePeriodError, StoreError
+from ledger.database.errors import FencedError, IntegrityError, LeaseHeldError, SettlePeriodError, StoreError
+from ledger.database.log import InFlight, Lease
 from ledger.store.ledger import Ledger
-from ledger.store.log import InFlight, Lease
 from ledger.store.writer import WriterStore
 from tests.store.sql import try_statement
 from tests.support.ledgers.store import (

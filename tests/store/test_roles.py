@@ -10,10 +10,10 @@ import asyncpg
 import pytest
 
 from ledger.core.binding import DestinationBinding
-from ledger.store.errors import LedgerPermissionError
+from ledger.database.errors import LedgerPermissionError
+from ledger.database.log import Lease, encode_events
+from ledger.database.migrate import migrate
 from ledger.store.ledger import Ledger
-from ledger.store.log import Lease, encode_events
-from ledger.store.migrate import migrate
 from tests.store.sql import DENIED, SUCCESS, rolled_back, try_statement
 from tests.support.ledgers.store import applied, assert_chain_intact, connection_to, make_commit
 from tests.support.servers.postgres import ROLES, PostgresServer

@@ -9,9 +9,9 @@ from functools import partial
 import pytest
 
 from ledger.core.binding import DestinationBinding
+from ledger.database.log import Lease
 from ledger.plan.manifest import SourceRevision
 from ledger.store.ledger import Ledger
-from ledger.store.log import Lease
 from ledger.store.writer import WriterStore
 from tests.support.ledgers.store import TinyPlan, applied_operation, make_commit, run_applied, run_stopped
 

@@ -11,10 +11,10 @@ from consumers.writer.lease import LeaseLostError
 from consumers.writer.run import RunOutcome
 from consumers.writer.settings import Failpoint, WriterHooks, WriterProgress
 from consumers.writer.writer import BindingWriter
+from ledger.database.log import BindingRow
 from ledger.events.commit import Policy
 from ledger.plan.model import PlannedOperation
 from ledger.store.ledger import Ledger
-from ledger.store.log import BindingRow
 from tests.support.fakes.scripted_destination import Answer, ScriptedDestination
 from tests.support.harness.pipeline import Pipeline
 from tests.support.harness.real_writer import WriterOnLedger

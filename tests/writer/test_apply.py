@@ -14,9 +14,9 @@ from consumers.writer.session import WriterSession
 from consumers.writer.settings import Failpoint, WriterHooks
 from ledger.core.errors import Remedy
 from ledger.core.exit_codes import ExitCode
+from ledger.database.log import InFlight
 from ledger.events.commit import Policy
 from ledger.plan.model import PlannedOperation
-from ledger.store.log import InFlight
 from tests.support.fakes.scripted_destination import refused, unknown
 from tests.support.plans.committed import changed_tag, deleted_tag, tag
 from tests.writer.harness import RUN, Harness

@@ -20,12 +20,12 @@ from ledger.app.decisions import approve_plan, reject_plan
 from ledger.app.settings import Settings
 from ledger.app.tokens import Role, generate_token, hash_token, revoke_token
 from ledger.core.errors import UsageError
+from ledger.database import errors
 from ledger.events.catalog import EventKind, PlanDecided
 from ledger.events.commit import PlanCommit, Policy
 from ledger.infrahub.destination import InfrahubOpener
 from ledger.plan import read_saved_plan
 from ledger.review.changes import get_field_changes
-from ledger.store import errors
 from ledger.store.ledger import Ledger
 from tests.support.harness.lab import SCHEMA, Lab
 from tests.support.harness.pipeline import Pipeline, open_branch

@@ -15,10 +15,10 @@ from consumers.writer.lease import LeaseLostError
 from consumers.writer.settings import Failpoint, WriterHooks
 from ledger.core.errors import ConfigurationError
 from ledger.core.exit_codes import ExitCode
+from ledger.database.errors import ApprovalMissingError, CommandRefusedError
 from ledger.events.catalog import ApprovalRules, Precedence
 from ledger.events.commit import Policy
 from ledger.plan.errors import StalePlanError
-from ledger.store.errors import ApprovalMissingError, CommandRefusedError
 from producers.planner.result import Plan
 from scripts.servers.sandbox import FaultAnswer, FaultRule
 from tests.support.harness.lab import SCHEMA, Inventory, Lab

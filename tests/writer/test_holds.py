@@ -14,12 +14,12 @@ from ledger.approval_rules import AGNOSTIC_HOLD
 from ledger.approvals import Approval
 from ledger.audit.verify import verify_binding
 from ledger.core.exit_codes import ExitCode
+from ledger.database.errors import DecisionForbiddenError
 from ledger.events.catalog import ApprovalRules, EventKind
 from ledger.plan.holds import Hold
 from ledger.plan.manifest import PlanHeader
 from ledger.plan.read import load_plan_artifact
 from ledger.plan.write import write_plan_artifact
-from ledger.store.errors import DecisionForbiddenError
 from ledger.store.ledger import Ledger
 from tests.support.harness.lab import SCHEMA, Inventory, Lab
 from tests.support.harness.pipeline import open_branch

@@ -13,9 +13,7 @@ from consumers.writer.lease import LeaseExpiringError, LeaseGuard, LeaseLostErro
 from consumers.writer.settings import Failpoint
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError
-from ledger.events.commit import Policy
-from ledger.plan.model import PlannedOperation
-from ledger.store.errors import (
+from ledger.database.errors import (
     FencedError,
     IntegrityError,
     LeaseHeldError,
@@ -24,7 +22,9 @@ from ledger.store.errors import (
     SettlePeriodError,
     StoreError,
 )
-from ledger.store.log import InFlight, Lease
+from ledger.database.log import InFlight, Lease
+from ledger.events.commit import Policy
+from ledger.plan.model import PlannedOperation
 from ledger.store.writer import WriterStore
 from tests.support.fakes.scripted_destination import Answer, refused
 from tests.support.ledgers.store import connection_to, expire_lease

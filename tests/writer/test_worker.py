@@ -18,7 +18,7 @@ from consumers.writer.worker import Worker
 from consumers.writer.writer import BindingWriter
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError
-from ledger.store.errors import LedgerUnavailableError
+from ledger.database.errors import LedgerUnavailableError
 from tests.support.fakes.scripted_destination import ScriptedDestination, refused
 from tests.support.plans.committed import tag
 from tests.support.waiting import until, until_true

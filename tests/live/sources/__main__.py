@@ -14,7 +14,7 @@ from typing import Any
 import httpx
 import yaml
 
-from ledger.store.embedded import EmbeddedPostgres
+from ledger.database.embedded import EmbeddedPostgres
 from scripts.paths import ROOT
 from tests.live.infrahub import LiveBranch, get_live_infrahub
 from tests.live.program import LiveProgram

@@ -26,8 +26,8 @@ import pytest
 import structlog
 
 from ledger.cli.main import main
-from ledger.store.database import check_server
-from ledger.store.embedded import Dsns, EmbeddedPostgres
+from ledger.database.connections import check_server
+from ledger.database.embedded import Dsns, EmbeddedPostgres
 from scripts.paths import ROOT
 from tests.support.servers.postgres import run_in_thread
 from tests.support.servers.sandbox import RunningSandbox

@@ -11,6 +11,7 @@ from typing import Any
 
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import Finding
+from ledger.database.log import AppendResult, Lease
 from ledger.events.catalog import (
     TERMINAL_KINDS,
     ApprovalRequested,
@@ -38,7 +39,6 @@ from ledger.plan.manifest import artifact_digest, encode_checksum_body, plan_che
 from ledger.plan.model import PlannedOperation
 from ledger.store.inbox import CommandState
 from ledger.store.ledger import Ledger
-from ledger.store.log import AppendResult, Lease
 from ledger.store.writer import WriterStore
 from tests.support.ledgers.events import BRANCH, RUN, URL
 from tests.support.servers.postgres import ROLES, PostgresServer, migrate_fully

@@ -12,6 +12,7 @@ from typing import Any
 import asyncpg
 
 from ledger.core.binding import DestinationBinding
+from ledger.database.log import Lease
 from ledger.events.catalog import (
     EventKind,
     NewEvent,
@@ -27,7 +28,6 @@ from ledger.events.chain import event_hash
 from ledger.events.commit import PlanCommit, Policy, commit_id
 from ledger.plan.canonical import canonical_json_bytes, canonical_operation_id, object_key
 from ledger.store.ledger import Ledger
-from ledger.store.log import Lease
 from ledger.store.writer import WriterStore
 
 BINDING = DestinationBinding(url="http://infrahub.example:8000", branch="main")

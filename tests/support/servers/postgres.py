@@ -23,9 +23,9 @@ import asyncpg
 import filelock
 import psutil
 
-from ledger.store.embedded import SUPERUSER, Cluster, find_bundled_binaries, get_server_account
+from ledger.database.embedded import SUPERUSER, Cluster, find_bundled_binaries, get_server_account
+from ledger.database.migrate import migrate
 from ledger.store.ledger import Ledger
-from ledger.store.migrate import migrate
 from tests.support.servers.sessions import keep_sessions
 
 Version = Literal["15", "18"]

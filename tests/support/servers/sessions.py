@@ -19,8 +19,9 @@ from functools import partial
 from typing import Any, TypeVar
 from unittest import mock
 
-from ledger.store import database, writer
-from ledger.store.database import PooledSession, open_connection
+from ledger.database import connections
+from ledger.database.connections import PooledSession, open_connection
+from ledger.store import writer
 
 T = TypeVar("T")
 _MAX_IDLE = 2
@@ -87,7 +88,7 @@ async def _borrow_pool(dsn: str, **options: Any) -> PooledSession:
         return _BorrowedPool(await _run_in_background(_open(_open_pool, dsn, options)), dsn, options)
 
     borrowed = _BorrowedPool(pool, dsn, options)
-    check = partial(database.check_server, allow_unsafe_fsync=options["allow_unsafe_fsync"])
+    check = partial(connections.check_server, allow_unsafe_fsync=options["allow_unsafe_fsync"])
     try:
         await borrowed.run(check, action="connect to the ledger database")
     except BaseException:

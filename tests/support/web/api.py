@@ -15,7 +15,7 @@ from ledger.app.context import Context
 from ledger.app.settings import Settings
 from ledger.app.tokens import Role, generate_token
 from ledger.core.http_server import get_listener_url, listen, serve_until
-from ledger.store.embedded import Dsns
+from ledger.database.embedded import Dsns
 from ledger.store.ledger import Ledger
 from ledger.web.application import open_app
 from ledger.web.service import WebService

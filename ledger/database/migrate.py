@@ -15,7 +15,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from ledger.store.database import (
+from ledger.database.connections import (
     BASE_VERSION,
     Connection,
     Timeouts,
@@ -25,7 +25,7 @@ from ledger.store.database import (
     open_connection,
     transaction,
 )
-from ledger.store.errors import translate_errors
+from ledger.database.errors import translate_errors
 
 _TIMEOUTS = Timeouts(lock=60.0, statement=600.0)
 _SCRAM_ITERATIONS = 4096

@@ -38,8 +38,8 @@ import psutil
 from platformdirs.unix import Unix
 from tenacity import AsyncRetrying, retry_if_exception, stop_after_delay, wait_fixed
 
-from ledger.store.errors import StoreError, is_transient, translate_errors
-from ledger.store.migrate import get_schema_state, migrate, set_role_passwords
+from ledger.database.errors import StoreError, is_transient, translate_errors
+from ledger.database.migrate import get_schema_state, migrate, set_role_passwords
 
 DATABASE = "apply_ledger"
 SUPERUSER = "postgres"

@@ -9,8 +9,8 @@ from datetime import datetime
 from typing import Any
 
 from ledger.core.binding import DestinationBinding
+from ledger.database.connections import PAGE_SIZE, Record, Session, build_record
 from ledger.events.catalog import NewEvent, StoredEvent
-from ledger.store.database import PAGE_SIZE, Record, Session, build_record
 
 UNREGISTERED_ID = 0
 """An id that no binding has. Queries treat it as an empty log."""

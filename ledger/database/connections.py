@@ -1,7 +1,7 @@
 """Connections to PostgreSQL, and the named queries that run on them.
 
-Each module of the store has its queries in the file of the same name in ``sql/queries``. Every query is a read or an
-idempotent write, so it is safe to retry after a lost connection.
+Each module here and in the store has its queries in the file of the same name in ``sql/queries``. Every query is a read
+or an idempotent write, so it is safe to retry after a lost connection.
 """
 
 from __future__ import annotations
@@ -25,7 +25,13 @@ from urllib.parse import parse_qs, urlsplit
 import asyncpg
 
 from ledger.core.errors import ConfigurationError
-from ledger.store.errors import DRIVER_ERRORS, LedgerSetupError, LedgerUnavailableError, is_transient, translate_errors
+from ledger.database.errors import (
+    DRIVER_ERRORS,
+    LedgerSetupError,
+    LedgerUnavailableError,
+    is_transient,
+    translate_errors,
+)
 
 Record: TypeAlias = asyncpg.Record
 """A row of a query. Other packages import it from here, because only the store may import the driver."""

@@ -9,12 +9,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from ledger.database.connections import PAGE_SIZE, Session
+from ledger.database.errors import StoreError
 from ledger.plan.canonical import object_key
 from ledger.plan.files import CLAIMS_FILE, COVERAGE_FILE, MANIFEST_FILE, OPERATIONS_FILE, split_lines
 from ledger.plan.manifest import encode_checksum_body
 from ledger.plan.read import PlanArtifact, RawPlanArtifact, parse_artifact
-from ledger.store.database import PAGE_SIZE, Session
-from ledger.store.errors import StoreError
 
 
 @dataclass(frozen=True, slots=True)
