@@ -22,7 +22,7 @@ import httpx
 import yaml
 
 from ledger import Application
-from ledger.app.inputs import ConfigSource
+from ledger.app.planning.inputs import ConfigSource
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.schema import Attribute, DestinationSchema, Kind, Relationship, parse_schema
 from producers.planner.request import PlanOptions

@@ -26,7 +26,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.schema import DestinationSchema
 from ledger.infrahub.nodes import FieldSelection, ObservedObject, PeerPointer, Protection
 from ledger.infrahub.reader import InfrahubReader
-from ledger.ownership import Ownership
+from ledger.ownership.rules import Ownership
 from ledger.plan.manifest import Account
 from ledger.plan.read import load_plan_artifact
 from producers.config.model import LoadedConfiguration

@@ -16,7 +16,7 @@ from unittest.mock import patch
 from benchmarks.live.config import LiveConfig
 from benchmarks.model import Figure, RunOptions, Series, Target, compute_ratio
 from benchmarks.server import ledger_server
-from consumers.freshness.monitor import FreshnessMonitor
+from consumers.writer.admission.freshness.monitor import FreshnessMonitor
 from ledger import Application
 from ledger.app.settings import Settings
 from tests.live.infrahub import LiveBranch

@@ -12,7 +12,7 @@ from typing import Literal
 
 import structlog
 
-from consumers.writer.admission import AdmittedPlan
+from consumers.writer.admission.checks import AdmittedPlan
 from consumers.writer.control import TRANSIENT_READ_ERRORS, RunControl, ShutdownRequested, StopRequested
 from consumers.writer.lease import LeaseExpiringError, LeaseGuard, LeaseLostError, read_clock
 from consumers.writer.log import AttemptKey, Outcome, RunLog

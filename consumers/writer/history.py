@@ -10,9 +10,9 @@ from collections.abc import AsyncIterator
 from datetime import UTC, datetime
 
 from ledger.events.catalog import CRASH_ERRORS, TERMINAL_KINDS, EventKind, NewEvent, OperationApplied, StoredEvent
-from ledger.projections.page import LoadedEvent, parse_body
-from ledger.projections.run import Attempt, Run, RunStep
-from ledger.projections.run_fold import apply_event
+from ledger.events.loaded import LoadedEvent, parse_body
+from ledger.lifecycle.run import Attempt, Run, RunStep
+from ledger.lifecycle.run_fold import apply_event
 
 
 class RunHistory:

@@ -12,11 +12,11 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from consumers.writer.lease import LeaseKeeper
-from ledger.approval_rules import match_approval_rules, writes_or_forces
-from ledger.approvals import Approval
 from ledger.events.catalog import PlanSuperseded, RejectionWithdrawn
 from ledger.events.commit import PlanCommit, commit_id, format_utc
-from ledger.held_changes import fingerprint_plan
+from ledger.lifecycle.approval_rules import match_approval_rules, writes_or_forces
+from ledger.lifecycle.approvals import Approval
+from ledger.lifecycle.held_changes import fingerprint_plan
 from ledger.plan.changes import PlanContent, build_records
 from ledger.plan.files import generate_run_id
 from ledger.plan.holds import Hold

@@ -9,12 +9,12 @@ import structlog
 
 from consumers.writer.lease import LeaseKeeper
 from consumers.writer.settings import WriterSettings
-from ledger.approval_rules import validate_approval_kinds
 from ledger.core.schema import DestinationSchema
 from ledger.database.log import BindingRow
 from ledger.events.catalog import ApprovalRules, PolicyChanged
+from ledger.lifecycle.approval_rules import validate_approval_kinds
+from ledger.ownership.precedence import resolve_precedence
 from ledger.plan.read import PlanArtifact
-from ledger.precedence import resolve_precedence
 from ledger.store.ledger import Ledger
 
 _log = structlog.get_logger(__name__)

@@ -18,11 +18,10 @@ from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from consumers.freshness.monitor import FreshnessMonitor
-from consumers.writer.admission import Admission, AdmittedPlan, read_committed_plan, require_valid_location
+from consumers.writer.admission.approval import check_approval
+from consumers.writer.admission.checks import Admission, AdmittedPlan, read_committed_plan, require_valid_location
+from consumers.writer.admission.freshness.monitor import FreshnessMonitor
 from consumers.writer.apply import ApplyLoop, MergeInProgress, RefusedMidway
-from consumers.writer.approval import check_approval
-from consumers.writer.branches import prepare_branch
 from consumers.writer.commands import (
     build_command_error,
     get_requester,
@@ -32,13 +31,14 @@ from consumers.writer.commands import (
     parse_policy,
 )
 from consumers.writer.control import ControlledReader, RunControl, ShutdownRequested, Signals, StopRequested
-from consumers.writer.delivery import BranchDelivery, check_delivery
+from consumers.writer.delivery.branch_delivery import BranchDelivery, check_delivery
+from consumers.writer.delivery.branches import prepare_branch
+from consumers.writer.delivery.proposals import remove_expired_branches, withdraw_own_proposal, withdraw_rival_proposals
 from consumers.writer.history import RunHistory
 from consumers.writer.lease import LeaseGuard
 from consumers.writer.log import RunLog
 from consumers.writer.narrowing import narrow_rejected, record_withdrawals
 from consumers.writer.policy import record_policy, record_schema
-from consumers.writer.proposals import remove_expired_branches, withdraw_own_proposal, withdraw_rival_proposals
 from consumers.writer.refusals import describe_exception, raise_unless_plans_fault, record_refusal
 from consumers.writer.session import WriterSession
 from consumers.writer.settings import Failpoint
@@ -58,9 +58,9 @@ from ledger.events.catalog import (
 from ledger.events.commit import Delivery, PlanCommit, Policy
 from ledger.events.run_state import RUN_STATES, RunState
 from ledger.infrahub.destination import OpenDestination
+from ledger.lifecycle.proposals import get_branch_name
+from ledger.lifecycle.run import Run
 from ledger.plan.read import PlanArtifact, RawPlanArtifact
-from ledger.projections.run import Run
-from ledger.proposals import get_branch_name
 from ledger.store.inbox import RunCommand
 
 

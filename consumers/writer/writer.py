@@ -13,7 +13,7 @@ from pathlib import Path
 
 import structlog
 
-from consumers.writer.admission import require_valid_location
+from consumers.writer.admission.checks import require_valid_location
 from consumers.writer.apply import classify_crash
 from consumers.writer.commands import load_commit, parse_policy, prepare_queue
 from consumers.writer.control import Signals

@@ -11,22 +11,21 @@ from uuid import UUID
 
 from pydantic import SecretStr
 
-from ledger.app.audit import Verification, verify
-from ledger.app.conflicts import ConflictView, find_conflicts
 from ledger.app.context import Context, ProgressCallback, Reporter
-from ledger.app.decisions import approve_plan, reject_plan
 from ledger.app.destinations import Target
-from ledger.app.drift import DriftView, check_drift
-from ledger.app.history import blame, history
-from ledger.app.inputs import ConfigSource, DocumentSource
-from ledger.app.planning import create_plan
-from ledger.app.plans import Review, review_plan
-from ledger.app.revert import plan_revert
-from ledger.app.runs import WaitOptions, apply_plan, get_run, list_runs, wait_for_run
+from ledger.app.planning.inputs import ConfigSource, DocumentSource
+from ledger.app.planning.plans import create_plan
+from ledger.app.planning.revert import plan_revert
+from ledger.app.planning.review import Review, review_plan
+from ledger.app.reports.audit import Verification, verify
+from ledger.app.reports.conflicts import ConflictView, find_conflicts
+from ledger.app.reports.drift import DriftView, check_drift
+from ledger.app.reports.history import blame, history
+from ledger.app.runs.decisions import approve_plan, reject_plan
+from ledger.app.runs.execution import WaitOptions, apply_plan, get_run, list_runs, wait_for_run
+from ledger.app.runs.submit import Receipt, commit_plan, resume_run, stop_run
 from ledger.app.settings import Settings, load_settings
-from ledger.app.submit import Receipt, commit_plan, resume_run, stop_run
-from ledger.app.sync import Prompts, SyncResult, run_sync
-from ledger.approvals import Approval, Decision
+from ledger.app.sync.passes import Prompts, SyncResult, run_sync
 from ledger.audit.history import Blame, History
 from ledger.core.errors import (
     ApplyLedgerError,
@@ -45,8 +44,9 @@ from ledger.core.errors import (
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy, PolicyChanges
 from ledger.infrahub.errors import DestinationReadError, IncompleteExtractionError
+from ledger.lifecycle.approvals import Approval, Decision
+from ledger.lifecycle.run import Run
 from ledger.plan.errors import PlanArtifactError
-from ledger.projections.run import Run
 from producers.errors import PlanningError, PlanRefusedError, SyncBusyError
 from producers.planner.request import PlanOptions
 from producers.planner.result import Plan

@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING
 from ledger.core.binding import DestinationBinding, normalise_url
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, NotFoundError, UsageError
 from ledger.core.text import escape_text, with_close_match
+from ledger.lifecycle.proposals import BRANCH_PREFIX
 from ledger.plan.files import MANIFEST_FILE, PLAN_DIRECTORY, require_run_id, unreadable_error
 from ledger.plan.manifest import PlanManifest, decode_manifest, parse_manifest
-from ledger.proposals import BRANCH_PREFIX
 from ledger.review.context import PlanOrigin
 from producers.errors import RunDirectoryError
 from producers.run_directory import read_run_record

@@ -15,7 +15,7 @@ from ledger.core.binding import DEFAULT_BRANCH, DestinationBinding
 from ledger.database.errors import LedgerUnavailableError
 from ledger.database.log import UNREGISTERED_ID, BindingRow
 from ledger.events.catalog import PolicyChanged, Precedence
-from ledger.precedence import resolve_precedence
+from ledger.ownership.precedence import resolve_precedence
 from producers.planner.result import Plan
 
 

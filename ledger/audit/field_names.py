@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from ledger.events.catalog import SchemaRecorded
-from ledger.field_history import FieldHistory
+from ledger.ownership.field_history import FieldHistory
 from ledger.store.history import FieldWrite
 from ledger.store.ledger import Ledger
 

@@ -17,7 +17,7 @@ from pydantic import Field
 from ledger.audit.field_names import read_field_names
 from ledger.audit.state import ObjectState, find_outcomes_by_name, get_state
 from ledger.core.models import Position, View
-from ledger.ownership import ObjectOwnership
+from ledger.ownership.rules import ObjectOwnership
 from ledger.plan.claims import rename_keys
 from ledger.plan.model import NODE_ID
 from ledger.plan.records import asserted_fields, observed_values

@@ -11,11 +11,11 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from ledger.approvals import APPROVAL_KINDS, Approval, fold_approval
 from ledger.audit.records import get_text, parse_commit, try_parse_json
 from ledger.audit.verify import PlanFiles
 from ledger.events.catalog import StoredEvent
 from ledger.events.commit import PlanCommit
+from ledger.lifecycle.approvals import APPROVAL_KINDS, Approval, fold_approval
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.records import encode_old_and_new, join_coverage
 

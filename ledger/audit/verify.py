@@ -19,8 +19,6 @@ from typing import NamedTuple
 
 from pydantic import BaseModel, Field, ValidationError, computed_field
 
-from ledger.approval_rules import match_approval_rules
-from ledger.approvals import APPROVAL_KINDS, Approval, fold_approval, is_same_person
 from ledger.audit import Progress
 from ledger.audit.checkpoint import find_claimed_signers, find_signers
 from ledger.audit.keys import PublicKey
@@ -48,6 +46,9 @@ from ledger.events.catalog import (
 )
 from ledger.events.chain import ChainVerifier
 from ledger.events.commit import PlanCommit
+from ledger.lifecycle.approval_rules import match_approval_rules
+from ledger.lifecycle.approvals import APPROVAL_KINDS, Approval, fold_approval, is_same_person
+from ledger.lifecycle.proposals import get_branch_name, must_be_proposed
 from ledger.plan.changes import PlanRecords, join_records
 from ledger.plan.claims import ClaimChange
 from ledger.plan.errors import UnserializablePayloadValueError
@@ -55,7 +56,6 @@ from ledger.plan.holds import Hold
 from ledger.plan.manifest import artifact_digest, decode_manifest, parse_manifest
 from ledger.plan.model import PlannedOperation
 from ledger.plan.verify import check_stored_plan
-from ledger.proposals import get_branch_name, must_be_proposed
 from ledger.store.ledger import Ledger
 
 MAX_LISTED_PROBLEMS = 200

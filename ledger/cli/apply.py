@@ -12,14 +12,13 @@ from typing import Annotated, Literal
 import typer
 
 from ledger.app.context import Context, describe_ledger
-from ledger.app.decisions import approve_plan, reject_plan
 from ledger.app.destinations import Target
-from ledger.app.dry_run import DryRunResult
-from ledger.app.dry_run import dry_run as check_plan
 from ledger.app.lookup import find_run_directory, get_replan_command, read_plan_origin
-from ledger.app.runs import WaitOptions, find_waitable_run, format_apply_command, wait_for_run
-from ledger.app.submit import Receipt, commit_plan, resume_run, stop_run
-from ledger.approvals import Approval, Decision
+from ledger.app.runs.decisions import approve_plan, reject_plan
+from ledger.app.runs.dry_run import DryRunResult
+from ledger.app.runs.dry_run import dry_run as check_plan
+from ledger.app.runs.execution import WaitOptions, find_waitable_run, format_apply_command, wait_for_run
+from ledger.app.runs.submit import Receipt, commit_plan, resume_run, stop_run
 from ledger.cli.invocation import call_app, create_stop_event, get_settings
 from ledger.cli.options import (
     ActorOption,
@@ -40,6 +39,7 @@ from ledger.core.errors import UsageError
 from ledger.core.exit_codes import ExitCode
 from ledger.core.text import format_count, shorten_text
 from ledger.events.commit import FreshnessMode, Policy, PolicyChanges
+from ledger.lifecycle.approvals import Approval, Decision
 from producers.config_loader import find_configuration
 
 _AS_COMMITTED = "See `apply`. Default: as committed."
@@ -190,7 +190,7 @@ def apply(
 
     async def submit(app: Context) -> int:
         if replan:
-            from ledger.app.replan import require_equivalent_plan  # The planner is slow to import.
+            from ledger.app.planning.replan import require_equivalent_plan  # The planner is slow to import.
 
             await require_equivalent_plan(app, saved, target)
         if dry_run:

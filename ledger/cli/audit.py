@@ -10,7 +10,7 @@ from typing import Annotated, Any
 
 import typer
 
-from ledger.app import audit
+from ledger.app.reports import audit
 from ledger.audit.keys import KeyFolder, PublicKey
 from ledger.audit.verify import VerifyReport
 from ledger.cli.invocation import call_app, get_settings

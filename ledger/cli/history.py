@@ -9,8 +9,8 @@ from typing import Annotated, Any, TypeVar
 
 import typer
 
-from ledger.app import history as queries
 from ledger.app.context import Context
+from ledger.app.reports import history as queries
 from ledger.audit.bounds import parse_bound
 from ledger.audit.history import Blame, FieldBlame, History, HistoryEntry, ValueChange
 from ledger.audit.lookup import AmbiguousNameError

@@ -8,9 +8,9 @@ from typing import Annotated
 
 import typer
 
-from ledger.app.conflicts import ConflictView, find_conflicts
-from ledger.app.drift import DriftView, check_drift
-from ledger.app.ownership import Transfer, transfer_ownership
+from ledger.app.admin.transfer import Transfer, transfer_ownership
+from ledger.app.reports.conflicts import ConflictView, find_conflicts
+from ledger.app.reports.drift import DriftView, check_drift
 from ledger.cli.invocation import call_app
 from ledger.cli.options import (
     ActorOption,

@@ -13,10 +13,10 @@ from rich.console import Console
 
 from ledger.app.context import Context
 from ledger.app.destinations import Target
-from ledger.app.inputs import ConfigSource, DocumentSource, Source
 from ledger.app.lookup import require_kind
-from ledger.app.plans import Review, review_plan
-from ledger.app.runs import format_apply_command
+from ledger.app.planning.inputs import ConfigSource, DocumentSource, Source
+from ledger.app.planning.review import Review, review_plan
+from ledger.app.runs.execution import format_apply_command
 from ledger.cli.invocation import call_app
 from ledger.cli.options import (
     BranchOption,
@@ -192,7 +192,7 @@ def plan(
         allow_only(context, "--from-plan", "--name", "--detail")
         run = f"{selection.name}/{from_plan}" if selection.name else from_plan
         return show(context, run, detail=detail, output=output.value)
-    from ledger.app.planning import create_plan  # The planner is slow to import, and `show` does not need it.
+    from ledger.app.planning.plans import create_plan  # The planner is slow to import, and `show` does not need it.
 
     source = selection.to_source()
     options = flags.to_options()
@@ -209,7 +209,7 @@ def revert(
     output: OutputOption = OutputFormat.TABLE,
 ) -> int:
     """Save the plan that undoes a run, except for what has changed since. The destination is only read."""
-    from ledger.app.revert import plan_revert
+    from ledger.app.planning.revert import plan_revert
 
     saved = _save_plan(context, lambda app: plan_revert(app, run, target), target.url, output)
     return _get_detailed_exit_code(saved) if detailed_exitcode else ExitCode.DONE
@@ -294,7 +294,7 @@ def snapshot(
     branch: BranchOption = None,
 ) -> None:
     """Print the objects of a destination as a document of upserts. Restore it with `sync --document`."""
-    from ledger.app.planning import create_snapshot
+    from ledger.app.planning.plans import create_snapshot
 
     result = call_app(context, lambda app: create_snapshot(app, kind or (), url=url, branch=branch))
     sys.stdout.buffer.write(result.text.encode())  # A document is UTF-8 in any locale.

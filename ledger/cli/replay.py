@@ -9,9 +9,9 @@ from typing import Annotated, Any, TypeVar
 
 import typer
 
-from ledger.app import history as queries
 from ledger.app.context import Context
-from ledger.app.history import ChangeRecord, EventFilter, StateRecord
+from ledger.app.reports import history as queries
+from ledger.app.reports.history import ChangeRecord, EventFilter, StateRecord
 from ledger.audit.bounds import Bound, parse_bound
 from ledger.audit.lookup import parse_selector
 from ledger.audit.records import event_to_dict

@@ -8,12 +8,11 @@ from typing import Annotated, Any
 import typer
 from rich.text import Text
 
-from ledger.app.bindings import BindingView, list_bindings
 from ledger.app.context import Context, describe_ledger
 from ledger.app.destinations import Target
 from ledger.app.lookup import get_replan_command
-from ledger.app.runs import format_continue_command, format_run_arguments, get_run, list_runs
-from ledger.approvals import Approval
+from ledger.app.reports.bindings import BindingView, list_bindings
+from ledger.app.runs.execution import format_continue_command, format_run_arguments, get_run, list_runs
 from ledger.cli.invocation import call_app, get_settings
 from ledger.cli.options import MAX_LIMIT, OutputOption, RunArgument
 from ledger.cli.output import (
@@ -29,8 +28,9 @@ from ledger.cli.output import (
 )
 from ledger.core.text import format_count, format_rate, shorten_text
 from ledger.events.run_state import RunState
-from ledger.projections.run import Run
-from ledger.proposals import BRANCH_PREFIX
+from ledger.lifecycle.approvals import Approval
+from ledger.lifecycle.proposals import BRANCH_PREFIX
+from ledger.lifecycle.run import Run
 
 COLUMNS = ("title", "state", "destination", "planned", "applied", "skipped", "queued", "committed_at", "run")
 SPARE_COLUMNS = ("committed_at", "skipped", "destination", "planned", "applied")

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 from typer.core import TyperGroup
 
-from ledger.app import schedules
 from ledger.app.context import require_ledger
 from ledger.app.settings import Settings
+from ledger.app.sync import schedules
 from ledger.cli.invocation import call_app, get_settings
 from ledger.cli.options import ActorOption, OutputOption
 from ledger.cli.output import (

@@ -14,7 +14,8 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ledger.app import database, tokens
+from ledger.app import tokens
+from ledger.app.admin import database
 from ledger.app.context import Context, get_embedded_server
 from ledger.app.tokens import Role
 from ledger.cli.invocation import call_app, create_stop_event
@@ -70,7 +71,7 @@ def work(
 
     Any number of workers may run on any hosts. They share the destinations, each of which has one writer at a time.
     """
-    from ledger.app.service import ServiceOptions, run_service
+    from ledger.app.worker.service import ServiceOptions, run_service
 
     options = ServiceOptions(
         writers=writers,
@@ -93,7 +94,7 @@ def up(
     metrics_host: MetricsHostOption = "127.0.0.1",
 ) -> None:
     """Run the database, a worker and the dashboard until Ctrl-C."""
-    from ledger.app.service import ServiceOptions, run_service
+    from ledger.app.worker.service import ServiceOptions, run_service
     from ledger.core.http_server import get_listener_url, listen
 
     async def run(app: Context, listener: socket.socket) -> None:

@@ -12,10 +12,10 @@ from typing import Annotated, Literal
 import typer
 from rich.text import Text
 
+from ledger.app.admin.doctor import CheckResult, check_installation
 from ledger.app.context import Context
-from ledger.app.doctor import CheckResult, check_installation
-from ledger.app.inputs import Source, get_scheduled_source
-from ledger.app.scaffold import InitOptions, InitResult, write_scaffold
+from ledger.app.planning.inputs import Source, get_scheduled_source
+from ledger.app.planning.scaffold import InitOptions, InitResult, write_scaffold
 from ledger.cli.invocation import call_app, get_settings
 from ledger.cli.options import OutputOption, with_option_groups
 from ledger.cli.output import (

@@ -11,8 +11,8 @@ import typer
 from ledger.app.context import Context, describe_ledger
 from ledger.app.destinations import Target
 from ledger.app.lookup import get_replan_command
-from ledger.app.plans import Review
-from ledger.app.runs import WaitOptions
+from ledger.app.planning.review import Review
+from ledger.app.runs.execution import WaitOptions
 from ledger.app.settings import Settings
 from ledger.cli.apply import FreshnessOption, OnCrashOption, OnUnknownOption, ProposeOption
 from ledger.cli.invocation import call_app, get_settings
@@ -40,15 +40,15 @@ from ledger.cli.plan import DetailOption, PlanningOptions, SourceOptions, print_
 from ledger.cli.runs import print_advice, print_run
 from ledger.events.commit import Delivery, Policy
 from ledger.events.run_state import RunState
+from ledger.lifecycle.proposals import Backlog
+from ledger.lifecycle.run import Run
 from ledger.plan.holds import bypasses_proposal
-from ledger.projections.run import Run
-from ledger.proposals import Backlog
 from ledger.review.printer import Printer
 from ledger.review.summary import print_selected
 from producers.planner.result import Plan
 
 if TYPE_CHECKING:
-    from ledger.app.sync import SyncResult
+    from ledger.app.sync.passes import SyncResult
 
 MAX_LISTED = 50
 """The summary names the objects to write if there are at most this many."""
@@ -74,7 +74,10 @@ def sync(
 
     A second question releases held changes that need no approver. With --yes they wait, and the exit code is 7.
     """
-    from ledger.app.sync import Prompts, run_sync  # The planner is slow to import, and the help does not need it.
+    from ledger.app.sync.passes import (  # The planner is slow to import, and the help does not need it.
+        Prompts,
+        run_sync,
+    )
 
     if not yes:
         require_terminal("the plan", "add --yes to apply without asking, or review first with `apply-ledger plan`")

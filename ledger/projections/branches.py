@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from ledger.database.connections import Session
-from ledger.ownership import ObjectOwnership
+from ledger.ownership.rules import ObjectOwnership
 from ledger.plan.canonical import same_bytes
 from ledger.plan.claims import Claim, merge_claims
 

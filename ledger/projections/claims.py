@@ -15,8 +15,8 @@ from dataclasses import dataclass
 from itertools import chain
 
 from ledger.events.catalog import RUN_END_KINDS, EventKind, OwnershipTransferred, Precedence, SchemaRecorded
-from ledger.field_history import FieldHistory
-from ledger.ownership import ObjectOwnership
+from ledger.ownership.field_history import FieldHistory
+from ledger.ownership.rules import ObjectOwnership
 from ledger.plan.claims import Claim, ClaimChange
 from ledger.plan.model import PlannedOperation
 from ledger.projections.branches import Base, BaseBehindError, MergeReplay, read_base

@@ -16,12 +16,12 @@ from decimal import Decimal
 from functools import partial
 from typing import Any, NamedTuple
 
+from ledger.lifecycle.retries import MIN_REPEATS
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.records import observed_values
 from ledger.projections.names import Name, NodeIndex
 from ledger.projections.outcomes import FieldWriteRow, Outcome
 from ledger.projections.page import Transaction
-from ledger.retries import MIN_REPEATS
 
 _LastWrites = Mapping[tuple[str, str], FieldWriteRow]
 """The last confirmed write, by node id and field."""

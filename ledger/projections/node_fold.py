@@ -23,22 +23,14 @@ from ledger.events.catalog import (
     RunStarted,
     SchemaRecorded,
 )
+from ledger.events.loaded import LoadedEvent
 from ledger.projections.branches import MergeReplay
 from ledger.projections.claims import OWNERSHIP_KINDS, fold_renames, fold_run_end, fold_transfer
 from ledger.projections.deletes import fold_delete
 from ledger.projections.field_writes import fold_writes
 from ledger.projections.names import Name, NodeIndex
 from ledger.projections.outcomes import parse_outcomes
-from ledger.projections.page import (
-    PAGE_SIZE,
-    Cursor,
-    LoadedEvent,
-    Page,
-    Transaction,
-    build_mismatch_error,
-    follow_chain,
-    read_page,
-)
+from ledger.projections.page import PAGE_SIZE, Cursor, Page, Transaction, build_mismatch_error, follow_chain, read_page
 from ledger.projections.plan_lines import iter_claim_changes, iter_observed_updates
 from ledger.projections.progress import is_operation_id
 

@@ -12,10 +12,10 @@ from datetime import datetime
 from typing import Any, NamedTuple
 
 from ledger.events.catalog import EventKind, OperationApplied
+from ledger.events.loaded import LoadedEvent
 from ledger.plan.model import PlannedOperation
 from ledger.projections.branches import MergeReplay
 from ledger.projections.names import Name, list_peer_names
-from ledger.projections.page import LoadedEvent
 from ledger.projections.plan_lines import parse_operation
 
 

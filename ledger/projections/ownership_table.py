@@ -15,8 +15,8 @@ from pydantic import ValidationError
 from ledger.core.errors import TamperingError
 from ledger.database.connections import Record, Session
 from ledger.events.catalog import PolicyChanged, Precedence, SchemaRecorded
-from ledger.field_history import FieldHistory
-from ledger.ownership import ObjectOwnership
+from ledger.ownership.field_history import FieldHistory
+from ledger.ownership.rules import ObjectOwnership
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.claims import Claim
 from ledger.projections.branches import Base, read_base

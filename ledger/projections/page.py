@@ -5,57 +5,15 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from ledger.core.errors import TamperingError
 from ledger.database.connections import Connection, PinnedSession, Record, Session
 from ledger.database.log import BindingQueries, parse_event
 from ledger.database.plans import PlanQueries
-from ledger.events.catalog import EVENT_KINDS, SCHEMA_VERSION, Body, EventKind, StoredEvent, parse_kind
+from ledger.events.catalog import StoredEvent
 from ledger.events.chain import GENESIS
-
-
-@dataclass(frozen=True, slots=True)
-class PlanLines:
-    """What the stored plan says about the operation of an outcome event.
-
-    Attributes:
-        source: The source of the run.
-        plan_checksum: The checksum of the plan, in hex.
-        object_key: The SHA-256 of the object's kind and identity.
-        operation: The decoded line of the operation.
-        coverage: Its decoded coverage line. A step has none, and neither has a plan from another tool.
-    """
-
-    source: str
-    plan_checksum: str
-    object_key: bytes
-    operation: dict[str, Any]
-    coverage: dict[str, Any] | None
-
-    @property
-    def planned_node_id(self) -> str | None:
-        """The node that the plan addresses, if any. That of a recorded delete is only in the coverage line."""
-        return self.operation.get("destination_id") or (self.coverage or {}).get("destination_id")
-
-
-@dataclass(frozen=True, slots=True)
-class LoadedEvent:
-    """An event with everything that a fold needs to know about it.
-
-    Attributes:
-        event: The stored event.
-        body: Its parsed body, or None if it is an invalid commit or from a newer version of apply-ledger.
-        lines: For ``operation.*``, the lines of its operation. None if the plan was removed, which ``verify`` reports.
-        manifest: For ``run.started``, the decoded manifest of the plan.
-    """
-
-    event: StoredEvent
-    body: Body | None
-    lines: PlanLines | None = None
-    manifest: dict[str, Any] | None = None
-
+from ledger.events.loaded import LoadedEvent, PlanLines, build_malformed_error, parse_body
 
 PAGE_SIZE = 2000
 """The number of events that one transaction folds."""
@@ -93,21 +51,6 @@ async def read_page(session: Session, binding_id: int, after: int, limit: int) -
     return await asyncio.to_thread(lambda: [_load_event(row) for row in rows])
 
 
-def parse_body(event: StoredEvent) -> Body | None:
-    """Return the body of an event, or None if this version cannot read it. Raise ``TamperingError`` if edited."""
-    kind = parse_kind(event.kind)
-    if kind is None or event.schema_version > SCHEMA_VERSION:
-        return None
-    try:
-        return EVENT_KINDS[kind].body.model_validate_json(event.body)
-    except ValueError as exc:
-        if (
-            event.kind == EventKind.PLAN_COMMITTED
-        ):  # The writer refuses an invalid commit, which must block nobody (G10).
-            return None
-        raise _malformed_error(event, "body") from exc
-
-
 def _load_event(row: Record) -> LoadedEvent:
     event = parse_event(row[: len(StoredEvent._fields)])
     lines = None
@@ -127,14 +70,7 @@ def _decode(event: StoredEvent, text: str | bytes) -> dict[str, Any]:
     try:
         return dict(json.loads(text))
     except (TypeError, ValueError) as exc:
-        raise _malformed_error(event, "plan") from exc
-
-
-def _malformed_error(event: StoredEvent, part: str) -> TamperingError:
-    return TamperingError(
-        f"Event {event.position} of {event.url} [{event.branch}] has an invalid {event.kind} {part}.",
-        next_action="run `apply-ledger verify`",
-    )
+        raise build_malformed_error(event, "plan") from exc
 
 
 def follow_chain(binding_id: int, cursor: Cursor, page: Page) -> Cursor:

@@ -17,7 +17,7 @@ from ledger.database.connections import Connection, Session, transaction
 from ledger.projections.branches import BaseBehindError
 from ledger.projections.node_fold import fold_nodes
 from ledger.projections.page import PAGE_SIZE, Cursor, Transaction, build_mismatch_error, follow_chain, read_page
-from ledger.projections.run_fold import fold_runs
+from ledger.projections.run_tables import fold_runs
 
 T = TypeVar("T")
 _LOCK_POLL_SECONDS = 0.05

@@ -7,9 +7,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from ledger.approvals import Approval
 from ledger.core.errors import Finding
 from ledger.core.text import sanitize_message
+from ledger.lifecycle.approvals import Approval
 from ledger.plan.describe import SENSITIVE, escape_name, is_secret_name
 from ledger.plan.report import EndpointRows, Problem, SelectedObject
 

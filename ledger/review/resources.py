@@ -12,8 +12,8 @@ from typing import Any
 
 from rich.text import Text
 
-from ledger.approvals import Approval
 from ledger.core.text import escape_text, shorten_text
+from ledger.lifecycle.approvals import Approval
 from ledger.plan.coverage import COVERAGE_ACTIONS, ConflictStatus
 from ledger.plan.describe import (
     MAX_PARTS,

@@ -9,13 +9,19 @@ from itertools import groupby
 
 from pydantic import SecretStr
 
-from ledger.approvals import Approval, fold_approval
 from ledger.database.log import parse_event
 from ledger.database.plans import PlanQueries
 from ledger.events.catalog import ApprovalRequested, EventKind
 from ledger.events.commit import PlanCommit
-from ledger.held_changes import HeldChange, HeldClaim, describe_as_request, list_held_changes, list_held_claims
-from ledger.projections.run import Run
+from ledger.lifecycle.approvals import Approval, fold_approval
+from ledger.lifecycle.held_changes import (
+    HeldChange,
+    HeldClaim,
+    describe_as_request,
+    list_held_changes,
+    list_held_claims,
+)
+from ledger.lifecycle.run import Run
 
 
 class ApprovalQueries(PlanQueries):

@@ -22,8 +22,8 @@ from ledger.database.errors import DRIVER_ERRORS, CommandRefusedError, StoreErro
 from ledger.database.log import BindingQueries, BindingRow
 from ledger.events.catalog import EventKind, PlanRefused, derive_event_id, new_event
 from ledger.events.commit import MAX_ACTOR_BYTES, MAX_REASON_BYTES, PlanCommit, Policy
+from ledger.lifecycle.run import describe_command
 from ledger.plan.canonical import canonical_json_text
-from ledger.projections.run import describe_command
 
 CommandKind = Literal["commit", "resume", "stop", "narrow"]
 CommandState = Literal["done", "refused"]

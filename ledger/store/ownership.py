@@ -11,8 +11,8 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import UnavailableError
 from ledger.database.log import BindingQueries
 from ledger.events.catalog import SchemaRecorded
-from ledger.field_history import FieldHistory
-from ledger.ownership import ObjectOwnership, Ownership
+from ledger.ownership.field_history import FieldHistory
+from ledger.ownership.rules import ObjectOwnership, Ownership
 from ledger.plan.canonical import same_bytes
 from ledger.projections.branches import Base, read_base
 from ledger.projections.claims import OWNERSHIP_KINDS

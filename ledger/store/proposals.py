@@ -8,8 +8,8 @@ from ledger.database.log import parse_event
 from ledger.database.plans import PlanQueries
 from ledger.events.catalog import DeliveryStarted
 from ledger.events.commit import PlanCommit, Policy
-from ledger.projections.page import parse_body
-from ledger.proposals import Proposal, advance_proposal, collect_claimed_nodes, get_branch_name
+from ledger.events.loaded import parse_body
+from ledger.lifecycle.proposals import Proposal, advance_proposal, collect_claimed_nodes, get_branch_name
 
 
 @dataclass(frozen=True, slots=True)

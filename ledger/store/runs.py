@@ -19,12 +19,7 @@ from ledger.database.log import BindingRow
 from ledger.database.plans import PlanQueries
 from ledger.events.catalog import EventKind
 from ledger.events.run_state import RunState
-from ledger.plan.describe import format_name
-from ledger.plan.model import RemovedObject
-from ledger.plan.records import observed_values, parse_cascade
-from ledger.projections.page import PAGE_SIZE, read_page
-from ledger.projections.projector import Projector
-from ledger.projections.run import (
+from ledger.lifecycle.run import (
     ActiveWriter,
     InFlightView,
     OpenCommand,
@@ -32,7 +27,12 @@ from ledger.projections.run import (
     OutcomeName,
     Run,
 )
-from ledger.projections.run_fold import advance_runs, decode_run, encode_runs
+from ledger.plan.describe import format_name
+from ledger.plan.model import RemovedObject
+from ledger.plan.records import observed_values, parse_cascade
+from ledger.projections.page import PAGE_SIZE, read_page
+from ledger.projections.projector import Projector
+from ledger.projections.run_tables import advance_runs, decode_run, encode_runs
 from ledger.store.history import END_OF_LOG
 from ledger.store.workers import LiveWorker, WorkerQueries
 

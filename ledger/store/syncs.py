@@ -15,12 +15,12 @@ from ledger.core.errors import SafeText, format_sentence
 from ledger.core.exit_codes import ExitCode
 from ledger.database.connections import Record
 from ledger.events.run_state import RUN_STATES, RunState
+from ledger.lifecycle.proposals import Proposal
+from ledger.lifecycle.retries import MIN_REPEATS, Attempts, FailedWrite, UnstableWrite, build_repeat_key
+from ledger.lifecycle.run import Run
 from ledger.plan.report import Problem
 from ledger.projections.plan_lines import parse_operation
-from ledger.projections.run import Run
-from ledger.projections.run_fold import decode_run, encode_runs
-from ledger.proposals import Proposal
-from ledger.retries import MIN_REPEATS, Attempts, FailedWrite, UnstableWrite, build_repeat_key
+from ledger.projections.run_tables import decode_run, encode_runs
 from ledger.store.proposals import ProposalQueries
 from ledger.store.runs import RunQueries
 

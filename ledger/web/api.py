@@ -14,15 +14,16 @@ from typing import Annotated, Any
 from fastapi import APIRouter, Depends, Header, Query, Request, Response
 from pydantic import BaseModel, Field
 
-from ledger.app import bindings, decisions, schedules
-from ledger.app.bindings import BindingView
-from ledger.app.conflicts import ConflictView, list_conflicts
 from ledger.app.destinations import Target
-from ledger.app.drift import DriftView
-from ledger.app.reviews import PlanReview, ReviewFilter
-from ledger.app.submit import Receipt
+from ledger.app.planning.review_pages import PlanReview, ReviewFilter
+from ledger.app.reports import bindings
+from ledger.app.reports.bindings import BindingView
+from ledger.app.reports.conflicts import ConflictView, list_conflicts
+from ledger.app.reports.drift import DriftView
+from ledger.app.runs import decisions
+from ledger.app.runs.submit import Receipt
+from ledger.app.sync import schedules
 from ledger.app.tokens import Permission
-from ledger.approvals import Approval
 from ledger.audit import history, lookup
 from ledger.audit.history import Blame, History
 from ledger.audit.verify import VerifyReport
@@ -31,8 +32,9 @@ from ledger.core.models import Position, Sha256, View
 from ledger.events.catalog import StoredEvent
 from ledger.events.commit import format_utc
 from ledger.events.run_state import RunState
+from ledger.lifecycle.approvals import Approval
+from ledger.lifecycle.run import OutcomeName, Run, RunSummary
 from ledger.plan.canonical import parse_json
-from ledger.projections.run import OutcomeName, Run, RunSummary
 from ledger.store.history import END_OF_LOG, Node
 from ledger.store.inbox import RefusedMessage, RunCommand
 from ledger.store.runs import Operation, OperationFilter, RunFilter

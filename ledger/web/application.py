@@ -20,7 +20,7 @@ from starlette.responses import Response
 from starlette.staticfiles import StaticFiles
 
 from ledger.app.context import Context
-from ledger.app.reviews import Reviews
+from ledger.app.planning.review_pages import Reviews
 from ledger.app.settings import ApiSettings, Settings
 from ledger.app.tokens import TokenVerifier, redact_tokens
 from ledger.core.errors import ApplyLedgerError

@@ -18,7 +18,7 @@ from pydantic import AfterValidator, AwareDatetime, Field
 
 from ledger.core.errors import UsageError
 from ledger.core.models import View
-from ledger.projections.run import Run
+from ledger.lifecycle.run import Run
 from ledger.store.ledger import Ledger
 from ledger.store.runs import Operation, OperationFilter, RunFilter
 

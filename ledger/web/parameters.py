@@ -11,7 +11,7 @@ from typing import Annotated
 from fastapi import Path, Request
 from pydantic import BaseModel, ConfigDict, Field
 
-from ledger.app.decisions import MAX_DECISION_REASON
+from ledger.app.runs.decisions import MAX_DECISION_REASON
 from ledger.app.tokens import redact_tokens
 from ledger.core.errors import UsageError
 from ledger.events.commit import Policy, PolicyChanges

@@ -11,22 +11,22 @@ from typing import Annotated
 import structlog
 from fastapi import Depends, Request
 
-from ledger.app.audit import verify_on_server
 from ledger.app.context import Context
 from ledger.app.destinations import Target, read_destination
-from ledger.app.drift import DriftView, find_drift
-from ledger.app.reviews import Reviews
-from ledger.app.schedules import list_syncs
+from ledger.app.planning.review_pages import Reviews
+from ledger.app.reports.audit import verify_on_server
+from ledger.app.reports.drift import DriftView, find_drift
+from ledger.app.runs.submit import Receipt, commit_plan, resume_run, stop_run
 from ledger.app.settings import Settings
-from ledger.app.submit import Receipt, commit_plan, resume_run, stop_run
+from ledger.app.sync.schedules import list_syncs
 from ledger.app.tokens import Caller
 from ledger.audit.verify import VerifyReport
 from ledger.core.errors import ForbiddenError, NotFoundError, TamperingError
 from ledger.database.log import BindingRow
 from ledger.events.catalog import StoredEvent
 from ledger.events.commit import NAMESPACE
+from ledger.lifecycle.run import Run
 from ledger.plan.canonical import canonical_json_bytes
-from ledger.projections.run import Run
 from ledger.store.ledger import Ledger
 from ledger.store.runs import Operation
 from ledger.store.syncs import SyncStatus

@@ -17,10 +17,10 @@ from typing import Any
 
 from ledger.events.catalog import Precedence
 from ledger.infrahub.nodes import PeerPointer
-from ledger.ownership import ObjectOwnership, Ownership
+from ledger.ownership.precedence import resolve_precedence
+from ledger.ownership.rules import ObjectOwnership, Ownership
 from ledger.plan.canonical import Identity
 from ledger.plan.claims import Claim, ClaimChange
-from ledger.precedence import resolve_precedence
 from producers.planner.extract.destination import DestinationSide
 from producers.planner.extract.mapping import CompiledMapping
 from producers.planner.extract.records import Node, ObjectRef

@@ -11,10 +11,10 @@ from bisect import insort
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 
-from ledger.approval_rules import find_agnostic_targets
 from ledger.core.errors import ConfigurationError
 from ledger.infrahub.nodes import Protection
 from ledger.infrahub.reader import InfrahubReader
+from ledger.lifecycle.approval_rules import find_agnostic_targets
 from ledger.plan.changes import join_records
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.manifest import Account, Lineage

@@ -13,15 +13,15 @@ from typing import Any, TypeVar, TypeVarTuple
 
 from ledger.events.catalog import ApprovalPolicy
 from ledger.events.commit import Delivery
-from ledger.held_changes import HeldChange, HeldClaim
 from ledger.infrahub.errors import IncompleteExtractionError
 from ledger.infrahub.reader import InfrahubReader
-from ledger.ownership import Ownership
+from ledger.lifecycle.held_changes import HeldChange, HeldClaim
+from ledger.lifecycle.proposals import Proposal
+from ledger.lifecycle.retries import FailedWrite, RetryPolicy, UnstableWrite
+from ledger.ownership.rules import Ownership
 from ledger.plan.coverage import OnConflict
 from ledger.plan.holds import HOLD_CAUSES, HoldCause
 from ledger.plan.manifest import PruneMode, SourceRevision
-from ledger.proposals import Proposal
-from ledger.retries import FailedWrite, RetryPolicy, UnstableWrite
 
 _Argument = TypeVar("_Argument")
 _Arguments = TypeVarTuple("_Arguments")

@@ -8,11 +8,11 @@ from pathlib import Path
 from pydantic import BaseModel, ConfigDict, Field
 
 from ledger.core.errors import SafeText
+from ledger.lifecycle.proposals import Backlog
 from ledger.plan.files import MANIFEST_FILE
 from ledger.plan.holds import Hold
 from ledger.plan.manifest import PlanManifest, decode_manifest, parse_manifest
 from ledger.plan.report import EndpointRows, Problem, SelectedObject
-from ledger.proposals import Backlog
 from producers.cache import ReadMode
 
 

@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from ledger.infrahub.nodes import PeerPointer
-from ledger.ownership import ObjectOwnership
+from ledger.ownership.rules import ObjectOwnership
 from ledger.plan.canonical import same_bytes
 from ledger.plan.claims import Claim, ClaimChange, Restoration, merge_claims
 from ledger.plan.coverage import FieldConflict

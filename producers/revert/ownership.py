@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import Any, NamedTuple, Self
 
 from ledger.infrahub.nodes import PeerPointer
-from ledger.ownership import ObjectOwnership, Ownership
+from ledger.ownership.rules import ObjectOwnership, Ownership
 from ledger.plan.canonical import same_bytes
 from ledger.store.ledger import Ledger
 from ledger.store.ownership import RunOwnership

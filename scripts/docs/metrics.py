@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ledger.app.monitoring import METRICS, PREFIX
+from ledger.app.worker.monitoring import METRICS, PREFIX
 from scripts.paths import ROOT
 
 PAGE = ROOT / "docs/reference/metrics.md"

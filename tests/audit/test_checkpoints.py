@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from ledger.app.audit import publish_checkpoints, verify, verify_on_server
 from ledger.app.context import Context
+from ledger.app.reports.audit import publish_checkpoints, verify, verify_on_server
 from ledger.app.settings import Settings
 from ledger.audit.checkpoint import (
     CheckpointScheduler,

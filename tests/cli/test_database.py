@@ -64,7 +64,7 @@ async def test_down_needs_force_while_the_database_is_in_use(
     cli: CommandLine, private_cli_database: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cli.data_dir = private_cli_database
-    monkeypatch.setattr("ledger.app.database._DISCONNECT_GRACE", 0)
+    monkeypatch.setattr("ledger.app.admin.database._DISCONNECT_GRACE", 0)
     connection = await asyncpg.connect(cli.get_dsns().writer, server_settings={"application_name": "apply-ledger work"})
     try:
         assert "runs as process" in cli.expect(0, "migrate", "--status")

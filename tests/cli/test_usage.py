@@ -14,11 +14,11 @@ from typing import cast
 import pytest
 from pydantic import BaseModel
 
-from ledger.app.doctor import CheckResult
-from ledger.app.submit import Receipt
+from ledger.app.admin.doctor import CheckResult
+from ledger.app.runs.submit import Receipt
 from ledger.cli.main import COMMANDS
 from ledger.core.exit_codes import EXIT_CODE_DESCRIPTIONS, ExitCode
-from ledger.projections.run import Run
+from ledger.lifecycle.run import Run
 from producers.planner.result import Plan
 from scripts.paths import ROOT
 from tests.support.harness.cli import (

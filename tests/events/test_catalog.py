@@ -7,15 +7,15 @@ from typing import get_args
 
 import pytest
 
-from ledger import approvals, proposals
 from ledger.audit.verify import _REQUIRED_RUN_STATES
 from ledger.cli.replay import summarize_event
 from ledger.cli.runs import STATUS_STYLES
 from ledger.events.catalog import EVENT_KINDS, BranchRemoved, EventKind, EventRole, OutcomeBody, PlanDecided, new_event
 from ledger.events.run_state import RUN_STATES, RunState
-from ledger.projections import node_fold, run_fold
+from ledger.lifecycle import approvals, proposals, run_fold
+from ledger.lifecycle.run import OutcomeName
+from ledger.projections import node_fold
 from ledger.projections.claims import OWNERSHIP_KINDS
-from ledger.projections.run import OutcomeName
 from ledger.web.dashboard.rendering import STATES
 
 NOT_FOLDED = {"checkpoint.published", "policy.changed", "writer.opened"}
@@ -50,7 +50,7 @@ def test_kind_is_defined(kind: EventKind) -> None:
     if is_outcome:
         assert definition.body in get_args(OutcomeBody), "Add its body to OutcomeBody in ledger/events/catalog.py."
         name = kind.removeprefix("operation.")
-        assert name in get_args(OutcomeName), "Add it to OutcomeName, and count it, in ledger/projections/run.py."
+        assert name in get_args(OutcomeName), "Add it to OutcomeName, and count it, in ledger/lifecycle/run.py."
 
 
 @pytest.mark.parametrize("kind", sorted(EVENT_KINDS.keys() - NOT_FOLDED))

@@ -6,7 +6,7 @@ from unittest import mock
 
 import pytest
 
-from ledger.app.drift import find_drift
+from ledger.app.reports.drift import find_drift
 from ledger.core.errors import UnavailableError
 from tests.support.harness.lab import Inventory, Lab
 

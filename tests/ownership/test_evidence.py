@@ -8,7 +8,7 @@ from __future__ import annotations
 import pytest
 
 from ledger.events.catalog import Precedence
-from ledger.ownership import ObjectOwnership, Ownership
+from ledger.ownership.rules import ObjectOwnership, Ownership
 from ledger.plan.claims import Claim
 from ledger.plan.model import collect_removed
 from ledger.plan.read import load_plan_artifact

@@ -9,7 +9,7 @@ import pytest
 from ledger.core.exit_codes import ExitCode
 from ledger.events.catalog import OwnershipTransferred, new_event
 from ledger.events.commit import Policy
-from ledger.held_changes import HeldChange
+from ledger.lifecycle.held_changes import HeldChange
 from ledger.plan import read_saved_plan
 from ledger.plan.describe import format_name
 from ledger.review.render import render_markdown

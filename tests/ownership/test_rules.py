@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from ledger.events.catalog import Precedence
-from ledger.ownership import Conflict, ObjectOwnership, WriteVerdict
+from ledger.ownership.rules import Conflict, ObjectOwnership, WriteVerdict
 from ledger.plan.claims import Claim, Restoration
 
 NO_PRECEDENCE = Precedence()

@@ -10,7 +10,7 @@ import pytest
 
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
-from ledger.held_changes import HeldChange
+from ledger.lifecycle.held_changes import HeldChange
 from ledger.plan import read_saved_plan
 from producers.planner.result import Plan
 from tests.support.harness.documents import SCHEMA, DocumentLab, Operation, create, destroy, reconcile, upsert

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from ledger.approval_rules import match_approval_rules
 from ledger.events.catalog import ApprovalRules
+from ledger.lifecycle.approval_rules import match_approval_rules
 from ledger.plan.changes import PlanContent, build_records, join_records
 from ledger.plan.claims import Claim, ClaimChange
 from ledger.plan.coverage import compare_coverage

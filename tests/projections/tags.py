@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from ledger.ownership import ObjectOwnership
+from ledger.ownership.rules import ObjectOwnership
 from ledger.plan.claims import Claim, ClaimChange
 from ledger.plan.ids import TargetId
 from ledger.plan.model import PlannedOperation, RemovedObject

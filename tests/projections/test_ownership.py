@@ -8,7 +8,7 @@ import pytest
 
 from ledger.core.errors import TamperingError, UnavailableError
 from ledger.events.catalog import OwnershipTransferred, PolicyChanged, Precedence
-from ledger.ownership import Conflict
+from ledger.ownership.rules import Conflict
 from ledger.plan.claims import ClaimChange
 from ledger.projections.ownership_table import StoredOwnership
 from ledger.store.ledger import Ledger

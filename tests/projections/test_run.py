@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from ledger.core.errors import Remedy, TamperingError
 from ledger.events.catalog import DeliveryFailed, PlanDecided, PlanSuperseded, StoredEvent
-from ledger.projections.run import Run, RunSummary
+from ledger.lifecycle.run import Run, RunSummary
 from tests.support.ledgers.events import RUN, EventLog, operation_id
 from tests.support.ledgers.run_documents import fold_run, make_run
 

@@ -8,7 +8,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from ledger.events.run_state import RunState
-from ledger.projections.run import Run, RunSummary
+from ledger.lifecycle.run import Run, RunSummary
 from ledger.store.ledger import Ledger
 from ledger.store.runs import OperationFilter, RunFilter
 from tests.projections.scenario import APPLIED, REJECTED, record_runs

@@ -16,8 +16,8 @@ from typing import Any, get_args
 import pytest
 import yaml
 
-from ledger.app import monitoring
 from ledger.app.settings import PREFIX, Settings, load_settings
+from ledger.app.worker import monitoring
 from ledger.cli.main import main
 from ledger.core.exit_codes import ExitCode
 from ledger.store.syncs import SyncState

@@ -6,7 +6,7 @@ import json
 from pathlib import Path
 from typing import Any
 
-from ledger.app.revert import RevertedRun, save_revert_plan
+from ledger.app.planning.revert import RevertedRun, save_revert_plan
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.plan import read_saved_plan

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from ledger.app.revert import RevertedRun, save_revert_plan
+from ledger.app.planning.revert import RevertedRun, save_revert_plan
 from producers.planner.request import PlanRequest
 from tests.revert.lab import RevertLab
 from tests.support.harness.lab import SCHEMA, Inventory, is_settled

@@ -8,8 +8,8 @@ from typing import Any
 
 from ledger import Application
 from ledger.app.context import Context
-from ledger.app.scheduler import run_pass
-from ledger.app.schedules import declare_sync, list_syncs
+from ledger.app.sync.schedules import declare_sync, list_syncs
+from ledger.app.worker.scheduler import run_pass
 from ledger.store.syncs import SyncStatus
 from tests.support.harness.cli import CommandLine
 

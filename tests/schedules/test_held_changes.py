@@ -11,7 +11,7 @@ from pydantic import SecretStr
 from ledger import PlanOptions
 from ledger.app.tokens import Role, create_token
 from ledger.core.exit_codes import ExitCode
-from ledger.held_changes import HeldChange
+from ledger.lifecycle.held_changes import HeldChange
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.schedules.installation import Installation
 from tests.support.harness.cli import CONFIGURATION, SYNC, make_tags

@@ -11,8 +11,8 @@ import pytest
 from pydantic import SecretStr
 
 from ledger import load_settings
-from ledger.app.audit import rebuild_projections, verify
 from ledger.app.context import Context
+from ledger.app.reports.audit import rebuild_projections, verify
 from ledger.app.tokens import Role, create_token
 from tests.schedules.month.checks import Checks
 from tests.schedules.month.delivery import ScheduledDelivery, build_schedules

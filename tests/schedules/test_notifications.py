@@ -13,8 +13,8 @@ import pytest
 
 from ledger import Application
 from ledger.app.context import Context
-from ledger.app.notifications import Notifier
 from ledger.app.settings import DestinationSettings, NotificationSettings, load_settings
+from ledger.app.worker.notifications import Notifier
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
 from tests.schedules.installation import Installation
 from tests.support.harness.cli import CONFIGURATION
@@ -186,7 +186,7 @@ async def test_hanging_receiver_blocks_nothing(app: Application, context: Contex
 async def test_message_of_killed_worker_is_sent_when_its_lock_expires(
     app: Application, context: Context, webhook: Webhook, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("ledger.app.notifications.LOCK_SECONDS", 0)
+    monkeypatch.setattr("ledger.app.worker.notifications.LOCK_SECONDS", 0)
     await poll(context)
     await fail_pass(app)
     webhook.responding.clear()

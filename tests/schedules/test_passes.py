@@ -14,10 +14,11 @@ from pydantic import SecretStr
 
 from ledger import ApplyLedgerError, PlanOptions, Policy, WaitOptions
 from ledger.app.context import Context
-from ledger.app.retention import remove_expired_runs
-from ledger.app.reviews import Reviews
-from ledger.app.scheduler import Scheduler, run_pass
-from ledger.app.schedules import (
+from ledger.app.planning.review_pages import Reviews
+from ledger.app.runs.submit import Receipt, commit_plan
+from ledger.app.settings import DestinationSettings
+from ledger.app.sync.retention import remove_expired_runs
+from ledger.app.sync.schedules import (
     declare_sync,
     forget_sync,
     get_sync,
@@ -27,9 +28,8 @@ from ledger.app.schedules import (
     trigger_sync,
     unpause_sync,
 )
-from ledger.app.settings import DestinationSettings
-from ledger.app.submit import Receipt, commit_plan
 from ledger.app.tokens import Role, create_token
+from ledger.app.worker.scheduler import Scheduler, run_pass
 from ledger.core.exit_codes import ExitCode
 from ledger.events.catalog import ApprovalRules
 from ledger.store.syncs import SyncStatus
@@ -238,7 +238,7 @@ async def test_pass_that_commits_after_revert_is_stale(site: Installation, monke
 
     site.write("abcd")
     with monkeypatch.context() as patched:
-        patched.setattr("ledger.app.sync.commit_plan", revert_first)
+        patched.setattr("ledger.app.sync.passes.commit_plan", revert_first)
         status = await site.sync(approve_deletes=False)
     assert (status.state, "refused" in str(status.error)) == ("paused", True)
     assert site.read() == {}

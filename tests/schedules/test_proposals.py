@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 
 from ledger import PlanOptions, Policy
-from ledger.app.notifications import Notifier
-from ledger.app.runs import WaitOptions
-from ledger.app.schedules import list_syncs
+from ledger.app.runs.execution import WaitOptions
 from ledger.app.settings import NotificationSettings
-from ledger.app.sync import SyncResult
+from ledger.app.sync.passes import SyncResult
+from ledger.app.sync.schedules import list_syncs
+from ledger.app.worker.notifications import Notifier
 from ledger.core.errors import ConfigurationError
 from ledger.core.exit_codes import ExitCode
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule

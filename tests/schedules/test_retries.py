@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from ledger import PlanOptions, Prompts
-from ledger.app.schedules import get_sync, trigger_sync
+from ledger.app.sync.schedules import get_sync, trigger_sync
 from ledger.core.exit_codes import ExitCode
 from scripts.servers.sandbox.faults import ActiveFault, FaultAnswer, FaultRule
 from tests.schedules.conftest import NAME
@@ -117,7 +117,7 @@ async def test_failure_of_an_earlier_request_that_the_pass_releases_is_recorded(
 
 @pytest.mark.slow
 async def test_pass_plans_again_only_so_often(site: Installation, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("ledger.app.sync.MAX_REPLANS", 1)
+    monkeypatch.setattr("ledger.app.sync.passes.MAX_REPLANS", 1)
     write(site, a="poison", b="poison", c="poison")
     fault = reject(site, "poison")
     status = await site.sync()

@@ -18,12 +18,12 @@ import asyncpg
 import pytest
 
 from ledger import DocumentSource, PlanOptions, Prompts
-from ledger.app import shortcut
-from ledger.app.audit import publish_checkpoints
-from ledger.app.ownership import transfer_ownership
-from ledger.app.schedules import declare_sync, trigger_sync
+from ledger.app.admin.transfer import transfer_ownership
+from ledger.app.reports.audit import publish_checkpoints
 from ledger.app.settings import DestinationSettings
-from ledger.app.sync import SyncResult
+from ledger.app.sync import shortcut
+from ledger.app.sync.passes import SyncResult
+from ledger.app.sync.schedules import declare_sync, trigger_sync
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode

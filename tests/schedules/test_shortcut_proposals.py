@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from ledger import Policy
-from ledger.app.sync import SyncResult
+from ledger.app.sync.passes import SyncResult
 from tests.schedules.installation import Installation
 from tests.support.harness.cli import SCHEMA, TOKEN, CommandLine
 from tests.support.servers.sandbox import RunningSandbox

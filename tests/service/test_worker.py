@@ -10,7 +10,7 @@ from typing import NoReturn
 import httpx
 import pytest
 
-from ledger.app.monitoring import Component, Monitor, run_components
+from ledger.app.worker.monitoring import Component, Monitor, run_components
 from ledger.core.errors import ConfigurationError, UnavailableError
 from ledger.store.ledger import Ledger
 from scripts.servers.kafka_broker import free_ports
@@ -99,7 +99,7 @@ async def test_slow_query_is_not_an_outage(ledger: Ledger, monkeypatch: pytest.M
 
 
 async def test_outage_restarts_a_component_and_any_other_error_stops_all(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("ledger.app.monitoring._RESTART_DELAY", 0)
+    monkeypatch.setattr("ledger.app.worker.monitoring._RESTART_DELAY", 0)
     errors = [OUTAGE, OUTAGE, ConfigurationError("The login is wrong.", next_action="correct it")]
     finished: list[bool] = []
 

@@ -10,8 +10,8 @@ import pytest
 from jinja2 import pass_context
 
 from ledger import Application
+from ledger.app.admin.doctor import check_installation
 from ledger.app.context import Context
-from ledger.app.doctor import check_installation
 from producers.config.transforms import _load_environment
 from producers.errors import SourceUnreadableError
 from scripts.paths import ROOT

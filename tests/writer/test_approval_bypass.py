@@ -16,7 +16,7 @@ from pydantic import SecretStr
 from consumers.writer.settings import WriterSettings
 from consumers.writer.writer import BindingWriter
 from ledger.app.context import Context
-from ledger.app.decisions import approve_plan, reject_plan
+from ledger.app.runs.decisions import approve_plan, reject_plan
 from ledger.app.settings import Settings
 from ledger.app.tokens import Role, generate_token, hash_token, revoke_token
 from ledger.core.errors import UsageError

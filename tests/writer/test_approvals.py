@@ -10,7 +10,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from consumers.freshness.monitor import FreshnessMonitor
+from consumers.writer.admission.freshness.monitor import FreshnessMonitor
 from consumers.writer.lease import LeaseLostError
 from consumers.writer.settings import Failpoint, WriterHooks
 from ledger.core.errors import ConfigurationError

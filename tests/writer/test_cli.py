@@ -9,8 +9,8 @@ import pytest
 
 from consumers.writer.lease import LeaseLostError
 from consumers.writer.settings import Failpoint
-from ledger.app.apply import RunWaiter
-from ledger.app.replan import compare_plans
+from ledger.app.planning.replan import compare_plans
+from ledger.app.runs.local_writer import RunWaiter
 from ledger.plan.describe import SecretFields
 from ledger.plan.model import RemovedObject
 from tests.support.harness.cli import CommandLine
@@ -86,7 +86,7 @@ async def wait(harness: Harness, notices: Any) -> None:
 
 @pytest.fixture
 def notices(monkeypatch: pytest.MonkeyPatch) -> Notices:
-    monkeypatch.setattr("ledger.app.apply.POLL_INTERVAL", 0.001)
+    monkeypatch.setattr("ledger.app.runs.local_writer.POLL_INTERVAL", 0.001)
     return Notices()
 
 

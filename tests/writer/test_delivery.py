@@ -15,8 +15,8 @@ from ledger.core.exit_codes import ExitCode
 from ledger.database.errors import CommandRefusedError
 from ledger.events.catalog import EventKind
 from ledger.events.commit import Policy
+from ledger.lifecycle.proposals import get_branch_name
 from ledger.plan.errors import ProposalOpenError, StalePlanError
-from ledger.proposals import get_branch_name
 from scripts.servers.sandbox import FaultAnswer
 from tests.support.harness.delivery import PROPOSE, DeliveryLab, hosts
 from tests.support.harness.lab import SCHEMA

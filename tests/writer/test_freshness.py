@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from consumers.freshness.monitor import MAX_AGE, FreshnessMonitor
+from consumers.writer.admission.freshness.monitor import MAX_AGE, FreshnessMonitor
 from consumers.writer.history import RunHistory
 from consumers.writer.run import RunOutcome
 from ledger.core.exit_codes import ExitCode
@@ -170,7 +170,7 @@ async def test_stop_ends_run_whose_read_hangs(lab: Pipeline) -> None:
 
 @pytest.mark.slow
 async def test_reads_are_batched_and_narrow(lab: Pipeline, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("consumers.freshness.monitor.MAX_AGE", 1e9)
+    monkeypatch.setattr("consumers.writer.admission.freshness.monitor.MAX_AGE", 1e9)
     lab.freshness_batch_size = 10
     names = [f"h{number}" for number in range(20)]
     await sync(lab, hosts(**dict.fromkeys(names, "old")))
@@ -187,7 +187,7 @@ async def test_slow_run_checks_only_what_it_will_send_soon(lab: Pipeline, monkey
     lab.sent.clear()
 
     clock = SimpleNamespace(monotonic=lambda: 0.0)
-    monkeypatch.setattr("consumers.freshness.monitor.time", clock)
+    monkeypatch.setattr("consumers.writer.admission.freshness.monitor.time", clock)
 
     def delay() -> None:
         clock.monotonic = lambda: MAX_AGE + 1
@@ -204,7 +204,7 @@ async def test_age_of_a_batch_includes_the_time_of_its_read(monkeypatch: pytest.
         clock.monotonic = lambda: MAX_AGE + 1
         return []
 
-    monkeypatch.setattr("consumers.freshness.monitor.time", clock)
+    monkeypatch.setattr("consumers.writer.admission.freshness.monitor.time", clock)
     monitor = FreshnessMonitor(RunHistory("run"), batch_size=10)
     monkeypatch.setattr(monitor, "_writes", SimpleNamespace(check_next=read_slowly))
     await monitor.check_batch(0)

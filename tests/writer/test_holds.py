@@ -9,13 +9,13 @@ from typing import Any
 
 import pytest
 
-from ledger.app.plans import find_staleness
-from ledger.approval_rules import AGNOSTIC_HOLD
-from ledger.approvals import Approval
+from ledger.app.planning.review import find_staleness
 from ledger.audit.verify import verify_binding
 from ledger.core.exit_codes import ExitCode
 from ledger.database.errors import DecisionForbiddenError
 from ledger.events.catalog import ApprovalRules, EventKind
+from ledger.lifecycle.approval_rules import AGNOSTIC_HOLD
+from ledger.lifecycle.approvals import Approval
 from ledger.plan.holds import Hold
 from ledger.plan.manifest import PlanHeader
 from ledger.plan.read import load_plan_artifact

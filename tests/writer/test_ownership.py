@@ -13,7 +13,7 @@ from ledger.core.errors import ConfigurationError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.catalog import Precedence
 from ledger.events.commit import Policy
-from ledger.ownership import Ownership
+from ledger.ownership.rules import Ownership
 from ledger.plan.canonical import object_key
 from ledger.plan.model import PlannedOperation, RelationshipReference
 from ledger.store.ledger import Ledger

@@ -7,7 +7,7 @@ import pytest
 from ledger.core.errors import ConfigurationError
 from ledger.core.schema import Attribute, DestinationSchema, Kind, Relationship
 from ledger.events.catalog import Precedence
-from ledger.precedence import resolve_precedence
+from ledger.ownership.precedence import resolve_precedence
 
 
 def build_kind(name: str, *links: Relationship) -> Kind:

@@ -14,10 +14,10 @@ from fastapi import APIRouter, Form, Request
 from pydantic import BaseModel, Field, ValidationError
 from starlette.responses import RedirectResponse, Response
 
-from ledger.app.submit import IdempotencyConflictError
+from ledger.app.runs.submit import IdempotencyConflictError
 from ledger.core.errors import ApplyLedgerError
 from ledger.events.commit import Policy
-from ledger.projections.run import Run
+from ledger.lifecycle.run import Run
 from ledger.web.auth import CAN_OPERATE, CSRF_CHECK, get_caller
 from ledger.web.dashboard.rendering import build_run_url, href, render
 from ledger.web.parameters import RUN_PATH, BindingId, CommitRequest, ResumeRequest, RunId, StopRequest

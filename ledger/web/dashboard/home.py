@@ -10,8 +10,8 @@ from typing import Annotated, Any, Literal
 from fastapi import APIRouter, Form, Query, Request
 from starlette.responses import RedirectResponse, Response
 
-from ledger.app.bindings import list_bindings
-from ledger.app.schedules import pause_sync, trigger_sync, unpause_sync
+from ledger.app.reports.bindings import list_bindings
+from ledger.app.sync.schedules import pause_sync, trigger_sync, unpause_sync
 from ledger.audit.verify import VerifyReport
 from ledger.store.ledger import Ledger
 from ledger.web.auth import CAN_AUDIT, CAN_OPERATE, CAN_READ, CSRF_CHECK, CurrentCaller, get_caller

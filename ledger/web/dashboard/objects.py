@@ -8,7 +8,7 @@ from fastapi import APIRouter, Query, Request
 from pydantic import Field
 from starlette.responses import Response
 
-from ledger.app.conflicts import list_conflicts
+from ledger.app.reports.conflicts import list_conflicts
 from ledger.audit.bounds import parse_bound, resolve_upper_bound
 from ledger.audit.history import get_blame, get_history
 from ledger.audit.lookup import get_node, search_nodes

@@ -10,15 +10,15 @@ from fastapi import APIRouter, Form, Query, Request
 from pydantic import BaseModel, SecretStr
 from starlette.responses import RedirectResponse, Response
 
-from ledger.app import revert
-from ledger.app.decisions import approve_plan, reject_plan
 from ledger.app.destinations import Target
 from ledger.app.lookup import find_run_binding
-from ledger.app.reviews import ReviewFilter
+from ledger.app.planning import revert
+from ledger.app.planning.review_pages import ReviewFilter
+from ledger.app.runs.decisions import approve_plan, reject_plan
 from ledger.app.tokens import Caller, Permission, Role
-from ledger.approvals import Approval, is_same_person
 from ledger.core.errors import ApplyLedgerError, NotFoundError, UsageError
-from ledger.projections.run import Run
+from ledger.lifecycle.approvals import Approval, is_same_person
+from ledger.lifecycle.run import Run
 from ledger.web.auth import CAN_DECIDE, CAN_OPERATE, CAN_READ, CSRF_CHECK, get_caller
 from ledger.web.dashboard.commands import CommitForm, render_form
 from ledger.web.dashboard.rendering import PageQuery, build_run_url, render

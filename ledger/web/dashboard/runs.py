@@ -10,12 +10,12 @@ from fastapi import APIRouter, Query, Request
 from pydantic import AfterValidator, Field
 from starlette.responses import Response
 
-from ledger.app.bindings import describe_binding
-from ledger.app.reviews import ReviewFilter
+from ledger.app.planning.review_pages import ReviewFilter
+from ledger.app.reports.bindings import describe_binding
 from ledger.audit.records import try_parse_object
 from ledger.events.run_state import RunState
+from ledger.lifecycle.run import OutcomeName, format_policy
 from ledger.plan.records import asserted_fields, get_removed_fields
-from ledger.projections.run import OutcomeName, format_policy
 from ledger.store.runs import OperationFilter, RunFilter
 from ledger.web.auth import CAN_READ, CurrentCaller
 from ledger.web.dashboard.rendering import PageQuery, SearchText, render

@@ -11,8 +11,8 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence, Set
 from typing import Literal, NamedTuple
 
-from ledger.approvals import Approval
-from ledger.held_changes import HeldChange, HeldClaim, list_standalone_claims, split_rejections
+from ledger.lifecycle.approvals import Approval
+from ledger.lifecycle.held_changes import HeldChange, HeldClaim, list_standalone_claims, split_rejections
 from ledger.plan.changes import Change, PlanContent
 from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId

@@ -13,8 +13,8 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import NamedTuple
 
-from ledger.approval_rules import AGNOSTIC_HOLD, find_agnostic_targets, match_approval_rules
 from ledger.core.errors import Finding
+from ledger.lifecycle.approval_rules import AGNOSTIC_HOLD, find_agnostic_targets, match_approval_rules
 from ledger.plan.changes import PlanContent
 from ledger.plan.describe import format_object
 from ledger.plan.holds import Hold

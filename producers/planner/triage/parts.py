@@ -10,10 +10,10 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
+from ledger.lifecycle.proposals import Backlog
 from ledger.plan.changes import PlanContent
 from ledger.plan.holds import Hold
 from ledger.plan.split import split_at_holds
-from ledger.proposals import Backlog
 from producers.planner.request import LedgerState
 from producers.planner.triage.decisions import EarlierChanges, HeldItem, find_withdrawals
 from producers.planner.triage.fingerprints import select_fingerprints

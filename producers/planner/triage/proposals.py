@@ -21,14 +21,14 @@ from collections import defaultdict
 from collections.abc import Sequence, Set
 from typing import NamedTuple
 
-from ledger.approval_rules import find_agnostic_targets
 from ledger.core.text import format_count
-from ledger.held_changes import HeldChange
+from ledger.lifecycle.approval_rules import find_agnostic_targets
+from ledger.lifecycle.held_changes import HeldChange
+from ledger.lifecycle.proposals import Backlog, Proposal
 from ledger.plan.changes import PlanContent
 from ledger.plan.ids import TargetId
 from ledger.plan.model import PlannedOperation, collect_removed
 from ledger.plan.split import find_dependants, find_held, leave_out
-from ledger.proposals import Backlog, Proposal
 from producers.planner.model import Context
 from producers.planner.triage.selection import Selection
 from producers.planner.triage.wanted import WantedPlan

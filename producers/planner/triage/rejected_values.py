@@ -10,7 +10,7 @@ from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import replace
 
-from ledger.held_changes import HeldChange, split_rejections
+from ledger.lifecycle.held_changes import HeldChange, split_rejections
 from producers.planner.diff import list_changed_fields
 from producers.planner.model import Context, DesiredObject, Matches
 from producers.planner.operations import build_operation

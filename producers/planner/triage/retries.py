@@ -13,6 +13,7 @@ from itertools import chain
 from typing import Any
 
 from ledger.core.errors import Finding
+from ledger.lifecycle.retries import Attempts, FailedWrite, UnstableWrite, build_repeat_key
 from ledger.plan.canonical import same_bytes
 from ledger.plan.changes import Change, PlanContent
 from ledger.plan.claims import ClaimChange
@@ -21,7 +22,6 @@ from ledger.plan.describe import format_object
 from ledger.plan.ids import TargetId
 from ledger.plan.model import PlannedOperation, is_placeholder
 from ledger.plan.split import find_dependants
-from ledger.retries import Attempts, FailedWrite, UnstableWrite, build_repeat_key
 from producers.errors import PlanningError
 from producers.planner.model import Context
 from producers.planner.problem_report import Occurrence

@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Set
 from functools import cached_property
 
-from ledger.held_changes import HeldChange, HeldClaim
+from ledger.lifecycle.held_changes import HeldChange, HeldClaim
 from ledger.plan.canonical import canonical_operation_id
 from ledger.plan.changes import Change, PlanContent
 from ledger.plan.ids import NodeId, TargetId, get_create_target, get_node_target

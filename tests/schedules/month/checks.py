@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from itertools import product
 from typing import Any
 
-from ledger.held_changes import HeldChange
+from ledger.lifecycle.held_changes import HeldChange
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.describe import format_object
 from tests.schedules.month.delivery import PassReport

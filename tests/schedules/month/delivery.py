@@ -13,13 +13,14 @@ import pytest
 from consumers.writer.settings import Failpoint
 from consumers.writer.writer import BindingWriter
 from ledger import Application
-from ledger.app import apply, planning
 from ledger.app.context import Context
-from ledger.app.inputs import ResolvedSource
-from ledger.app.planning import plan_source
-from ledger.app.scheduler import PassEnd, run_pass
-from ledger.app.schedules import get_sync
-from ledger.held_changes import HeldChange
+from ledger.app.planning import plans
+from ledger.app.planning.inputs import ResolvedSource
+from ledger.app.planning.plans import plan_source
+from ledger.app.runs import local_writer
+from ledger.app.sync.schedules import get_sync
+from ledger.app.worker.scheduler import PassEnd, run_pass
+from ledger.lifecycle.held_changes import HeldChange
 from ledger.plan.coverage import CoverageLine
 from ledger.store.syncs import SyncStatus
 from producers.planner.result import Plan
@@ -101,9 +102,9 @@ class ScheduledDelivery:
         self._coverage: dict[str, list[CoverageLine]] = {}  # Of the last plan of each source, which a pass may repeat.
         self._failpoint: Failpoint | None = None
         self._is_dead = False
-        self._create_writer = apply.create_writer
-        monkeypatch.setattr(planning, "plan_source", self._plan_and_read_coverage)
-        monkeypatch.setattr(apply, "create_writer", self._create_mortal_writer)
+        self._create_writer = local_writer.create_writer
+        monkeypatch.setattr(plans, "plan_source", self._plan_and_read_coverage)
+        monkeypatch.setattr(local_writer, "create_writer", self._create_mortal_writer)
 
     async def run_pass(self, source: str) -> PassReport:
         [entry] = [entry for entry in self._context.settings.sync if entry.name == source]

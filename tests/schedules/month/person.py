@@ -9,8 +9,8 @@ from pydantic import SecretStr
 
 from ledger import Application
 from ledger.app.context import Context
-from ledger.app.schedules import trigger_sync
-from ledger.held_changes import HeldChange
+from ledger.app.sync.schedules import trigger_sync
+from ledger.lifecycle.held_changes import HeldChange
 from ledger.plan.describe import format_object
 from tests.schedules.month.delivery import BINDING_ID
 from tests.schedules.month.model import Identity, Model

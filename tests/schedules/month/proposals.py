@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 
-from ledger.held_changes import HeldChange
-from ledger.proposals import BRANCH_PREFIX
+from ledger.lifecycle.held_changes import HeldChange
+from ledger.lifecycle.proposals import BRANCH_PREFIX
 from scripts.servers.sandbox.store.proposed_changes import ProposedChange
 from tests.schedules.month.checks import Edit, Writes
 from tests.schedules.month.delivery import PassReport

@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 
-from ledger.held_changes import HeldChange
+from ledger.lifecycle.held_changes import HeldChange
 from scripts.servers.sandbox.model.errors import ResolverError
 from tests.schedules.month.actions import Scene, act, correct_source
 from tests.schedules.month.checks import Checks, Writes

@@ -12,11 +12,11 @@ from consumers.writer.run import RunOutcome
 from consumers.writer.settings import Failpoint, WriterHooks
 from ledger.audit.verify import verify_binding
 from ledger.events.commit import Policy
+from ledger.lifecycle.proposals import get_branch_name
+from ledger.lifecycle.run import Run
 from ledger.plan.manifest import PlanHeader
 from ledger.plan.read import load_plan_artifact
 from ledger.plan.write import write_plan_artifact
-from ledger.projections.run import Run
-from ledger.proposals import get_branch_name
 from scripts.servers.sandbox import FaultRule
 from scripts.servers.sandbox.store.proposed_changes import ProposedChange
 from tests.support.harness.lab import Inventory, Lab

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from ledger.core.exit_codes import ExitCode
-from ledger.ownership import ObjectOwnership, Ownership
+from ledger.ownership.rules import ObjectOwnership, Ownership
 from ledger.plan import read_saved_plan
 from ledger.review.document import build_review_document
 from producers.planner.result import Plan

@@ -27,7 +27,7 @@ from ledger.infrahub.destination import InfrahubOpener, InfrahubWriteSurface
 from ledger.infrahub.peers import InfrahubPeerResolver
 from ledger.infrahub.reader import InfrahubReader, open_reader
 from ledger.infrahub.settings import InfrahubSettings
-from ledger.ownership import Ownership
+from ledger.ownership.rules import Ownership
 from ledger.plan.model import PlannedOperation
 from ledger.plan.read import load_plan_artifact
 from ledger.plan.report import list_occurrences

@@ -6,9 +6,9 @@ from collections.abc import Iterable
 from typing import Any
 
 from ledger.events.catalog import StoredEvent
-from ledger.projections.page import LoadedEvent, parse_body
-from ledger.projections.run import Run
-from ledger.projections.run_fold import apply_event
+from ledger.events.loaded import LoadedEvent, parse_body
+from ledger.lifecycle.run import Run
+from ledger.lifecycle.run_fold import apply_event
 
 RUN_ID = "20261130T0252-0dfbc44f"
 

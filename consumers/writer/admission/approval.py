@@ -1,0 +1,204 @@
+"""The approval gate: whether a plan that has passed admission starts now, or waits for a person.
+
+A plan waits for its *holds*. One that the planner has put on it, as on a mass delete, any committer may *release*. One
+with the cause ``approval_rule``, as for "it deletes 9 objects", needs an *approver*. The writer applies those rules
+itself, because a plan is not trusted to list them.
+
+After either decision, the run comes back with its request as ``Admission.approved``. It passes the gate again, because
+the destination's policy may have changed while it waited.
+
+A branch-agnostic write, such as that of a number pool, cannot go through a Proposed Change. If one is asked for, the
+plan gets ``AGNOSTIC_HOLD``. A decision on that hold sends the whole plan directly to the default branch.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Sequence, Set
+from enum import Enum, auto
+
+from consumers.writer.admission.checks import Admission
+from consumers.writer.admission.freshness.names import find_misnamed
+from consumers.writer.admission.freshness.observations import lacks_observed_values
+from ledger.core.text import format_count, shorten_text
+from ledger.events.catalog import ApprovalRequested, PlanSuperseded
+from ledger.lifecycle.approval_rules import (
+    AGNOSTIC_HOLD,
+    find_agnostic_targets,
+    list_forced_fields,
+    match_approval_rules,
+)
+from ledger.lifecycle.held_changes import HeldChange, fingerprint_plan
+from ledger.plan.changes import Change
+from ledger.plan.holds import Hold, bypasses_proposal, needs_approver
+from ledger.plan.ids import TargetId
+from ledger.plan.read import PlanArtifact
+
+_MAX_HOLDS_PER_CAUSE = 5
+_MAX_REASON_LENGTH = 500
+
+
+class _Decision(Enum):
+    NONE = auto()
+    RELEASED = auto()  # By any committer. This settles the plan's holds, but no rule.
+    APPROVED = auto()  # By an approver. This settles everything.
+
+
+async def check_approval(admission: Admission, artifact: PlanArtifact) -> ApprovalRequested | PlanSuperseded | None:
+    """Return None if the run may start, and otherwise the event that ends its command.
+
+    That is a request for a decision, or ``PlanSuperseded`` if another request already waits with the same changes.
+    """
+    holds = await _list_open_holds(admission, artifact)
+    if not holds:
+        return None
+    request = await _build_request(admission, artifact, holds)
+    duplicate = await _find_duplicate(admission, artifact, request) if _is_new(admission) else None
+    return duplicate or request
+
+
+def _is_new(admission: Admission) -> bool:
+    """Return whether the run has neither waited nor started before."""
+    return admission.approved is None and not admission.history.started
+
+
+async def _list_open_holds(admission: Admission, artifact: PlanArtifact) -> list[Hold]:
+    """Return why the run must wait, or nothing if it has no holds or a decision has settled them."""
+    changes = await asyncio.to_thread(lambda: artifact.content.changes)
+    agnostic_targets = set()  # They matter only if a proposal is asked for.
+    if admission.asks_for_proposal:
+        schema = admission.destination.schema
+        agnostic_targets = find_agnostic_targets(changes, schema)
+
+    decision = _get_decision(admission.approved, needs_agnostic_hold=bool(agnostic_targets))
+    if decision is _Decision.APPROVED:
+        return []
+
+    plan_holds = list(artifact.manifest.holds or ())
+    if agnostic_targets and AGNOSTIC_HOLD not in plan_holds:
+        plan_holds.append(AGNOSTIC_HOLD)
+
+    approver_reasons = await _list_rule_reasons(admission, changes)
+    if admission.destination_policy.deliver == "proposed_change":  # Otherwise any committer may write directly anyway.
+        approver_reasons += _list_bypass_reasons(artifact, plan_holds, agnostic_targets)
+    if _is_new(admission) and not approver_reasons:  # Any other run was asked this when it was new.
+        waiting = await admission.ledger.list_waiting_changes(admission.binding_id, admission.commit.source)
+        approver_reasons = await asyncio.to_thread(_list_inherited_reasons, artifact, waiting)
+
+    if decision is _Decision.RELEASED and not approver_reasons:
+        return []
+    return _combine_holds(plan_holds, approver_reasons)
+
+
+def _get_decision(approved: ApprovalRequested | None, *, needs_agnostic_hold: bool) -> _Decision:
+    if approved is None:
+        return _Decision.NONE
+    if needs_agnostic_hold and AGNOSTIC_HOLD not in approved.holds:
+        return _Decision.NONE  # That person expected a proposal, and has not agreed to a direct write.
+    return _Decision.APPROVED if approved.needs_approver else _Decision.RELEASED
+
+
+# Why a plan needs an approver. Each reason is a clause, such as "it deletes 9 objects".
+
+
+async def _list_rule_reasons(admission: Admission, changes: Sequence[Change]) -> list[str]:
+    rules = admission.destination_policy.get_approval_policy(admission.commit.source)
+    return list(await asyncio.to_thread(match_approval_rules, changes, admission.destination.schema, rules))
+
+
+def _list_bypass_reasons(
+    artifact: PlanArtifact, plan_holds: Sequence[Hold], agnostic_targets: Set[TargetId]
+) -> list[str]:
+    """Return a reason if a release would take ordinary writes past the proposal."""
+    # Delivery goes by the cause alone, which a forged plan can claim without having any branch-agnostic write.
+    if not bypasses_proposal(plan_holds):
+        return []
+    ordinary = artifact.content.written_targets - agnostic_targets
+    if not ordinary:
+        return []
+    return [f"it changes {format_count(len(ordinary), 'ordinary object')} without a Proposed Change"]
+
+
+def _list_inherited_reasons(artifact: PlanArtifact, waiting: Sequence[HeldChange]) -> list[str]:
+    """Return a reason if the plan takes over a change that waits for an approver in another run.
+
+    Otherwise a rule such as ``more_than = 50`` could be evaded by planning the waiting changes again, a few at a time.
+    """
+    needing_approver = {change.target: change for change in waiting if change.approval.request.needs_approver}
+    if not needing_approver:
+        return []
+    for change in artifact.content.writes:
+        earlier = needing_approver.get(change.target)
+        if earlier is not None and _takes_over(change, earlier, is_held=bool(artifact.manifest.holds)):
+            return [f"it has changes that were waiting for an approver in run {earlier.approval.run_id}"]
+    return []
+
+
+def _takes_over(change: Change, earlier: HeldChange, *, is_held: bool) -> bool:
+    """Return whether a change stands in for an earlier one to its object. ``is_held`` is about the change's plan."""
+    if is_held:  # A held plan replaces the earlier change, even with other values.
+        return change.action == earlier.change.action
+    # The earlier request can also have changes that only a guard has held. Those may have become safe.
+    was_held_by_rule = earlier.hold is not None and earlier.hold.cause == "approval_rule"
+    return was_held_by_rule and change.fingerprint == earlier.change.fingerprint
+
+
+# The request
+
+
+def _combine_holds(plan_holds: Sequence[Hold], approver_reasons: Sequence[str]) -> list[Hold]:
+    """Return the holds of a request, shortened to fit into an event. Every cause keeps at least one."""
+    holds = list(plan_holds)
+    if approver_reasons:  # They replace the planner's prediction of the rules.
+        rule_holds = [Hold(cause="approval_rule", reason=reason) for reason in approver_reasons]
+        holds = rule_holds + [hold for hold in plan_holds if hold.cause != "approval_rule"]
+    counts: Counter[str] = Counter()
+    kept = []
+    for hold in holds:
+        counts[hold.cause] += 1
+        if counts[hold.cause] <= _MAX_HOLDS_PER_CAUSE:
+            kept.append(Hold(cause=hold.cause, reason=shorten_text(hold.reason, _MAX_REASON_LENGTH)))
+    return kept
+
+
+async def _build_request(admission: Admission, artifact: PlanArtifact, holds: list[Hold]) -> ApprovalRequested:
+    commit, schema, reader = admission.commit, admission.destination.schema, admission.destination.reader
+    warnings = []
+    if lacks_observed_values(artifact):
+        warnings.append("it has no observed values, so its freshness cannot be checked")
+    misnamed = await find_misnamed(artifact, schema, reader, admission.history)
+    if misnamed:
+        example = shorten_text(misnamed[0], 300)
+        warnings.append(f"Infrahub has another name for {len(misnamed):,} of its objects: check {example}")
+    forced, shown = len(list_forced_fields(artifact.content.changes)), _count_shown_as_forced(artifact)
+    if shown < forced:  # Admission cannot require a line for each forced link, because the planner omits some.
+        warnings.append(f"it forces {format_count(forced, 'conflict')}, but its review shows only {shown:,}")
+    return ApprovalRequested(
+        plan_checksum=commit.plan_checksum,
+        source=commit.source,
+        holds=holds,
+        needs_approver=needs_approver(holds),
+        warnings=warnings,
+        fingerprint=await asyncio.to_thread(fingerprint_plan, artifact),
+        policy=admission.policy.model_copy(update={"allow_deletes": True}),  # An approval is the consent to deletes.
+        created_at=artifact.manifest.created_at,
+        reverts=artifact.manifest.reverts,
+        narrows=admission.approved.narrows if admission.approved else None,
+    )
+
+
+def _count_shown_as_forced(artifact: PlanArtifact) -> int:
+    return sum(conflict.status == "forced" for line in artifact.coverage or () for conflict in line.conflicts)
+
+
+async def _find_duplicate(
+    admission: Admission, artifact: PlanArtifact, request: ApprovalRequested
+) -> PlanSuperseded | None:
+    """Return the ending of a run whose changes already wait in a request that the run does not withdraw."""
+    replaced = artifact.manifest.withdraws or {}
+    for pending in await admission.ledger.list_pending_approvals(admission.binding_id, request.source):
+        is_strict_enough = pending.request.needs_approver or not request.needs_approver
+        if pending.covers(request.fingerprint) and is_strict_enough and pending.run_id not in replaced:
+            return PlanSuperseded(plan_checksum=request.plan_checksum, superseded_by=pending.run_id, duplicate=True)
+    return None

@@ -1,0 +1,318 @@
+"""Admission: the checks that a run must pass before its first write.
+
+The plan files are read once. The same bytes are verified, parsed and applied, so a file that changes later cannot
+affect the run (G1). All failures are reported together (G11). Admission writes nothing, so a dry run uses it as it is.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from consumers.writer.admission.freshness.monitor import FreshnessMonitor
+from consumers.writer.admission.freshness.observations import lacks_observed_values
+from consumers.writer.admission.ownership import OwnershipResult, check_ownership
+from consumers.writer.admission.staleness import check_staleness
+from consumers.writer.history import RunHistory
+from ledger.core.binding import DestinationBinding
+from ledger.core.errors import ErrorGroup, Finding, RefusalError, Remedy
+from ledger.core.schema import DestinationSchema
+from ledger.events.catalog import ApprovalRequested, PolicyChanged
+from ledger.events.commit import PlanCommit, Policy
+from ledger.infrahub.branches import BranchClient
+from ledger.infrahub.destination import OpenDestination, PlannedWriteDestination
+from ledger.lifecycle.held_changes import HeldChange, split_rejections
+from ledger.plan.describe import SecretFields, format_object
+from ledger.plan.errors import DeletesNotAllowedError, PlanArtifactError
+from ledger.plan.files import require_inside, resolve_inside
+from ledger.plan.ids import TargetId
+from ledger.plan.model import collect_removed
+from ledger.plan.read import ObservedValues, PlanArtifact, RawPlanArtifact, read_raw_artifact, require_applicable
+from ledger.plan.validate import validate_operations
+from ledger.plan.verify import check_plan
+from ledger.store.ledger import Ledger
+
+
+@dataclass(frozen=True, slots=True)
+class AdmittedPlan:
+    """A plan that passed admission, with all that the apply loop needs to send it.
+
+    Attributes:
+        observed: The values that the plan's updates replace, if they are partial.
+        notes: A note for the outcome of each create whose object already exists, by operation id.
+        freshness: Checks the destination again during the run.
+        branches: Tells when a merge that blocks the run's writes has ended.
+    """
+
+    artifact: PlanArtifact
+    destination: PlannedWriteDestination
+    schema: DestinationSchema
+    observed: ObservedValues | None
+    notes: Mapping[str, str]
+    freshness: FreshnessMonitor
+    branches: BranchClient
+
+
+def read_committed_plan(root: Path, commit: PlanCommit) -> RawPlanArtifact:
+    """Read each file of the committed plan once.
+
+    Raises:
+        RefusalError: The commit does not point to a run directory below ``root``, or that has no readable plan.
+    """
+    require_valid_location(commit)
+    return read_raw_artifact(resolve_inside(root, commit.artifact))
+
+
+def require_valid_location(commit: PlanCommit) -> None:
+    """Raise ``RefusalError`` unless the commit locates its plan by a path that stays below the artifact root."""
+    if "://" in commit.artifact:
+        raise _build_location_error("a URL")
+    try:
+        require_inside(commit.artifact)
+    except PlanArtifactError as error:
+        raise _build_location_error(error.found) from error
+
+
+def _build_location_error(found: str) -> RefusalError:
+    return RefusalError(
+        "The commit does not point to a run directory below the artifact root.",
+        checked="the artifact's location in the commit",
+        expected="a run directory relative to the writer's artifact root, as <sync name>/<run id>",
+        found=found,
+        next_action="commit the run again from the writer's artifact root",
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class Admission:
+    """The admission of one run.
+
+    Attributes:
+        bindings: The destination's name, followed by its aliases.
+        policy: The policy of the commit, or of the resume command.
+        history: What the run has already done.
+        destination_policy: The limits and rules that the ledger has recorded for the destination.
+        approved: The run's request, if it has been approved. ``policy`` then cannot relax the checks that it had.
+        is_delivered: Whether the default branch's writer has admitted the plan, and has sent it to this branch. It has
+            then judged the plan's destination and age.
+    """
+
+    ledger: Ledger
+    binding_id: int
+    bindings: Sequence[DestinationBinding]
+    destination: OpenDestination
+    commit: PlanCommit
+    policy: Policy
+    history: RunHistory
+    freshness: FreshnessMonitor
+    destination_policy: PolicyChanged
+    approved: ApprovalRequested | None = None
+    is_delivered: bool = False
+
+    @property
+    def asks_for_proposal(self) -> bool:
+        """Whether the destination, the commit or the command asks for a Proposed Change."""
+        return "proposed_change" in (self.destination_policy.deliver, self.commit.policy.deliver, self.policy.deliver)
+
+    async def admit(self, raw: RawPlanArtifact) -> AdmittedPlan:
+        """Run all checks and return the parsed plan.
+
+        Raises:
+            ErrorGroup: At least one check failed. The error lists every failure.
+            ApplyLedgerError: The destination or the ledger cannot be read.
+        """
+        # Hashing and parsing a large plan on the event loop would delay the renewal of the lease.
+        artifact, findings = await asyncio.to_thread(self._check_files, raw)
+        if artifact is None:
+            raise self._build_refusal(findings)
+
+        ownership = OwnershipResult()
+        if not findings:  # These checks interpret the operations, so they need valid ones.
+            ownership = await self._check_ownership(artifact)
+            findings += ownership.findings
+            findings += await self._check_freshness(artifact)
+            findings += await self._check_rejections(artifact)
+        findings += await self._check_staleness(artifact)
+
+        writes = self.destination.writes
+        # _check_files has reported a destination of another type. The second test only tells the type checker so.
+        if findings or not isinstance(writes, PlannedWriteDestination):
+            raise self._build_refusal(findings)
+        if artifact.manifest.lineage:
+            writes = self.destination.with_lineage(artifact.manifest.lineage)
+        return AdmittedPlan(
+            artifact=artifact,
+            destination=writes,
+            schema=self.destination.schema,
+            observed=artifact.read_observed(),
+            notes=ownership.notes,
+            freshness=self.freshness,
+            branches=self.destination.branches,
+        )
+
+    def _check_files(self, raw: RawPlanArtifact) -> tuple[PlanArtifact | None, list[Finding]]:
+        """Run the checks that need only the plan's bytes, its commit and the schema."""
+        writes = self.destination.writes
+        artifact, problems = check_plan(
+            raw,
+            run_id=self.commit.run_id,
+            config_version=self.commit.config_version,
+            write_surface_missing_on=None if isinstance(writes, PlannedWriteDestination) else type(writes).__name__,
+        )
+        findings = [*self._check_digest(raw), *problems]
+        if artifact is not None:
+            findings += self._check_format(artifact)
+            findings += self._check_commit(artifact)
+            findings += self._check_destination(artifact)
+            findings += self._check_deletes(artifact)
+            findings += validate_operations(artifact.operations, self.destination.schema)
+        return artifact, findings
+
+    def _check_digest(self, raw: RawPlanArtifact) -> Sequence[Finding]:
+        if raw.artifact_digest == self.commit.artifact_digest:
+            return []
+        return RefusalError(
+            f"The plan files of run {self.commit.run_id} changed after the commit.",
+            checked="the raw bytes of manifest and operations",
+            expected=f"sha256 {self.commit.artifact_digest}, as committed",
+            found=f"sha256 {raw.artifact_digest}",
+            next_action="restore the reviewed files, or create, review and commit a new plan",
+        ).findings
+
+    def _check_format(self, artifact: PlanArtifact) -> Sequence[Finding]:
+        try:
+            require_applicable(artifact)
+        except PlanArtifactError as error:
+            return error.findings
+        return []
+
+    def _check_commit(self, artifact: PlanArtifact) -> Sequence[Finding]:
+        """Compare the fields that the commit copies from the manifest."""
+        names = ["plan_checksum", "format_version", "operations_count"]
+        if artifact.manifest.source is not None:  # The plans of other tools have none.
+            names.append("source")
+        findings: list[Finding] = []
+        for name in names:
+            committed, actual = getattr(self.commit, name), getattr(artifact.manifest, name)
+            if committed != actual:
+                findings += RefusalError(
+                    f"The plan of run {self.commit.run_id} does not have the {name} that was committed.",
+                    checked=f"{name} of the plan",
+                    expected=f"{committed}, as committed",
+                    found=f"{actual} in the manifest",
+                    next_action="restore the plan that was reviewed, or create, review and commit a new one",
+                ).findings
+        return findings
+
+    def _check_destination(self, artifact: PlanArtifact) -> Sequence[Finding]:
+        planned = artifact.manifest.destination_binding
+        if planned is None or self.policy.allow_destination_change:  # An old plan names no destination.
+            return []
+        if self.is_delivered or any(planned.same_as(binding) for binding in self.bindings):
+            return []
+        return RefusalError(
+            f"The plan was created for {planned.normalised()}, not for {self.bindings[0]}.",
+            checked="the plan's destination",
+            expected=str(self.bindings[0]),
+            found=str(planned.normalised()),
+            next_action="create a plan for this destination, or commit with --allow-destination-change",
+        ).findings
+
+    def _check_deletes(self, artifact: PlanArtifact) -> Sequence[Finding]:
+        """Check the deletes of the whole plan, so that resuming a run cannot get around the limit."""
+        count = len(collect_removed(artifact.operations))
+        limit = self.destination_policy.max_deletes
+        findings: list[Finding] = []
+        # A held plan waits, and its approval is the consent to its deletes.
+        if count and not (self.policy.allow_deletes or artifact.manifest.holds):
+            findings += DeletesNotAllowedError(self.commit.run_id, count).findings
+        if count > limit:
+            findings += RefusalError(
+                f"The plan deletes more objects ({count:,}) than max_deletes allows ({limit:,}).",
+                checked="the number of objects to delete, cascades included",
+                expected=f"at most {limit:,} (max_deletes)",
+                found=f"{count:,}",
+                next_action="delete fewer objects at a time, or raise max_deletes under [[destination]] in the "
+                "writer's apply-ledger.toml and resume the run",
+            ).findings
+        return findings
+
+    async def _check_ownership(self, artifact: PlanArtifact) -> OwnershipResult:
+        source = self.commit.source
+        # A source on its own has nobody to conflict with, unless a stale plan repeats its earlier creates.
+        may_conflict = self.policy.allow_stale or await self.ledger.has_other_sources(self.binding_id, source)
+        if not may_conflict:
+            return OwnershipResult()
+        return await check_ownership(self.ledger, self.binding_id, self.destination, artifact, source, self.history)
+
+    async def _check_freshness(self, artifact: PlanArtifact) -> Sequence[Finding]:
+        mode = self.policy.freshness
+        if self.approved and not lacks_observed_values(artifact):
+            mode = "objects"  # The approver agreed to replace the observed values, and no others.
+        return await self.freshness.check_plan(mode, artifact, self.destination.schema, self.destination.reader)
+
+    async def _check_rejections(self, artifact: PlanArtifact) -> Sequence[Finding]:
+        """Report the operations that repeat a change which was rejected."""
+        rejected = await self.ledger.list_rejected_changes(self.binding_id, self.commit.source)
+        if not rejected:
+            return []
+        return await asyncio.to_thread(_find_rejected_changes, artifact, self.destination.schema, rejected)
+
+    async def _check_staleness(self, artifact: PlanArtifact) -> Sequence[Finding]:
+        allows_stale = self.policy.allow_stale
+        if self.approved is not None and not self.approved.policy.allow_stale:
+            allows_stale = False  # A resume command cannot relax what was approved.
+        if self.is_delivered or allows_stale:
+            return []
+        error = await check_staleness(
+            self.ledger,
+            self.binding_id,
+            artifact.manifest,
+            source=self.commit.source,
+            bindings=self.bindings,
+            has_waited=self.approved is not None,
+        )
+        return [] if error is None else error.findings
+
+    def _build_refusal(self, findings: Sequence[Finding]) -> ErrorGroup:
+        return ErrorGroup(
+            f"Run {self.commit.run_id} was refused before its first write.",
+            findings=findings,
+            next_action="fix the problems and resume the run, or create and commit a new plan",
+        )
+
+
+def _find_rejected_changes(
+    artifact: PlanArtifact, schema: DestinationSchema, rejected: Sequence[HeldChange]
+) -> list[Finding]:
+    # A rejection covers the identical change (by fingerprint) and similar changes to the object (by target). That of a
+    # rename whose row id seemed to be reassigned covers only the identical change.
+    by_fingerprint = {held.change.fingerprint: held for held in rejected if held.is_doubted_rename}
+    by_target: dict[TargetId, list[HeldChange]] = defaultdict(list)
+    forbidden, _ = split_rejections(rejected)
+    for held in forbidden:
+        by_fingerprint[held.change.fingerprint] = held
+        by_target[held.target].append(held)
+
+    findings: list[Finding] = []
+    secrets = SecretFields(schema)
+    for later in artifact.content.writes:
+        similar = (change for change in by_target[later.target] if change.forbids(later))
+        earlier = by_fingerprint.get(later.fingerprint) or next(similar, None)
+        if earlier is None or earlier.approval.decision is None:
+            continue
+        operation = later.merge_operations()
+        run_id, decision = earlier.approval.run_id, earlier.approval.decision
+        subject = f"{operation.action} of {format_object(operation.kind, operation.identity, secrets=secrets)}"
+        findings += RefusalError(
+            f"The {subject} was rejected by {decision.actor}.",
+            checked=f"the {subject}",
+            expected="a change that has not been rejected",
+            found=f"rejected by {decision.actor} in run {run_id}: {decision.reason}",
+            next_action=f"create a new plan, or lift the rejection with `apply-ledger approve {run_id}`",
+            remedy=Remedy.REPLAN,
+        ).findings
+    return findings

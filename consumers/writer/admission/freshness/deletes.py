@@ -1,0 +1,175 @@
+"""The freshness of deletes: each must still remove what was reviewed, and unlink nothing else (ADR 0030).
+
+A plan lists everything that a delete removes, its *cascade*, with values and links. Say it deletes the device ``sw1``
+with the interface ``eth0``. The plan is stale if ``sw1`` has since gained ``eth1``, if ``eth0`` has a new description,
+or if a cable now refers to ``eth0``. Links that the plan itself drops, by an update or another delete, do not count.
+
+The *graph* is the destination as it is now. Its ``links`` decide what a delete would remove and unlink, and a check may
+take some out to look ahead. Its ``objects`` stay as they were read, and are compared with the reviewed ones.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from consumers.writer.admission.freshness.findings import report_missing, report_stale
+from consumers.writer.history import RunHistory
+from ledger.core.errors import Finding, RefusalError, Remedy
+from ledger.core.schema import DestinationSchema
+from ledger.infrahub.cascades import DeleteGraph, Link, read_graph
+from ledger.infrahub.nodes import NodeReader, PeerPointer
+from ledger.plan.canonical import same_bytes
+from ledger.plan.describe import SecretFields, format_object, format_value
+from ledger.plan.model import PlannedOperation, RemovedObject, collect_removed
+from ledger.plan.read import PlanArtifact
+
+
+class DeleteCheck:
+    """Compares the executed deletes of one valid plan with the destination."""
+
+    def __init__(
+        self, artifact: PlanArtifact, schema: DestinationSchema, reader: NodeReader, history: RunHistory
+    ) -> None:
+        self._artifact = artifact
+        self._schema = schema
+        self._reader = reader
+        self._history = history
+        self._secrets = SecretFields(schema)
+        self._removed = collect_removed(artifact.operations)
+        self._last_link_writes: dict[tuple[str | None, str], str] = {}
+        """The id of the last operation that writes each relationship, by node id and field."""
+        for operation in artifact.operations:
+            for reference in operation.relationships or ():
+                self._last_link_writes[operation.destination_id, reference.field] = operation.operation_id
+
+    async def check_remaining(self) -> list[Finding]:
+        """Return the findings for all remaining deletes, looking ahead to the links that will be gone by then."""
+        remaining = self._artifact.operations[self._history.done :]
+        deletes = [operation for operation in remaining if operation.is_executed_delete]
+        graph = await self._read(deletes)
+        for links in list(graph.links.values()):  # Assume that updates drop the links that are in a delete's way.
+            graph.remove_links([link for link in links if self._will_be_rewritten(link)])
+        findings = []
+        for operation in deletes:
+            if operation.operation_id not in self._history.in_doubt:  # Otherwise the server may still be deleting it.
+                findings += self._check(operation, graph)
+            for removed in operation.cascade or ():  # Later deletes will find these objects gone.
+                graph.remove_links(graph.links[removed.id])
+        return findings
+
+    async def check_next(self, operation: PlannedOperation) -> list[Finding]:
+        """Return the findings for a delete that is about to be sent."""
+        graph = await self._read([operation])
+        if operation.operation_id in self._history.in_doubt and not graph.objects:
+            return []  # The earlier attempt has removed everything.
+        return self._check(operation, graph)
+
+    async def _read(self, deletes: Sequence[PlannedOperation]) -> DeleteGraph:
+        members = []
+        for operation in deletes:
+            members += [PeerPointer(removed.kind, removed.id) for removed in operation.cascade or ()]
+        return await read_graph(self._reader, self._schema, members)
+
+    def _check(self, operation: PlannedOperation, graph: DeleteGraph) -> list[Finding]:
+        """Return the findings for one delete, with its place in the document if it comes from one."""
+        findings = list(self._compare(operation, graph))
+        if not findings:
+            return []  # Finding the origin searches the whole plan.
+        origin = self._artifact.describe_origin(operation).rstrip(".")
+        if not origin:
+            return findings
+        return [finding.model_copy(update={"checked": f"{finding.checked} ({origin})"}) for finding in findings]
+
+    def _compare(self, operation: PlannedOperation, graph: DeleteGraph) -> Iterator[Finding]:
+        label = self._format(operation)
+        if operation.target not in graph.objects:
+            yield report_missing(label, operation.target)
+            return
+        members = set(graph.get_cascade(operation.target))
+        for node_id in sorted(members & graph.refused.keys()):
+            reason = f"{graph.get_label(node_id)} {graph.refused[node_id]}"
+            yield from RefusalError(
+                f"{reason}.",
+                checked=f"the delete of {label}",
+                expected="objects that can be deleted from this branch",
+                found=reason,
+                next_action="create a new plan for this branch",
+                remedy=Remedy.REPLAN,
+            ).findings
+
+        changes = self._list_cascade_changes(operation, graph, members)
+        for change in changes:
+            message = f"The delete of {label} would not do what was reviewed."
+            yield report_stale(message, checked=f"the delete of {label}", expected="the reviewed cascade", found=change)
+        for reviewed in operation.cascade or ():
+            current = graph.objects.get(reviewed.id)
+            if current is not None:
+                yield from self._compare_values(reviewed, current)
+                if not changes:  # Otherwise the changes above already name these links, and more clearly.
+                    yield from self._compare_links(reviewed, current)
+
+    # Which objects go
+
+    def _list_cascade_changes(self, operation: PlannedOperation, graph: DeleteGraph, members: set[str]) -> list[str]:
+        """Describe how the objects that the delete would remove now, ``members``, differ from the reviewed ones."""
+        reviewed = {removed.id: removed for removed in operation.cascade or ()}
+        changes = [f"that it also removes {graph.get_label(node_id)}" for node_id in sorted(members - reviewed.keys())]
+        spared = [removed for removed in reviewed.values() if removed.id not in members]
+        changes += [f"that it no longer removes {self._format(removed)}" for removed in spared]
+        written = members.intersection(self._history.node_ids.values())  # A create can upsert an existing node.
+        changes += [f"that this run has written {graph.get_label(node_id)}" for node_id in sorted(written)]
+        for link in graph.find_references(members):
+            if not self._is_planned_loss(link, reviewed.get(link.peer.id)):
+                changes.append(f"that {graph.describe_link(link)}")
+        return changes
+
+    def _is_planned_loss(self, link: Link, reviewed_peer: RemovedObject | None) -> bool:
+        """Return whether the plan means an object, the link's holder, to lose its reference to a deleted peer."""
+        if link.holder.id in self._removed:
+            return True
+        if (link.holder.id, link.field) in self._last_link_writes:
+            return self._will_be_rewritten(link)  # If the write is done, the link should be gone by now.
+        # Infrahub drops an optional link together with its peer. The review must have shown that link.
+        end = self._schema.kinds[link.holder.kind].relationships[link.field]
+        reverse = self._schema.find_reverse(end, link.peer.kind)
+        if reviewed_peer is None or reverse is None or not end.optional:
+            return False
+        return link.holder.id in reviewed_peer.links.get(reverse.name, {})
+
+    def _will_be_rewritten(self, link: Link) -> bool:
+        operation_id = self._last_link_writes.get((link.holder.id, link.field))
+        return operation_id is not None and not self._history.has_success(operation_id)
+
+    # What each of them holds
+
+    def _compare_values(self, reviewed: RemovedObject, current: RemovedObject) -> Iterator[Finding]:
+        # Of a password, only the fact that it is set is known. A plan with its value is not valid (G12).
+        before = reviewed.values | dict.fromkeys(reviewed.secrets, "a password")
+        now = current.values | dict.fromkeys(current.secrets, "a password")
+        for name in sorted(before | now):
+            if not same_bytes(before.get(name), now.get(name)):
+                expected = f"{format_value(before.get(name))} (observed)"
+                found = f"{format_value(now.get(name))} (current)"
+                yield self._report_changed(reviewed, name, expected=expected, found=found)
+
+    def _compare_links(self, reviewed: RemovedObject, current: RemovedObject) -> Iterator[Finding]:
+        """Report changed links, except those that the plan drops by deleting the peer or by writing its end."""
+        for name, relationship in sorted(self._schema.kinds[current.kind].relationships.items()):
+            before, now = reviewed.links.get(name, {}), current.links.get(name, {})  # Peer kinds by node id.
+            for peer in sorted(now.keys() - before.keys()):
+                yield self._report_changed(reviewed, name, expected="no new peer", found=f"{now[peer]} {peer}")
+            for peer in sorted(before.keys() - now.keys() - self._removed.keys()):
+                reverse = self._schema.find_reverse(relationship, before[peer])
+                is_dropped_by_plan = reverse is not None and (peer, reverse.name) in self._last_link_writes
+                if not is_dropped_by_plan:
+                    yield self._report_changed(reviewed, name, expected=f"{before[peer]} {peer}", found="no such peer")
+
+    # Messages
+
+    def _report_changed(self, removed: RemovedObject, name: str, *, expected: str, found: str) -> Finding:
+        subject = f"{name} of {self._format(removed)}"
+        message = f"The {subject}, which the plan deletes, has changed since planning."
+        return report_stale(message, checked=subject, expected=expected, found=found)
+
+    def _format(self, item: PlannedOperation | RemovedObject) -> str:
+        return format_object(item.kind, item.identity, secrets=self._secrets)

@@ -1,0 +1,124 @@
+"""When a run's freshness is checked.
+
+The whole plan is checked before the first write. A long run would outlast that check, so each batch of operations is
+checked again when the run reaches it, and each delete just before it is sent. In a plan of 1,000 updates, operations
+200 to 399 are read again once operation 199 is applied.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from typing import Literal
+
+from consumers.writer.admission.freshness.deletes import DeleteCheck
+from consumers.writer.admission.freshness.observations import lacks_observed_values
+from consumers.writer.admission.freshness.writes import WriteCheck
+from consumers.writer.history import RunHistory
+from ledger.core.errors import Finding, RefusalError
+from ledger.core.schema import DestinationSchema
+from ledger.events.catalog import Freshness
+from ledger.events.commit import FreshnessMode
+from ledger.infrahub.nodes import NodeReader
+from ledger.plan.model import PlannedOperation
+from ledger.plan.read import PlanArtifact
+
+MAX_AGE = 30.0
+"""The number of seconds after which the rest of a batch is checked again."""
+
+
+class FreshnessMonitor:
+    """Checks one run: first with :meth:`check_plan`, and then with the other methods. The reader's errors propagate.
+
+    Attributes:
+        result: The mode in force and the result of the last check, or None before the first.
+    """
+
+    def __init__(self, history: RunHistory, *, batch_size: int = 1) -> None:
+        """Watch the run that keeps ``history`` up to date. A check during the run covers ``batch_size`` operations."""
+        self.result: Freshness | None = None
+        self._history = history
+        self._batch_size = batch_size
+        self._mode: FreshnessMode = "none"
+        self._writes: WriteCheck | None = None  # Stays None in mode "none".
+        self._deletes: DeleteCheck | None = None  # Stays None if the plan executes no delete.
+        self._batch = range(0)  # The ordinals that the last check covers.
+        self._batch_read_at = 0.0
+
+    async def check_plan(
+        self, mode: FreshnessMode | None, artifact: PlanArtifact, schema: DestinationSchema, reader: NodeReader
+    ) -> list[Finding]:
+        """Return the findings for all remaining operations of a valid plan.
+
+        If ``mode`` is None, it is ``objects`` for a plan with a coverage report and ``none`` for any other. Executed
+        deletes are checked in every mode.
+
+        Raises:
+            RefusalError: The mode is ``objects``, but the plan has no observed values.
+        """
+        self._mode = mode or ("none" if artifact.manifest.coverage is None else "objects")
+        self._set_result("unchecked")
+        findings = []
+        if any(operation.is_executed_delete for operation in artifact.operations):
+            self._deletes = DeleteCheck(artifact, schema, reader, self._history)
+            findings += await self._deletes.check_remaining()
+        if self._mode == "none":
+            return findings
+        if lacks_observed_values(artifact):
+            reason = "the plan has no observed values"
+            raise RefusalError(
+                f"The freshness of run {self._history.run_id} cannot be checked, because {reason}.",
+                checked=f"--freshness {self._mode}",
+                expected="a plan and a destination that support it",
+                found=reason,
+                next_action="apply it with --freshness none",
+            )
+        self._writes = await asyncio.to_thread(WriteCheck, artifact, schema, reader, self._history)
+        self._start_batch(self._history.done, self._batch_size)
+        findings += await self._writes.check_remaining()
+        self._set_result("stale" if findings else "fresh")
+        return findings
+
+    def is_due(self, ordinal: int) -> bool:
+        """Return whether the operation needs :meth:`check_batch` before it is sent."""
+        if self._writes is None:
+            return False
+        return ordinal not in self._batch or time.monotonic() - self._batch_read_at > MAX_AGE
+
+    async def check_batch(self, start: int) -> list[Finding]:
+        """Return the findings for the batch that begins at ordinal ``start``, the run's next operation."""
+        if self._writes is None:
+            return []
+        self._set_result("unchecked")
+        size = self._choose_batch_size(start)
+        self._start_batch(start, size)
+        findings = await self._writes.check_next(size)
+        self._set_result("stale" if findings else "fresh")
+        return findings
+
+    async def check_delete(self, operation: PlannedOperation) -> list[Finding]:
+        """Return the findings for a delete that is about to be sent."""
+        if self._deletes is None:
+            return []
+        findings = await self._deletes.check_next(operation)
+        if findings and self._mode != "none":  # The result of mode "none" is always "unchecked".
+            self._set_result("stale")
+        return findings
+
+    def _start_batch(self, start: int, size: int) -> None:
+        """Start a batch before it is read, because what is read first ages while the check goes on."""
+        self._batch = range(start, start + size)
+        self._batch_read_at = time.monotonic()
+
+    def _choose_batch_size(self, start: int) -> int:
+        """Return no more operations than the run, at its current rate, will send before the check expires."""
+        sent = start - self._batch.start
+        seconds = time.monotonic() - self._batch_read_at
+        if not sent or seconds <= 0:
+            return self._batch_size
+        operations_per_second = sent / seconds
+        return min(self._batch_size, math.ceil(operations_per_second * MAX_AGE))
+
+    def _set_result(self, result: Literal["fresh", "stale", "unchecked"]) -> None:
+        self.result = Freshness(mode=self._mode, result=result)

@@ -1,0 +1,389 @@
+"""Enforcement of ownership: the check of a plan against what the other sources claim.
+
+Say NetBox owns the MTU of ``sw1 / eth0``, with the value 1500. A plan of another source that sets it to 9000 is
+refused, unless precedence favours that source or the review showed the conflict as forced. So is a plan that removes a
+link or an object which NetBox claims. A plan is judged by what its operations would write, and is never trimmed (G1).
+
+An attribute has one owner. So has a *single end* of a relationship, such as the site of a device, whose value is the
+node id of its peer. A list of peers has none: each of its links is claimed by itself.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Container, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import cached_property, lru_cache
+from typing import Any, NamedTuple
+
+from consumers.writer.admission.effects import NodeField, PlanEffects
+from consumers.writer.admission.renamed_peers import check_renamed_peers
+from consumers.writer.history import RunHistory
+from ledger.core.errors import Finding
+from ledger.core.schema import DestinationSchema
+from ledger.infrahub.destination import OpenDestination
+from ledger.infrahub.nodes import NodeKey, PeerPointer
+from ledger.ownership.rules import ObjectOwnership, Ownership
+from ledger.plan.canonical import same_bytes
+from ledger.plan.claims import ClaimChange, OwnedValue
+from ledger.plan.describe import SecretFields, format_field, format_object
+from ledger.plan.errors import OwnershipConflictError
+from ledger.plan.read import PlanArtifact
+from ledger.plan.values import normal_form
+from ledger.store.ledger import Ledger
+
+_CACHED_OBJECTS = 1_024
+
+
+@dataclass(frozen=True, slots=True)
+class OwnershipResult:
+    """The reasons to refuse a plan, and a note for each create whose object exists, by operation id."""
+
+    findings: list[Finding] = field(default_factory=list)
+    notes: dict[str, str] = field(default_factory=dict)
+
+
+async def check_ownership(
+    ledger: Ledger,
+    binding_id: int,
+    destination: OpenDestination,
+    artifact: PlanArtifact,
+    source: str,
+    history: RunHistory,
+) -> OwnershipResult:
+    """Check the remaining operations of a valid plan of ``source`` against the claims of the other sources.
+
+    Raises:
+        DestinationUnavailableError: The destination cannot be read now.
+    """
+    effects = await PlanEffects.read(artifact, destination.schema, history, destination.reader)
+    await ledger.wait_for_ownership(binding_id)
+    recorded = await ledger.read_ownership(binding_id, _collect_nodes(effects, artifact))
+    ownership = await asyncio.to_thread(recorded.follow_renames, destination.schema)
+
+    # A large plan takes seconds to judge, which on the event loop would delay the renewal of the lease.
+    rules = await asyncio.to_thread(_Rules, source, artifact, destination.schema, effects, ownership, history)
+    violations = await asyncio.to_thread(rules.check_fields)
+    findings = await _report_violations(ledger, violations, effects, SecretFields(destination.schema))
+    findings += await asyncio.to_thread(rules.check_deletes)
+    creates = await asyncio.to_thread(rules.check_existing_creates)
+    findings += creates.findings
+    findings += await check_renamed_peers(ledger, binding_id, destination, artifact, source, history)
+    return OwnershipResult(findings, creates.notes)
+
+
+def _collect_nodes(effects: PlanEffects, artifact: PlanArtifact) -> set[str]:
+    nodes = {*effects.names, *effects.removed}
+    for change in effects.links.values():
+        nodes.update(peer.id for peer in (*change.added, *change.removed))
+    nodes.update(effects.get_node(change.node) for change in artifact.claims or ())
+    return nodes
+
+
+class _LinkEnd(NamedTuple):
+    """One end of a link: its field, its node's kind, the node that it points to, and whether it holds only one peer."""
+
+    field: NodeField
+    kind: str
+    peer: str
+    is_single: bool
+
+
+class _Violation(NamedTuple):
+    """A field for which the source ``rival`` claims the value ``theirs``, and the plan has ``ours``.
+
+    Attributes:
+        is_link: The values are node ids. ``ours`` is None if the plan removes the link.
+        reviewed: The owner and the value that the review showed, if they have changed since.
+    """
+
+    field: NodeField
+    kind: str
+    is_link: bool
+    rival: str
+    theirs: Any
+    ours: Any
+    reviewed: OwnedValue | None = None
+
+
+class _Rules:
+    """The rules for one plan. No method changes anything."""
+
+    def __init__(
+        self,
+        source: str,
+        artifact: PlanArtifact,
+        schema: DestinationSchema,
+        effects: PlanEffects,
+        ownership: Ownership,
+        history: RunHistory,
+    ) -> None:
+        self._source = source
+        self._artifact = artifact
+        self._schema = schema
+        self._effects = effects
+        self._history = history
+        self._precedence = ownership.precedence
+        self._get_ownership = lru_cache(_CACHED_OBJECTS)(ownership.objects.get)  # Each lookup parses a document.
+        self._new_values: dict[NodeField, Any] = effects.values | dict(self._iter_written_single_ends())
+        """The new value of each attribute and single end that the plan sets."""
+
+    def check_fields(self) -> list[_Violation]:
+        """Check the fields that the plan claims or writes, and the links that it removes."""
+        refused_claims, granted = self._check_claims()
+        refused_writes = [item for item in self._check_writes(granted) if item.field not in refused_claims]
+        return [*refused_claims.values(), *refused_writes, *self._check_removed_links()]
+
+    def check_deletes(self) -> list[Finding]:
+        """Refuse the delete of each object on which another source has a claim."""
+        findings = []
+        for node, item in self._effects.removed.items():
+            state = self._get_ownership(node)
+            rivals = set() if state is None else state.claims.keys() - {self._source}
+            if rivals:
+                name = format_object(item.kind, item.identity, secrets=SecretFields(self._schema))
+                findings.append(_report_delete(name, min(rivals)))
+        return findings
+
+    def check_existing_creates(self) -> OwnershipResult:
+        """Note each create whose object a source knows, and refuse it if Infrahub would."""
+        findings, notes = [], {}
+        for operation_id, node in self._effects.existing.items():
+            state = self._get_ownership(node)
+            if state is None or operation_id in self._history.in_doubt:  # The create may have made the node itself.
+                continue
+            origin = f"source {state.created_by} created it" if state.created_by else "a source has mapped it"
+            notes[operation_id] = f"the object already existed: {origin}"
+            kind, identity = self._effects.names[node]
+            if self._schema.kinds[kind].keyed_by_constraint_alone:  # Infrahub cannot upsert it.
+                name = format_object(kind, identity, secrets=SecretFields(self._schema))
+                findings.append(_report_create(name, operation_id, origin))
+        return OwnershipResult(findings, notes)
+
+    def _iter_written_single_ends(self) -> Iterator[tuple[NodeField, str]]:
+        """Yield each single end that a new link sets, on either of its nodes, with the peer that it gets."""
+        for written, change in self._effects.links.items():
+            for peer in change.added:
+                for end in self._list_ends(written, peer):
+                    if end.is_single:
+                        yield end.field, end.peer
+
+    def _list_ends(self, written: NodeField, peer: PeerPointer) -> list[_LinkEnd]:
+        """Return the written end of a link and, if the relationship has one, the peer's end."""
+        kind, _ = self._effects.names[written.node]
+        relationship = self._schema.kinds[kind].relationships[written.name]
+        ends = [_LinkEnd(written, kind, peer.id, relationship.cardinality == "one")]
+        peer_ownership = self._get_ownership(peer.id)
+        peer_kind = peer.kind if peer_ownership is None else peer_ownership.kind  # Trust the ledger over the plan.
+        reverse = self._schema.find_reverse(relationship, peer_kind)
+        if reverse is not None:
+            peer_field = NodeField(peer.id, reverse.name)
+            ends.append(_LinkEnd(peer_field, peer_kind, written.node, reverse.cardinality == "one"))
+        return ends
+
+    # Claims
+
+    def _check_claims(self) -> tuple[dict[NodeField, _Violation], set[NodeField]]:
+        """Return the disputed fields that are refused, and those that the plan asks to force and is granted.
+
+        A claimed field is *disputed* if another source owns it with another value. The first matching line decides:
+
+        - The owner or its value is not the one that the plan recorded for its review, or it recorded none: refused.
+        - The plan does not force the field: the claim stands beside the owner's, as an open conflict.
+        - The review shows the field as forced, and precedence does not favour the owner: granted.
+        - Otherwise: refused.
+        """
+        refused: dict[NodeField, _Violation] = {}
+        granted: set[NodeField] = set()
+        for change in self._artifact.claims or ():
+            node = self._effects.get_node(change.node)
+            state = self._get_ownership(node)
+            if state is None:
+                continue
+            for name, value in self._find_disputed_values(change, node, state).items():
+                claimed = NodeField(node, name)
+                owner = state.owners[name]
+                reviewed = change.contested.get(name)
+                if state.get_owned_value(name) != reviewed:
+                    refused[claimed] = _build_violation(claimed, state, owner, value, reviewed)
+                elif name not in change.forced:
+                    continue  # A claim may disagree with the owner. Writing its value is another matter.
+                elif self._may_force(claimed, state):
+                    granted.add(claimed)
+                else:
+                    refused[claimed] = _build_violation(claimed, state, owner, value)
+        return refused, granted
+
+    def _find_disputed_values(self, change: ClaimChange, node: str, state: ObjectOwnership) -> dict[str, Any]:
+        """Return the claimed values, by field, that differ from those of a rival or are forced on one."""
+        if change.claim is None:
+            return {}
+        # A claim names a new peer by its create, but that node may exist by now.
+        links = {name: self._effects.get_node(peer) for name, peer in change.claim.links.items()}
+        claim = change.claim.model_copy(update={"links": links})
+        if self._history.started and not change.forced and state.claims.get(self._source) == claim:
+            return {}  # An earlier attempt of this run has put it in force.
+        conflicts_now = state.find_contested(self._source, claim)
+        disputed = [name for name in claim.fields if name in conflicts_now or name in change.forced]
+        return {name: claim.get(name) for name in disputed if self._has_rival(NodeField(node, name), state)}
+
+    def _has_rival(self, claimed: NodeField, state: ObjectOwnership) -> bool:
+        """Return whether another source owns a field, unless the plan overwrites it by precedence."""
+        owner = state.owners.get(claimed.name)
+        if owner is None or owner == self._source:
+            return False
+        has_precedence = self._precedence.outranks(self._source, owner, state.kind, claimed.name)
+        return not (has_precedence and claimed in self._new_values)
+
+    def _may_force(self, claimed: NodeField, state: ObjectOwnership) -> bool:
+        """Return whether the review shows a conflict as forced, and precedence does not favour the owner."""
+        owner = state.owners[claimed.name]
+        if self._precedence.outranks(owner, self._source, state.kind, claimed.name):
+            return False
+        shown_on = self._shown_as_forced.get((claimed.name, owner), set())
+        if claimed.name in state.claims[owner].links:  # A link can be shown on the line of its other end instead.
+            return bool(shown_on)
+        return claimed.node in shown_on
+
+    @cached_property
+    def _shown_as_forced(self) -> dict[tuple[str, str], set[str | None]]:
+        """The nodes on whose lines the review shows a forced conflict, by field and owner."""
+        shown: dict[tuple[str, str], set[str | None]] = {}
+        for line in self._artifact.coverage or ():
+            for conflict in line.conflicts:
+                if conflict.status == "forced":
+                    shown.setdefault((conflict.field, conflict.owner), set()).add(line.destination_id)
+        return shown
+
+    # Writes
+
+    def _check_writes(self, granted: Container[NodeField]) -> Iterator[_Violation]:
+        """Check each new value against the field's owner. Force counts only where it is ``granted``."""
+        for written, value in self._new_values.items():
+            state = self._get_ownership(written.node)
+            if state is None:
+                continue
+            name = written.name
+            if state.decide_write(self._source, name, value, self._precedence, force=written in granted).may_write:
+                continue
+            if value is not None and self._is_same_value(state.kind, name, value, state.get_value(name)):
+                continue
+            rival = state.owners[name]
+            if rival == self._source:  # Even the owner may not clear a value that another source also claims.
+                rival = state.list_other_holders(self._source, name)[0]
+            yield _build_violation(written, state, rival, value)
+
+    def _is_same_value(self, kind: str, name: str, left: Any, right: Any) -> bool:
+        """Compare two values as the server stores them, because other tools do not normalise their plans."""
+        definition = self._schema.kinds.get(kind)
+        if definition is None or name not in definition.attributes:
+            return False
+        attribute = definition.attributes[name]
+        return same_bytes(normal_form(attribute, left, kind=kind), normal_form(attribute, right, kind=kind))
+
+    # Removed links
+
+    def _check_removed_links(self) -> Iterator[_Violation]:
+        for written, change in self._effects.links.items():
+            kind, _ = self._effects.names[written.node]
+            for peer in change.removed:
+                if rival := self._find_rival_of_removal(self._list_ends(written, peer)):
+                    yield _Violation(written, kind, is_link=True, rival=rival, theirs=peer.id, ours=None)
+
+    def _find_rival_of_removal(self, ends: Sequence[_LinkEnd]) -> str | None:
+        """Return another source whose claim forbids the removal of the link with these ends."""
+        replaced = [end for end in ends if end.field in self._new_values]  # The single ends that get another peer.
+        if any(self._has_owner(end.field) for end in replaced):
+            return None  # ``_check_writes`` judges the new peer against that owner.
+        # A plan from another tool claims a link in the list that it writes, and leaves the single end unowned.
+        for other in self._list_other_linking_sources(ends):
+            if not replaced:  # Precedence can give a link another peer, but cannot just remove it.
+                return other
+            if not any(self._precedence.outranks(self._source, other, end.kind, end.field.name) for end in replaced):
+                return other
+        return None
+
+    def _has_owner(self, written: NodeField) -> bool:
+        state = self._get_ownership(written.node)
+        return state is not None and written.name in state.owners
+
+    def _list_other_linking_sources(self, ends: Sequence[_LinkEnd]) -> list[str]:
+        sources = []
+        for end in ends:
+            state = self._get_ownership(end.field.node)
+            if state is not None:
+                sources += state.list_linking_sources(end.field.name, end.peer)
+        return [source for source in sources if source != self._source]
+
+
+def _build_violation(
+    owned: NodeField, state: ObjectOwnership, rival: str, ours: Any, reviewed: OwnedValue | None = None
+) -> _Violation:
+    claim = state.claims[rival]
+    return _Violation(owned, state.kind, owned.name in claim.links, rival, claim.get(owned.name), ours, reviewed)
+
+
+# Messages
+
+
+async def _report_violations(
+    ledger: Ledger, violations: Sequence[_Violation], effects: PlanEffects, secrets: SecretFields
+) -> list[Finding]:
+    """Return a finding for each violation. The ledger supplies the names of the nodes that the plan does not name."""
+    if not violations:
+        return []
+    mentioned = {violation.field.node for violation in violations}
+    for violation in violations:
+        if violation.is_link:
+            peers = [violation.theirs, violation.ours, violation.reviewed.value if violation.reviewed else None]
+            mentioned.update(peer for peer in peers if isinstance(peer, str))
+    # Search all bindings, because a branch has no rows for the nodes that it inherits.
+    known = await ledger.list_nodes(None, mentioned - effects.names.keys())
+    names = {node.key: (node.kind, node.identity) for node in known} | effects.names
+    return await asyncio.to_thread(lambda: [_report_field(violation, names, secrets) for violation in violations])
+
+
+def _report_field(violation: _Violation, names: Mapping[str, NodeKey], secrets: SecretFields) -> Finding:
+    def format_node(node: str) -> str:
+        return format_object(*names[node], secrets=secrets) if node in names else f"node {node}"
+
+    def format_value(value: Any) -> str:
+        if violation.is_link and value is None:
+            return "no such link"
+        if violation.is_link and isinstance(value, str):
+            return format_node(value)
+        return format_field(violation.kind, violation.field.name, value, secrets=secrets)
+
+    rival, reviewed = violation.rival, violation.reviewed
+    subject = f"{violation.field.name} of {format_node(violation.field.node)}"
+    theirs, ours = format_value(violation.theirs), format_value(violation.ours)
+    if violation.is_link and theirs == ours:  # Two peers can have the same name.
+        theirs, ours = f"{theirs} (node {violation.theirs})", f"{ours} (node {violation.ours})"
+    review = f", and was reviewed against {format_value(reviewed.value)} of source {reviewed.owner}" if reviewed else ""
+    return OwnershipConflictError(
+        f"Source '{rival}' claims {theirs} for {subject}, but the plan has {ours}{review}.",
+        checked=subject,
+        expected=f"{theirs}, as source {rival} claims",
+        found=ours,
+        next_action=f"create a new plan; if that is refused too, sync {rival}, set a precedence or release its claims",
+    ).findings[0]
+
+
+def _report_delete(name: str, rival: str) -> Finding:
+    return OwnershipConflictError(
+        f"The plan deletes {name}, but source '{rival}' claims it.",
+        checked=f"the delete of {name}",
+        expected="no claim of another source",
+        found=f"a claim of source {rival}",
+        next_action=f"create a new plan; to delete it, first remove it from {rival} or release its claims",
+    ).findings[0]
+
+
+def _report_create(name: str, operation_id: str, origin: str) -> Finding:
+    return OwnershipConflictError(
+        f"{name} already exists, so Infrahub would reject its create in the middle of the run.",
+        checked=f"create {name} ({operation_id})",
+        expected="a new object, because this kind has no human-friendly id to match on",
+        found=origin,
+        next_action="create a new plan, which will update the object if necessary",
+    ).findings[0]

@@ -1,0 +1,117 @@
+"""Staleness: whether a plan is still the newest of its source. Admission and the review both ask this.
+
+A plan is stale if another run of the same source had an effect, or its claims were transferred, after it was created.
+Monday's plan from NetBox would otherwise undo Tuesday's. The evidence is the source's revision in the manifest, which
+the plan's checksum covers (G1). For a plan without one, creation times decide.
+
+A held plan waits while its source goes on applying its other changes. Once it waits, these do not make it stale: passes
+withdraw what the source no longer asks for, and freshness is checked after the approval.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from datetime import datetime
+
+from consumers.writer.admission.freshness.observations import lacks_observed_values
+from ledger.core.binding import DestinationBinding
+from ledger.core.text import format_count
+from ledger.plan.errors import StalePlanError
+from ledger.plan.manifest import PlanManifest, SourceRevision
+from ledger.store.ledger import Ledger
+
+
+async def check_staleness(
+    ledger: Ledger,
+    binding_id: int,
+    manifest: PlanManifest,
+    *,
+    source: str,
+    bindings: Sequence[DestinationBinding],
+    has_waited: bool,
+) -> StalePlanError | None:
+    """Return an error if the plan is stale, otherwise None. The writes of its own run do not make it stale.
+
+    Args:
+        ledger: The ledger to query.
+        binding_id: The destination.
+        manifest: The plan's manifest.
+        source: The source that created the plan.
+        bindings: The names of the destination. A revision says nothing about any other.
+        has_waited: Whether the plan has waited for a decision. Its observed values, if it has them, are then checked
+            in place of its revision.
+    """
+    relies_on_freshness = has_waited and await _has_observed_values(ledger, binding_id, manifest)
+    planned, planned_binding = manifest.source_revision, manifest.destination_binding
+    is_same_destination = planned_binding is not None and any(planned_binding.same_as(name) for name in bindings)
+    if planned is not None and is_same_destination:
+        current = await ledger.get_source_revision(binding_id, source, without_run=manifest.run_id)
+        if current == planned:
+            return None
+        may_move_on = manifest.holds or relies_on_freshness  # One of the checks below then decides.
+        if current.transfers != planned.transfers or not may_move_on:
+            return _build_revision_error(source, planned, current)
+    if relies_on_freshness:
+        return await _check_since_start(ledger, binding_id, manifest.run_id, source)
+    return await _check_by_time(ledger, binding_id, manifest, source)
+
+
+async def _has_observed_values(ledger: Ledger, binding_id: int, manifest: PlanManifest) -> bool:
+    if manifest.coverage is not None:  # This spares reading the plan, unless another tool has made it.
+        return True
+    return not lacks_observed_values(await ledger.read_plan(binding_id, manifest.run_id))
+
+
+async def _check_since_start(ledger: Ledger, binding_id: int, run_id: str, source: str) -> StalePlanError | None:
+    """Check an approved plan. Once its run has started, passes no longer withdraw its changes."""
+    later_run = await ledger.find_later_run(binding_id, source, run_id)
+    if later_run is None:
+        return None
+    message = f"Another plan of source '{source}' was applied after this one had started."
+    return _stale_error(message, source, expected="no later run of this source", found=f"run {later_run}")
+
+
+def _build_revision_error(source: str, planned: SourceRevision, current: SourceRevision) -> StalePlanError:
+    if current.transfers != planned.transfers:
+        message = f"Claims of source '{source}' were released or transferred after this plan was created."
+    else:
+        verb = "applied" if current.merges == planned.merges else "merged"
+        message = f"Another plan of source '{source}' was {verb} after this one was created."
+    return _stale_error(message, source, expected=_describe_revision(planned), found=_describe_revision(current))
+
+
+def _describe_revision(revision: SourceRevision) -> str:
+    applied = "no applied plan"
+    if revision.last_plan is not None:
+        applied = f"plan {revision.last_plan} applied last (progress {revision.progress:,})"
+    if revision.merges:
+        applied += f", {format_count(revision.merges, 'merge')}"
+    return f"{applied} and {format_count(revision.transfers, 'transfer')} of claims"
+
+
+async def _check_by_time(ledger: Ledger, binding_id: int, manifest: PlanManifest, source: str) -> StalePlanError | None:
+    """Compare creation times, for a held plan or one that was made without this destination's ledger."""
+    stored = await ledger.get_last_applied_manifest(binding_id, source)
+    if stored is None:
+        return None
+    last = json.loads(stored)
+    is_newer = datetime.fromisoformat(last["created_at"]) > datetime.fromisoformat(manifest.created_at)
+    if last["run_id"] == manifest.run_id or not is_newer:
+        return None
+    return _stale_error(
+        f"Another plan of source '{source}' was applied after this one was created.",
+        source,
+        expected="no later plan of this source applied (created_at decides)",
+        found=f"run {last['run_id']} from {last['created_at']}; this plan is from {manifest.created_at}",
+    )
+
+
+def _stale_error(message: str, source: str, *, expected: str, found: str) -> StalePlanError:
+    return StalePlanError(
+        message,
+        checked=f"whether the plan of source {source} is still the newest",
+        expected=expected,
+        found=found,
+        next_action="create a new plan, or resume with --allow-stale to apply this one anyway",
+    )

@@ -1,0 +1,356 @@
+"""Keeping the ledger in step with Infrahub's branches and Proposed Changes.
+
+Infrahub can give the name of a deleted branch to a new one, so the ledger knows each as a *life* of that name. A life
+begins with ``branch.opened``, before its first run. It ends with ``branch.closed``, once the branch is merged or
+deleted. Likewise, ``proposal.ended`` follows when a Proposed Change of ours is merged or closed.
+
+Infrahub does not tell us about these endings, so planners and writers call :func:`record_endings` before they rely on
+the ledger. If somebody has merged ``week1``, that call appends ``branch.closed`` to the log of ``main``. It takes the
+lease of ``main`` for a moment, or waits for the process that holds it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass
+from functools import partial
+
+from consumers.writer.delivery.merges import find_merge
+from consumers.writer.history import RunHistory
+from consumers.writer.lease import read_clock
+from consumers.writer.session import BranchClaimer, WriterSession
+from ledger.core.errors import RefusalError, Remedy, UnavailableError
+from ledger.database.errors import LeaseHeldError
+from ledger.events.catalog import (
+    WRITER_ACTOR,
+    BranchClosed,
+    BranchOpened,
+    EventKind,
+    PlanDecided,
+    PlanSuperseded,
+    ProposalEnded,
+)
+from ledger.infrahub.branches import Branch, BranchClient, Merge
+from ledger.lifecycle.held_changes import describe_as_request
+from ledger.store.branches import BranchLife
+from ledger.store.ledger import Ledger
+from ledger.store.runs import RunFilter
+
+_BRANCH_ENDED = "the branch was merged or deleted"
+_UNKNOWN_ACTOR = "somebody in Infrahub"
+_POLL_SECONDS = 1.0
+_MAX_WAIT_SECONDS = 900.0
+
+
+# Starting a run
+
+
+async def prepare_branch(session: WriterSession, branches: BranchClient, history: RunHistory) -> int | None:
+    """Bring the ledger up to date with the server's branches before a run is admitted, and open a life if needed.
+
+    Returns:
+        The id of the default branch's binding, or None if that is the session's own.
+
+    Raises:
+        RefusalError: The branch has ended, or the run began on an earlier branch of the same name.
+    """
+    ledger, binding = session.ledger, session.binding
+    branch = await branches.read_own()
+    if branch.base is None:
+        await record_endings(ledger, branches, session.claim_branch)
+        return None
+
+    require_writable(branch)
+    lives = await ledger.list_open_lives(binding.url)
+    life = next((life for life in lives if life.branch_id == branch.id), None)
+    _require_same_life(history, branch, life)
+    # This also closes an earlier life of the same name, so that a binding never has two that are open.
+    await record_endings(ledger, branches, session.claim_branch, own_branch_id=branch.id)
+    base_id = await ledger.register_binding(binding.with_branch(branch.base))
+    if life is None:
+        body = BranchOpened(branch_id=branch.id, base=branch.base, branched_from=branch.branched_from)
+        await session.keeper.record(body, key=branch.id)
+    return base_id
+
+
+def require_writable(branch: Branch) -> None:
+    """Raise ``RefusalError`` if a branch has been merged or is being deleted."""
+    if branch.has_ended:
+        verb = "has been merged" if branch.status == "MERGED" else "is being deleted"
+        raise RefusalError(
+            f"Branch '{branch.name}' {verb}, and is read-only.",
+            checked="the status of the branch",
+            expected="OPEN",
+            found=branch.status,
+            next_action=f"plan again for a new branch, or for '{branch.base}'",
+            remedy=Remedy.REPLAN,
+        )
+
+
+def _require_same_life(history: RunHistory, branch: Branch, life: BranchLife | None) -> None:
+    """Refuse a run that started, or asked for approval, before its branch was deleted and created again."""
+    positions = [
+        step.position
+        for step in history.run.timeline
+        if step.kind in (EventKind.RUN_STARTED, EventKind.APPROVAL_REQUESTED)
+    ]
+    if positions and (life is None or positions[0] < life.opened_position):
+        raise RefusalError(
+            f"Run {history.run_id} belongs to an earlier branch named '{branch.name}', which was deleted.",
+            checked="the id of the branch",
+            expected="that of the branch on which the run began",
+            found=branch.id,
+            next_action="create a new plan",
+            remedy=Remedy.REPLAN,
+        )
+
+
+# Waiting until all endings are recorded
+
+
+@dataclass(frozen=True, slots=True)
+class _Ending:
+    """Something that has ended in Infrahub, and is still open in the ledger.
+
+    Attributes:
+        branch: The name to show while waiting.
+        base: The name of the default branch.
+        record: Records the ending, given the session of ``base``.
+        is_merging: Whether a merge is still in progress. The default branch then has only a part of the changes.
+    """
+
+    branch: str
+    base: str
+    record: Callable[[WriterSession], Awaitable[None]]
+    is_merging: bool = False
+
+
+async def has_unrecorded_endings(ledger: Ledger, branches: BranchClient) -> bool:
+    """Return whether :func:`record_endings` has work. Without an open branch in the ledger, this sends no request."""
+    return await _find_next_ending(ledger, branches, own_branch_id=None) is not None
+
+
+async def record_endings(
+    ledger: Ledger,
+    branches: BranchClient,
+    claim: BranchClaimer | None,
+    *,
+    own_branch_id: str | None = None,
+    on_wait: Callable[[str], None] | None = None,
+) -> None:
+    """Return once every merge and deletion of a server's branches, and the end of every proposal, is recorded.
+
+    Args:
+        ledger: The ledger.
+        branches: A client for any branch of the server.
+        claim: Takes the lease of one of its branches. Without it, this waits for a worker to do the recording.
+        own_branch_id: The branch that the caller is about to write to. It is skipped, and so are all proposals.
+        on_wait: Receives the name of the branch when this first has to wait.
+
+    Raises:
+        UnavailableError: A merge did not finish, or a lease was not released, in time.
+    """
+    deadline = read_clock() + _MAX_WAIT_SECONDS
+    is_first_wait = True
+    while ending := await _find_next_ending(ledger, branches, own_branch_id):
+        if await _try_recording(ending, claim):
+            continue  # That ending is closed in the ledger, so the next search finds another or none.
+        if read_clock() > deadline:
+            raise UnavailableError(
+                f"The end of branch '{ending.branch}' is not recorded yet.",
+                next_action="try again when Infrahub has finished merging and `apply-ledger runs` shows no open run",
+            )
+        if on_wait is not None and is_first_wait:
+            on_wait(ending.branch)
+        is_first_wait = False
+        await asyncio.sleep(_POLL_SECONDS)
+
+
+async def _find_next_ending(ledger: Ledger, branches: BranchClient, own_branch_id: str | None) -> _Ending | None:
+    """Return the ending of all branches that have ended, or else that of one proposal."""
+    # Infrahub cancels the Proposed Change of a branch that is merged without it, which looks like a rejection. So a
+    # proposal's state counts only if no branch turns out to have an unrecorded ending after that state was read.
+    proposal_ending = await _find_proposal_ending(ledger, branches) if own_branch_id is None else None
+    branch_ending = await _find_branch_ending(ledger, branches, own_branch_id)
+    return branch_ending or proposal_ending
+
+
+async def _try_recording(ending: _Ending, claim: BranchClaimer | None) -> bool:
+    """Record an ending and return True, or return False if that must wait for a merge or for another process."""
+    if claim is None or ending.is_merging:
+        return False
+    try:
+        async with claim(ending.base) as session:  # This records no policy, so the writer's settings do not matter.
+            await ending.record(session)
+    except LeaseHeldError:  # That of the default branch, or of a branch that has ended.
+        return False
+    return True
+
+
+# The end of a branch
+
+
+async def _find_branch_ending(ledger: Ledger, branches: BranchClient, own_branch_id: str | None) -> _Ending | None:
+    """Return one ending for all lives that are over or being merged, because they are closed in the order of merges."""
+    lives = await ledger.list_open_lives(branches.binding.url)
+    if not lives:
+        return None
+    listed = {branch.id: branch for branch in await branches.list_branches([life.branch_id for life in lives])}
+    merging_ids = {branch.id for branch in listed.values() if branch.status == "MERGING"}
+    ended = []
+    for life in lives:
+        is_over = life.branch_id not in listed or listed[life.branch_id].has_ended
+        if life.branch_id != own_branch_id and (is_over or life.branch_id in merging_ids):
+            ended.append(life)
+    if not ended:
+        return None
+    record = partial(_close_lives, branches=branches, lives=ended, listed=listed)
+    is_merging = any(life.branch_id in merging_ids for life in ended)
+    return _Ending(ended[0].branch, ended[0].base, record, is_merging)
+
+
+async def record_deletion(session: WriterSession, branches: BranchClient, branch: Branch) -> None:
+    """Close the life of a branch that the default branch's writer has just deleted. ``branch`` is as it was before.
+
+    Raises:
+        LeaseHeldError: Another process is still writing to the branch. :func:`record_endings` closes it later.
+    """
+    lives = [life for life in await session.ledger.list_open_lives(session.binding.url) if life.branch_id == branch.id]
+    await _close_lives(session, branches, lives, {branch.id: branch})
+
+
+async def _close_lives(
+    session: WriterSession, branches: BranchClient, lives: Sequence[BranchLife], listed: Mapping[str, Branch]
+) -> None:
+    """Append ``branch.closed`` for each life, in the order of the merges.
+
+    ``session`` is the default branch's. ``listed`` has the branches that Infrahub still knows, by id.
+
+    Raises:
+        LeaseHeldError: Another process holds the lease of one of the branches. No life has been closed.
+    """
+    for life in lives:
+        await _stop_abandoned_run(session, life)
+        await _reject_waiting_plans(session, life)
+
+    # List the lives again: their heads may have moved, and the previous holder of the lease may have closed them.
+    branch_ids = {life.branch_id for life in lives}
+    bodies = []
+    for life in await session.ledger.list_open_lives(session.binding.url):
+        if life.branch_id in branch_ids:
+            merge = await find_merge(session, branches, life, listed.get(life.branch_id))
+            bodies.append(_build_closed(life, merge))
+
+    # Infrahub forgets the oldest merges first, so those without a time come first.
+    for body in sorted(bodies, key=lambda closed: closed.merged_at or ""):
+        if body.merged:  # This comes first, because nothing looks at a closed life again after a crash.
+            await _record_late_merge(session, body.branch)
+        await session.keeper.record(body, key=body.branch_id)
+    await session.update_projections()
+
+
+async def _stop_abandoned_run(session: WriterSession, life: BranchLife) -> None:
+    """End the run that a writer has left open on a branch, because only a run that has ended changes ownership.
+
+    Raises:
+        LeaseHeldError: That writer is alive. Its next write fails, which ends the run.
+    """
+    ledger = session.ledger
+    run_ids = [command.run_id for command in await ledger.list_open_commands(life.binding_id)]
+    runs = await ledger.list_runs(RunFilter(life.binding_id, run_ids=run_ids), limit=None) if run_ids else []
+    if not any(run.running for run in runs):
+        return
+    async with session.claim_branch(life.branch) as branch_session:  # The claim records an operation in flight.
+        for command in await ledger.list_open_commands(life.binding_id):
+            log = await branch_session.open_log(command.run_id)
+            if log.history.run.running:
+                log.add_stop(WRITER_ACTOR, _BRANCH_ENDED)
+            if log.history.started:  # A run that has not started has nothing to end.
+                await log.finish([command.inbox_id])
+
+
+async def _reject_waiting_plans(session: WriterSession, life: BranchLife) -> None:
+    """End the requests that no approval could apply any more. A rejection binds only this life."""
+    waiting = [item for item in await session.ledger.list_pending_approvals(life.binding_id) if item.state == "waiting"]
+    if not waiting:
+        return
+    async with session.claim_branch(life.branch) as branch_session:
+        for approval in waiting:
+            checksum = approval.request.plan_checksum
+            decision = PlanDecided(plan_checksum=checksum, actor=WRITER_ACTOR, token_id=None, reason=_BRANCH_ENDED)
+            log = await branch_session.open_log(approval.run_id)
+            log.add_event(decision, kind=EventKind.PLAN_REJECTED)
+            await log.flush()
+        await branch_session.update_projections()
+
+
+def _build_closed(life: BranchLife, merge: Merge | None) -> BranchClosed:
+    return BranchClosed(
+        branch=life.branch,
+        branch_id=life.branch_id,
+        opened_position=life.opened_position,
+        head_position=life.head_position,
+        head_hash=life.head_hash.hex(),
+        merged=merge is not None,
+        merged_at=merge.at if merge else None,
+        merged_by=merge.by if merge else None,
+        proposal_id=merge.proposal_id if merge else None,
+    )
+
+
+async def _record_late_merge(session: WriterSession, branch_name: str) -> None:
+    """Record a proposal as merged if a person has merged its branch after it was closed."""
+    for proposal in await session.ledger.list_proposals(session.binding_id):
+        if proposal.branch == branch_name and proposal.state in ("rejected", "withdrawn"):
+            log = await session.open_log(proposal.run_id)
+            approval = log.history.run.approval
+            rejected = approval.request if approval and approval.rejection else None
+            log.add_event(ProposalEnded(state="merged", request=rejected))
+            await log.flush()
+
+
+# The end of a proposal
+
+
+async def _find_proposal_ending(ledger: Ledger, branches: BranchClient) -> _Ending | None:
+    """Return the ending of the first proposal whose Proposed Change or branch has ended."""
+    proposals = await ledger.list_open_proposals(branches.binding.url)
+    if not proposals:
+        return None
+    listed = await branches.list_proposed_changes([proposal.branch for proposal in proposals])
+    changes = {change.id: change for change in listed}
+    for proposal in proposals:
+        change = changes.get(str(proposal.id))  # None if it was deleted.
+        was_branch_merged = await ledger.was_branch_merged(proposal)  # None while the branch is open.
+        if was_branch_merged is None and change is not None and not change.has_ended:
+            continue
+        is_merged = was_branch_merged is True or (change is not None and change.state == "merged")
+        closed_by = change.updated_by if change is not None and change.state == "closed" else None
+        record = partial(_end_proposal, run_id=proposal.run_id, is_merged=is_merged, closed_by=closed_by)
+        return _Ending(proposal.branch, proposal.base, record)
+    return None
+
+
+async def _end_proposal(session: WriterSession, *, run_id: str, is_merged: bool, closed_by: str | None) -> None:
+    """Record a merge, our own withdrawal, or a person's closing as a rejection. ``session`` is the default branch's."""
+    log = await session.open_log(run_id)
+    run = log.history.run
+    if run.proposal is None or not run.proposal.is_open:
+        return  # The previous holder of the lease was first.
+
+    if is_merged:
+        log.add_event(ProposalEnded(state="merged"))
+    elif run.proposal.withdrawal is not None:
+        successor = run.proposal.withdrawal.withdrawn_by
+        log.add_event(ProposalEnded(state="withdrawn"))
+        log.add_event(PlanSuperseded(plan_checksum=run.plan_checksum, superseded_by=successor))
+    else:
+        actor, reason = closed_by or _UNKNOWN_ACTOR, f"closed {run.proposal.url}"
+        decision = PlanDecided(plan_checksum=run.plan_checksum, actor=actor, token_id=None, reason=reason)
+        plan = await session.ledger.read_plan(session.binding_id, run.run_id)
+        request = await asyncio.to_thread(describe_as_request, plan, run.source, run.policy)
+        log.add_event(ProposalEnded(state="rejected", request=request))
+        log.add_event(decision, kind=EventKind.PLAN_REJECTED)
+    await log.flush()
+    await session.update_projections()

@@ -1,0 +1,144 @@
+"""What the default branch's writer does to a proposal later: withdraw it, and remove its branch. It never merges."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime, timedelta
+
+import structlog
+
+from consumers.writer.delivery.branches import record_deletion, record_endings
+from consumers.writer.lease import LeaseLostError
+from consumers.writer.session import WriterSession
+from consumers.writer.settings import Failpoint
+from ledger.core.errors import ApplyLedgerError
+from ledger.core.text import format_count
+from ledger.database.errors import LeaseHeldError, StoreError
+from ledger.events.catalog import BranchRemoved, ProposalWithdrawn
+from ledger.infrahub.branches import BranchClient
+from ledger.infrahub.errors import DestinationUnavailableError
+from ledger.lifecycle.proposals import Proposal, collect_claimed_nodes, describe_branch
+from ledger.plan.errors import StalePlanError
+from ledger.plan.manifest import PlanManifest
+from ledger.plan.model import collect_removed
+from ledger.plan.read import PlanArtifact
+from ledger.store.ledger import Ledger
+
+_log = structlog.get_logger(__name__)
+
+_MAX_FAILED_REMOVALS = 10
+"""Without the permission to delete, every run would otherwise try every branch that has ever expired."""
+
+
+async def withdraw_own_proposal(session: WriterSession, manifest: PlanManifest, source: str) -> None:
+    """Close the source's open proposal if ``manifest.withdraws`` names it. Retrying is safe.
+
+    Raises:
+        StalePlanError: A person has merged it first.
+        DestinationUnavailableError: It is still open, or is being merged.
+    """
+    if not manifest.withdraws:
+        return
+    proposal = await session.ledger.get_open_proposal(session.binding_id, source)
+    if proposal is None or proposal.run_id not in manifest.withdraws:
+        return
+    if (await session.read_history(proposal.run_id)).run.reverts is not None:
+        return  # A pass says nothing about a revert.
+
+    changes = format_count(len(manifest.withdraws[proposal.run_id]), "change")
+    reason = (
+        f"Source {source} no longer asks for {changes} of this proposal, or has moved them to run {manifest.run_id}."
+    )
+    await _withdraw(session, proposal, ProposalWithdrawn(withdrawn_by=manifest.run_id, reason=reason))
+
+
+async def withdraw_rival_proposals(session: WriterSession, artifact: PlanArtifact, source: str) -> None:
+    """Close the proposals of other sources that delete an object which a plan claims, because a merge asks nobody.
+
+    Their sources propose the other changes again. This raises the errors of :func:`withdraw_own_proposal`.
+    """
+    for proposal in await session.ledger.list_rival_proposals(session.binding_id, source):
+        rival = await session.ledger.read_plan(session.binding_id, proposal.run_id)
+        contested = collect_claimed_nodes(artifact).intersection(collect_removed(rival.operations))
+        if contested:
+            run_id, objects = artifact.manifest.run_id, format_count(len(contested), "object")
+            reason = f"Run {run_id} of source {source} claims {objects} that this proposal would delete."
+            await _withdraw(session, proposal, ProposalWithdrawn(withdrawn_by=run_id, reason=reason))
+
+
+async def _withdraw(session: WriterSession, proposal: Proposal, withdrawal: ProposalWithdrawn) -> None:
+    if proposal.withdrawal is None:  # This comes first, or a crash would make our closing look like a person's.
+        log = await session.open_log(proposal.run_id)
+        log.add_event(withdrawal)
+        await log.flush()
+    async with session.open_branches() as branches:
+        session.keeper.hooks.on_failpoint(Failpoint.BEFORE_PROPOSAL_CLOSED)
+        await branches.close_proposed_change(str(proposal.id), f"**Closed by apply-ledger.** {withdrawal.reason}")
+        session.keeper.hooks.on_failpoint(Failpoint.AFTER_PROPOSAL_CLOSED)
+        await record_endings(session.ledger, branches, session.claim_branch)  # This sets the state that is read below.
+
+    after = (await session.read_history(proposal.run_id)).run.proposal
+    if after is None or after.is_open:
+        raise DestinationUnavailableError(f"{proposal.url} is being merged.", next_action="try again afterwards")
+    if after.state == "merged":
+        raise StalePlanError(
+            f"The proposal of source '{proposal.source}' was merged after this plan was created.",
+            checked=f"the proposal of run {proposal.run_id}",
+            expected="open",
+            found="merged",
+            next_action="create a new plan",
+        )
+
+
+async def list_expired_proposals(ledger: Ledger, binding_id: int, retention_days: float) -> list[Proposal]:
+    """Return the proposals whose branches are due for removal.
+
+    A delivery that did not complete also expires with the next one of its source. Otherwise a write that keeps failing
+    would leave a branch behind for each attempt.
+    """
+    proposals = await ledger.list_proposals(binding_id)
+    queued = {command.run_id for command in await ledger.list_open_commands(binding_id)}
+    expired = []
+    for proposal in proposals:
+        if proposal.is_open or proposal.run_id in queued:
+            continue
+        age = datetime.now(UTC) - (proposal.ended_at or proposal.started_at)
+        if proposal.is_replaced(proposals) or age / timedelta(days=1) >= retention_days:
+            expired.append(proposal)
+    return expired
+
+
+async def remove_expired_branches(session: WriterSession) -> None:
+    """Delete the branches of expired proposals. One that cannot be deleted is left for the next call."""
+    retention_days = session.keeper.settings.retention_days
+    failures = 0
+    for proposal in await list_expired_proposals(session.ledger, session.binding_id, retention_days):
+        is_server_ready = False
+        try:
+            async with session.open_branches() as branches:
+                await record_endings(session.ledger, branches, session.claim_branch)  # A deletion would hide a merge.
+                is_server_ready = True
+                await _remove_branch(session, branches, proposal)
+        except LeaseHeldError:
+            continue  # The branch is deleted, but its writer has yet to notice. The next call records the removal.
+        except (StoreError, LeaseLostError):
+            raise
+        except ApplyLedgerError as error:
+            _log.warning("branch not removed", branch=proposal.branch, error=str(error))
+            failures += 1
+            if not is_server_ready or failures == _MAX_FAILED_REMOVALS:
+                return
+
+
+async def _remove_branch(session: WriterSession, branches: BranchClient, proposal: Proposal) -> None:
+    branch = await branches.find(proposal.branch)
+    # A branch that is gone, or that somebody else has made under this name, is only recorded as removed.
+    if branch is not None and branch.description == describe_branch(proposal.run_id):
+        changes = await branches.list_proposed_changes([branch.name])
+        if not all(change.has_ended for change in changes):
+            return  # A person has proposed the branch again.
+        await branches.delete(branch.name)
+        session.keeper.hooks.on_failpoint(Failpoint.AFTER_BRANCH_DELETED)
+        await record_deletion(session, branches, branch)
+    log = await session.open_log(proposal.run_id)
+    log.add_event(BranchRemoved(branch=proposal.branch))
+    await log.flush()

@@ -1,0 +1,1 @@
+"""Administration of an installation: its database, its checks and transfers of ownership."""

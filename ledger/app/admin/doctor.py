@@ -1,0 +1,293 @@
+"""Checks of an installation. Each does what a sync or a worker would do, but only reads, and reports the error."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
+from typing import Literal
+
+from pydantic import BaseModel
+
+from ledger.app.context import Context, describe_ledger, get_embedded_server, is_occupied, ledger_exists
+from ledger.app.destinations import build_infrahub_settings, list_credentials, open_infrahub_connector
+from ledger.app.planning.inputs import ResolvedSource, Source, get_scheduled_source, resolve_source
+from ledger.app.planning.scaffold import report_on_mapping
+from ledger.app.settings import DestinationSettings, NotificationSettings
+from ledger.app.worker.notifications import create_client
+from ledger.core.errors import ApplyLedgerError, SafeText, format_sentence
+from ledger.core.schema import DestinationSchema
+from ledger.core.text import format_count
+from ledger.infrahub import server
+from ledger.infrahub.branches import BranchClient
+from ledger.infrahub.errors import DestinationReadError
+from ledger.infrahub.gateway import InfrahubGateway, open_gateway
+from ledger.infrahub.reader import InfrahubReader
+from ledger.lifecycle.approval_rules import validate_approval_kinds
+from ledger.ownership.precedence import resolve_precedence
+from ledger.plan.remote import ObjectStore
+from producers import sources
+from producers.config.model import LoadedConfiguration
+from producers.documents.parser import parse_document
+from producers.documents.reader import read_files
+from producers.planner.extract.mapping import CompiledMapping, compile_mapping
+from producers.scaffold.report import Report
+from producers.sources.context import SourceContext
+
+TESTED_SERIES = (1, 11)
+OLDEST_SERIES = (1, 5)
+"""Earlier versions do not tell the status of a branch."""
+
+_MAX_FINDINGS = 10
+
+
+class CheckResult(BaseModel):
+    """The result of one check. Only ``failed`` makes ``doctor`` fail."""
+
+    subject: SafeText = ""
+    status: Literal["ok", "warning", "failed"]
+    message: SafeText
+    next_action: SafeText = ""
+
+
+Results = AsyncIterator[CheckResult]
+"""The checks of one subject. The first error that they raise ends them, because later ones depend on earlier ones."""
+
+
+async def check_installation(context: Context, source: Source | None = None) -> Results:
+    """Yield the result of each check as soon as it is known.
+
+    With ``source``, check that sync instead of all the destinations, syncs and receivers in the settings. It is then
+    read in full, to report what its mapping leaves out.
+    """
+    for subject, checks in _list_subjects(context, source):
+        try:
+            async for result in checks:
+                yield result.model_copy(update={"subject": subject})
+        except ApplyLedgerError as error:
+            for finding in error.findings[:_MAX_FINDINGS]:
+                advice = format_sentence(finding.next_action)
+                yield CheckResult(subject=subject, status="failed", message=finding.message, next_action=advice)
+            if omitted := error.findings[_MAX_FINDINGS:]:
+                message = f"And {format_count(len(omitted), 'more problem')}."
+                advice = "Correct those above, and check again."
+                yield CheckResult(subject=subject, status="failed", message=message, next_action=advice)
+
+
+def _list_subjects(context: Context, source: Source | None) -> list[tuple[str, Results]]:
+    settings = context.settings
+    subjects: list[tuple[str, Results]] = []
+    if source is not None:
+        subjects.append(("Sync", _check_sync(context, source, in_depth=True)))
+    else:
+        subjects.append(("Settings", _check_settings(context)))
+        for destination in settings.destination:
+            subjects.append((f"Destination {destination.binding}", _check_destination(context, destination)))
+        for entry in settings.sync:
+            subjects.append((f"Sync {entry.name}", _check_sync(context, get_scheduled_source(entry))))
+        for receiver in settings.notification:
+            subjects.append((f"Receiver {receiver.name}", _check_receiver(receiver)))
+    subjects.append(("Ledger", _check_ledger(context)))
+    if settings.kafka.is_configured:
+        subjects.append((f"Kafka at {settings.kafka.brokers}", _check_kafka(context)))
+    if isinstance(settings.artifact_root, ObjectStore):
+        subjects.append((f"Artifact store {settings.artifact_root}", _check_store(settings.artifact_root)))
+    return subjects
+
+
+def _ok(message: str) -> CheckResult:
+    return CheckResult(status="ok", message=message)
+
+
+def _warn(message: str, next_action: str) -> CheckResult:
+    return CheckResult(status="warning", message=message, next_action=next_action)
+
+
+def _fail(message: str, next_action: str) -> CheckResult:
+    return CheckResult(status="failed", message=message, next_action=next_action)
+
+
+async def _check_settings(context: Context) -> Results:
+    destinations = format_count(len(context.settings.require_destinations()), "destination")
+    yield _ok(f"They declare {destinations} and {format_count(len(context.settings.sync), 'scheduled sync')}.")
+
+
+async def _check_destination(context: Context, destination: DestinationSettings) -> Results:
+    async with open_gateway(build_infrahub_settings(context.settings, destination)) as gateway:
+        async for result in _check_server(context, gateway, destination):
+            yield result
+
+
+async def _check_server(context: Context, gateway: InfrahubGateway, destination: DestinationSettings) -> Results:
+    yield _check_version(await server.read_version(gateway))
+    branch = await BranchClient(gateway).read_own()
+    if branch.status != "OPEN":
+        yield _fail(
+            f"Branch {destination.branch!r} has the status {branch.status}, so it accepts no writes.",
+            "Rebase it or create a new branch, then plan again.",
+        )
+    schema = await InfrahubReader(gateway).schema()
+    # Both calls raise if the settings name a kind or field that the schema lacks.
+    validate_approval_kinds(destination.require_approval, schema)
+    resolve_precedence(destination.precedence, schema)
+    yield _ok(f"Branch {destination.branch!r} is readable and has {format_count(len(schema.kinds), 'kind')}.")
+    if branch.is_default and await _is_writer(context):
+        with suppress(DestinationReadError):  # The check of a sync's kinds reports a server that does not tell.
+            if not await server.may_edit_default_branch(gateway):
+                yield _fail(
+                    "The account may not change the default branch.",
+                    "Give its role the global permission edit_default_branch, or write to another branch.",
+                )
+
+
+def _check_version(version: str) -> CheckResult:
+    series = tuple(int(number) for number in re.findall(r"\d+", version)[:2])
+    tested = ".".join(map(str, TESTED_SERIES))
+    if series == TESTED_SERIES:
+        return _ok(f"Infrahub {version} is supported.")
+    if OLDEST_SERIES <= series < (2,):
+        return _warn(f"Infrahub {version} has not been tested.", f"Try plans on a branch first, or use {tested}.")
+    return _fail(f"Infrahub {version} is not supported.", f"Use Infrahub {tested}.")
+
+
+async def _check_sync(context: Context, source: Source, *, in_depth: bool = False) -> Results:
+    """Check one sync. ``in_depth`` also checks its server, and reads both ends in full."""
+    resolved = resolve_source(context.settings, source)
+    yield _ok(f"Source {resolved.name!r} writes to {resolved.destination.binding}.")
+    async with open_gateway(resolved.build_infrahub_settings(context.settings)) as gateway:
+        if in_depth:
+            async for result in _check_server(context, gateway, resolved.destination):
+                yield result
+        schema = await InfrahubReader(gateway).schema()
+        if isinstance(resolved.content, Path):
+            document = await asyncio.to_thread(parse_document, read_files(resolved.content), schema)
+            yield _ok(f"The document matches the schema and has {format_count(len(document.operations), 'operation')}.")
+            written = {kind for operation in document.operations for kind in schema.concrete_kinds(operation.kind)}
+            yield await _check_permissions(context, gateway, sorted(written))
+            return
+        mapping = compile_mapping(resolved.content.config, schema)
+        kinds = sorted(mapping.kinds)
+        yield _ok(f"The mapping of {format_count(len(kinds), 'kind')} matches the schema.")
+        yield await _check_permissions(context, gateway, kinds)
+        async with _open_source(context, resolved, resolved.content, schema) as opened:
+            yield await _check_endpoints(opened, mapping)
+            if in_depth:
+                reader = InfrahubReader(gateway, schema=schema)
+                for result in _judge_report(await report_on_mapping(resolved.content.config, mapping, opened, reader)):
+                    yield result
+
+
+async def _check_permissions(context: Context, gateway: InfrahubGateway, kinds: Sequence[str]) -> CheckResult:
+    """Check the account's permissions, because a missing one would only show in the middle of a run."""
+    try:
+        denied = await server.read_denied_actions(gateway, kinds, await BranchClient(gateway).read_own())
+    except DestinationReadError as error:
+        return _warn(error.message, "Check the account's roles in Infrahub.")
+    needed = ("view", "create", "update") if await _is_writer(context) else ("view",)
+    problems = []
+    for action in needed:
+        affected = [kind for kind in kinds if action in denied[kind]]
+        if affected:
+            problems.append(f"{action} {', '.join(affected)}")
+    if problems:
+        return _fail(f"The account may not {'; '.join(problems)}.", "Grant that to its role for this branch.")
+    return _ok(f"The account may {', '.join(needed)} all mapped kinds.")
+
+
+@asynccontextmanager
+async def _open_source(
+    context: Context, resolved: ResolvedSource, loaded: LoadedConfiguration, schema: DestinationSchema
+) -> AsyncIterator[sources.Source]:
+    config = loaded.config
+    async with open_infrahub_connector(resolved.build_infrahub_settings(context.settings)) as connector:
+        credentials = list_credentials(context.settings, config)
+        source_context = SourceContext(
+            os.environ, config.schema_mapping, connector, credentials, needs_all_columns=True
+        )
+        source = sources.open_configured_source(loaded, source_context, schema)
+        try:
+            yield source
+        finally:
+            sources.close_source(source)
+
+
+async def _check_endpoints(source: sources.Source, mapping: CompiledMapping) -> CheckResult:
+    """Check that the source has every mapped endpoint. Rows are counted but not read."""
+    names = dict.fromkeys(entry.endpoint for entry in mapping.entries)
+    counts = {name: await asyncio.to_thread(source.count, name) for name in names}
+    empty = [name for name, count in counts.items() if count == 0]
+    if empty:
+        return _warn(f"The source has no rows in {', '.join(empty)}.", "Check that these endpoints should be empty.")
+    return _ok(f"The source has {format_count(len(counts), 'mapped endpoint')}.")
+
+
+def _judge_report(report: Report) -> Iterator[CheckResult]:
+    yield _ok(report.summary)
+    for sentence in report.list_omissions():
+        yield _warn(sentence, "")
+    for problem in report.problems:
+        yield _warn(f"{problem.message} {problem.extent}".rstrip(), format_sentence(problem.next_action))
+    if report.unmapped:
+        columns = "; ".join(f"{endpoint}: {', '.join(names)}" for endpoint, names in report.unmapped.items())
+        advice = "To see how init would map them, run it with --config-file in another folder, and compare."
+        yield _warn(f"Columns with data that are not mapped: {columns}.", advice)
+
+
+async def _check_receiver(receiver: NotificationSettings) -> Results:
+    create_client(receiver)  # Raises if Apprise is missing or the URL is invalid.
+    yield _ok("Its URL is valid. Nothing was sent.")
+
+
+async def _check_ledger(context: Context) -> Results:
+    folder = get_embedded_server(context.settings).status().folder
+    if not ledger_exists(context.settings) and not is_occupied(folder):
+        yield _ok(f"There is none yet. The first plan creates it in {folder}.")
+        return
+    ledger = await context.get_existing_ledger()  # Connecting checks the schema and the durability settings.
+    yield _ok(f"Connected to {describe_ledger(context.settings)}.")
+    if tables := await ledger.find_unguarded_tables():
+        yield _fail(
+            f"The append-only triggers of {', '.join(tables)} are disabled or altered.",
+            "Run `apply-ledger verify`, find out who changed them, and enable them again as the owner.",
+        )
+    login = await ledger.read_login()
+    if login.is_owner:
+        yield _warn(
+            f"The login {login.name} could rewrite the ledger.",
+            "Use a dedicated login with only ledger_writer.",
+        )
+    elif login.is_writer:
+        yield _ok(f"The login {login.name} can apply plans.")
+    elif ledger.is_committer:
+        yield _ok(f"The login {login.name} can commit plans, which a worker must apply.")
+    else:
+        yield _warn(
+            f"The login {login.name} can only read and plan.",
+            "If it should commit or apply plans, grant it ledger_committer or ledger_writer.",
+        )
+
+
+async def _is_writer(context: Context) -> bool:
+    """Return whether this process may become a writer. Otherwise, a token that only reads is enough."""
+    if context.settings.dsn is None:
+        return True
+    try:
+        ledger = await context.get_ledger()
+        return (await ledger.read_login()).is_writer
+    except ApplyLedgerError:  # The check of the ledger reports this.
+        return True
+
+
+async def _check_kafka(context: Context) -> Results:
+    from ledger.kafka.topics import check_topics
+
+    await check_topics(context.settings.kafka)
+    yield _ok("The brokers are reachable, and the topics exist.")
+
+
+async def _check_store(store: ObjectStore) -> Results:
+    await asyncio.to_thread(store.has_run, "doctor/no-such-run")  # Raises if the store cannot be read.
+    yield _ok("It is readable. Write access was not tested.")

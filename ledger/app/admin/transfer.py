@@ -1,0 +1,128 @@
+"""Transferring a source's claims to another source, or releasing them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from pydantic import BaseModel, ConfigDict, ValidationError
+
+from ledger.app.context import Context
+from ledger.app.lookup import select_binding
+from ledger.app.runs.submit import validate_reason
+from ledger.core.errors import UnavailableError, UsageError
+from ledger.core.text import with_close_match
+from ledger.database.errors import HEAD_MOVED, StoreError
+from ledger.database.log import BindingRow
+from ledger.events.catalog import OwnershipTransferred, new_event
+from ledger.ownership.rules import Ownership
+from ledger.store.ledger import Ledger
+
+
+class Transfer(BaseModel):
+    """A release or a transfer.
+
+    Attributes:
+        to: The source that takes over, or None for a release.
+        objects: The number of objects that ``source`` claims, created or has dropped.
+        fields: The number of fields that it owns.
+        position: The position of the event, or None if nothing has been recorded.
+    """
+
+    model_config = ConfigDict(frozen=True)
+
+    destination: str
+    source: str
+    to: str | None
+    objects: int
+    fields: int
+    position: int | None = None
+
+
+async def transfer_ownership(
+    context: Context,
+    source: str,
+    to: str | None,
+    *,
+    reason: str = "",
+    url: str | None = None,
+    branch: str | None = None,
+    confirm: Callable[[Transfer], bool] | None = None,
+) -> Transfer:
+    """Give all claims of a source to another one, or release them if ``to`` is None. Earlier plans become stale.
+
+    ``url`` and ``branch`` select the destination if the ledger has several. If ``confirm`` returns False, nothing is
+    recorded and the result has no position.
+
+    Raises:
+        UsageError: The source claims nothing, or a name or the reason is invalid.
+        UnavailableError: A run is queued or in progress. It must keep the ownership with which it was admitted.
+    """
+    validate_reason(context, reason)
+    body = _build_transfer_event(source, to, actor=context.actor, reason=reason)
+    ledger = await context.get_existing_ledger()
+    row = await select_binding(ledger, url, branch)
+    await _require_idle(ledger, row)
+    await ledger.wait_for_ownership(row.id)
+    ownership = await ledger.read_ownership(row.id)
+    transfer = _count_claims(ownership, row, body)
+    if confirm is not None and not confirm(transfer):
+        return transfer
+    await _require_idle(ledger, row)  # Again, because ``expected_head`` misses a resume, which appends no event.
+    event = new_event(body, url=row.url, branch=row.branch, key=row.head_position)
+    try:
+        appended = await ledger.append_control(row.id, [event], expected_head=row.head_hash)
+    except StoreError as exc:
+        if exc.sqlstate != HEAD_MOVED:
+            raise
+        raise _build_busy_error("the ledger has changed in the meantime") from exc
+    await ledger.catch_up(row.id)
+    ranked = context.settings.get_precedence(row.binding).source_names or ownership.precedence.source_names
+    if to and source in ranked and to not in ranked:
+        context.reporter.warning(
+            f"The precedence names '{source}' but not '{to}', which ranks last. Update [destination.precedence]."
+        )
+    return transfer.model_copy(update={"position": appended.last_position})
+
+
+def _build_transfer_event(source: str, to: str | None, *, actor: str, reason: str) -> OwnershipTransferred:
+    advice = "use the `name` in the sync's configuration file"
+    if source == to:
+        raise UsageError("The old and the new source are the same.", next_action=advice)
+    try:
+        return OwnershipTransferred(source=source, to=to, actor=actor, reason=reason)
+    except ValidationError:
+        raise UsageError(
+            "A source's name can contain only letters, digits, dots, dashes and underscores.", next_action=advice
+        ) from None
+
+
+async def _require_idle(ledger: Ledger, row: BindingRow) -> None:
+    for command in await ledger.list_open_commands(row.id):
+        if command.kind != "stop":
+            raise _build_busy_error(f"run {command.run_id} is queued or in progress")
+
+
+def _build_busy_error(cause: str) -> UnavailableError:
+    return UnavailableError(
+        f"Ownership was not changed, because {cause}.",
+        next_action="try again when `apply-ledger runs` shows no open run",
+    )
+
+
+def _count_claims(ownership: Ownership, row: BindingRow, body: OwnershipTransferred) -> Transfer:
+    known: set[str] = set()
+    objects = fields = 0
+    for item in ownership.objects.values():
+        sources = set(item.claims)
+        if body.to:  # Unlike a release, a transfer also affects objects that the source created or has dropped.
+            sources.update(name for name in (item.created_by, item.orphan_of) if name)
+        known |= sources
+        if body.source in sources:
+            objects += 1
+        fields += sum(owner == body.source for owner in item.owners.values())
+    if not objects:
+        raise UsageError(
+            f"Source {with_close_match(body.source, known)} claims nothing at {row.binding}.",
+            next_action="check the name with `apply-ledger runs`",
+        )
+    return Transfer(destination=str(row.binding), source=body.source, to=body.to, objects=objects, fields=fields)

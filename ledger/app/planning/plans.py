@@ -1,0 +1,315 @@
+"""Creating the plan of a source. Planning writes only a run directory.
+
+The planner has no access to the ledger, so this module reads what it needs from there.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from datetime import datetime
+from functools import partial
+from pathlib import Path
+
+from consumers.writer.delivery.branches import require_writable
+from ledger.app.context import Context
+from ledger.app.destinations import (
+    get_schema_cache,
+    list_credentials,
+    open_infrahub_connector,
+    read_default_branch,
+    read_destination,
+    select_destination,
+)
+from ledger.app.lookup import read_manifest, require_kind
+from ledger.app.planning.inputs import ResolvedSource, Source, check_source, report_warnings, resolve_source
+from ledger.app.planning.ownership import read_ownership, warn_about_misspelt_source
+from ledger.app.planning.revert import plan_revert
+from ledger.app.policy import predict_policy, warn_about_max_deletes
+from ledger.app.runs.branches import explaining_unknown_branch, notice_endings
+from ledger.core.binding import DestinationBinding
+from ledger.core.errors import ApplyLedgerError, ConfigurationError
+from ledger.database.errors import LedgerUnavailableError
+from ledger.database.log import BindingRow
+from ledger.events.commit import Delivery
+from ledger.infrahub.branches import Branch
+from ledger.infrahub.errors import IncompleteExtractionError
+from ledger.infrahub.reader import open_reader
+from ledger.infrahub.revisions import Watch
+from ledger.lifecycle.approval_rules import validate_approval_kinds
+from ledger.lifecycle.retries import RetryPolicy
+from ledger.plan.files import write_durably
+from ledger.plan.manifest import PlanManifest, SourceRevision
+from ledger.store.ledger import Ledger
+from producers.config.model import LoadedConfiguration
+from producers.documents.parser import parse_document
+from producers.documents.planning import make_document_plan
+from producers.documents.reader import is_stream, read_files
+from producers.documents.snapshot import Snapshot, take_snapshot
+from producers.planner.request import LedgerState, PlanOptions, PlanRequest
+from producers.planner.result import Plan
+from producers.planner.run import reduce_gc_frequency
+from producers.planner.sync import make_plan
+from producers.run_directory import RUN_FILE, STDIN_COPY, read_run_record, update_run_record
+
+# Version 0.3.0 documents ``plan_revert`` as part of this module.
+__all__ = ["create_plan", "create_snapshot", "plan_revert", "plan_source", "read_ledger_state", "run_planner"]
+
+
+async def create_plan(context: Context, source: Source, options: PlanOptions = PlanOptions()) -> Plan:
+    """Compare a source with its destination and save the differences as a plan.
+
+    Raises:
+        ConfigurationError: The file is invalid, or its destination is not declared.
+        ApplyLedgerError: A side cannot be read completely, or rows are invalid.
+    """
+    resolved = resolve_source(context.settings, source)
+    if not isinstance(resolved.content, LoadedConfiguration):
+        options = replace(options, prune=True)  # `apply --allow-deletes` is the consent to a document's deletes.
+    check_source(context, resolved, options)
+    return await plan_source(context, resolved, options)
+
+
+async def plan_source(
+    context: Context,
+    source: ResolvedSource,
+    options: PlanOptions,
+    *,
+    apply_here: bool = False,
+    retry_policy: RetryPolicy = RetryPolicy(),
+    watch: Watch | None = None,
+    deliver: Delivery = "direct",
+) -> Plan:
+    """Save a plan as :func:`create_plan` does, after :func:`ledger.app.planning.inputs.check_source`.
+
+    ``apply_here`` says that this process will apply the plan, and ``deliver`` what its commit will ask for. ``watch``
+    receives the kinds that are read.
+    """
+    binding = source.destination.binding
+    infrahub = source.build_infrahub_settings(context.settings)
+    async with open_reader(infrahub, schema_cache=get_schema_cache(), watch=watch) as reader:
+        async with explaining_unknown_branch(infrahub):
+            branch = await reader.read_branch()
+        require_writable(branch)
+        if source.destination.require_approval != "never":
+            # A writer with this mistake would leave the run queued, and a scheduled sync would not report it.
+            validate_approval_kinds(source.destination.require_approval, await reader.schema())
+        state = await read_ledger_state(context, source, branch, apply_here=apply_here)
+        if deliver == "proposed_change":
+            _require_default_branch(branch)
+            state = replace(state, deliver=deliver)
+        with context.reporter.progress("objects") as report:
+            request = PlanRequest(
+                reader,
+                context.settings.cache_dir,
+                options,
+                state,
+                clock=context.clock,
+                retry_policy=retry_policy,
+                progress=report,
+                explain=partial(_explain_incomplete_read, context, binding, state.position),
+            )
+            plan = await run_planner(context, source, request)
+    report_warnings(context, source, plan.warnings)
+    warn_about_max_deletes(context, plan, state.max_deletes)
+    return plan
+
+
+def _require_default_branch(branch: Branch) -> None:
+    if not branch.is_default:
+        raise ConfigurationError(
+            f"Only plans for the default branch can be proposed, and this one is for '{branch.name}'.",
+            next_action="sync to the default branch, or leave out --propose (deliver in a [[sync]])",
+        )
+
+
+async def read_ledger_state(
+    context: Context, source: ResolvedSource, branch: Branch, *, apply_here: bool = False
+) -> LedgerState:
+    """Return what the ledger knows about a source. If it is unreachable, warn and return an empty state."""
+    binding = source.destination.binding
+    policy = await predict_policy(context, binding)
+    state = LedgerState(
+        approval=policy.get_approval_policy(source.name), max_deletes=policy.max_deletes, deliver=policy.deliver
+    )
+    try:
+        ledger = await context.get_ledger()
+        await notice_endings(context, source.destination, source.build_infrahub_settings(context.settings))
+        row = await ledger.get_binding(binding)
+        base = None if branch.base is None else await ledger.get_binding(binding.with_branch(branch.base))
+        # This comes first, so that a write during any of the later reads makes the plan stale.
+        revision = await ledger.get_source_revision(row.id, source.name) if row else SourceRevision()
+        ownership = await read_ownership(context, binding, base=base, apply_here=apply_here)
+        warn_about_misspelt_source(context, source.name, ownership)
+        known = replace(
+            state,
+            position=0 if row is None else row.head_position,
+            revision=revision,
+            ownership=ownership,
+            lost_run=await _find_lost_run(ledger, context.settings.cache_dir, binding, source.name),
+            fingerprints=await _read_fingerprints(ledger, (row, base), source.name),
+        )
+        return known if row is None else await _add_earlier_runs(known, ledger, row, source)
+    except LedgerUnavailableError as error:
+        context.reporter.warning(
+            f"{error.message} Planning without ownership: conflicts and renames are not detected, and the writer will "
+            "refuse the plan if it changes what another source owns."
+        )
+        return state
+
+
+async def _read_fingerprints(ledger: Ledger, rows: Sequence[BindingRow | None], source: str) -> Mapping[str, str]:
+    """Return the fingerprints of the first binding that has a baseline. A new branch has the default branch's."""
+    for row in rows:
+        baseline = None if row is None else await ledger.get_baseline_manifest(row.id, source)
+        if baseline is not None:
+            return baseline.source_fingerprints or {}
+    return {}
+
+
+async def _add_earlier_runs(state: LedgerState, ledger: Ledger, row: BindingRow, source: ResolvedSource) -> LedgerState:
+    waiting = await ledger.list_waiting_changes(row.id, source.name)
+    waiting_claims = await ledger.list_waiting_claims(row.id, source.name)
+    proposal = await ledger.get_open_proposal(row.id, source.name)
+    proposed_run = await ledger.get_run(row.id, proposal.run_id) if proposal else None
+    return replace(
+        state,
+        proposal=proposal,
+        proposed=await ledger.list_proposed_changes(proposed_run) if proposed_run and not proposed_run.reverts else (),
+        proposed_claims=await ledger.find_proposed_claims(row.id, source.name),
+        failed_writes=await ledger.list_failed_writes(row.id, source.name),
+        unstable_writes=await ledger.list_unstable_writes(row.id, source.sync_target),
+        # A revert waits under the name of the source, whose passes say nothing about it.
+        waiting=[change for change in waiting if change.approval.request.reverts is None],
+        waiting_claims=[claim for claim in waiting_claims if claim.approval.request.reverts is None],
+        rejected=await ledger.list_rejected_changes(row.id, source.name),
+    )
+
+
+async def run_planner(context: Context, source: ResolvedSource, request: PlanRequest) -> Plan:
+    """Read a source and save its plan below ``request.root``."""
+    async with read_default_branch(source.build_infrahub_settings(context.settings), request.reader) as default_reader:
+        request = replace(request, default_reader=default_reader)
+        if isinstance(source.content, LoadedConfiguration):
+            return await _plan_configuration(context, source, source.content, request)
+        return await _plan_document(source, source.content, request)
+
+
+async def _plan_configuration(
+    context: Context, source: ResolvedSource, loaded: LoadedConfiguration, request: PlanRequest
+) -> Plan:
+    async with open_infrahub_connector(source.build_infrahub_settings(context.settings)) as connector:
+        credentials = list_credentials(context.settings, loaded.config)
+        return await make_plan(loaded, request, infrahub=connector, credentials=credentials)
+
+
+async def _plan_document(source: ResolvedSource, path: Path, request: PlanRequest) -> Plan:
+    files = read_files(path)
+    with reduce_gc_frequency():
+        document = await asyncio.to_thread(parse_document, files, await request.reader.schema())
+    plan = await make_document_plan(
+        document, request, name=source.name, tenant_relationship=source.destination.tenant_relationship
+    )
+    for part in plan.parts:
+        _record_document(part.run_dir, path, stream_content=files[0].content)  # A stream is a single file.
+    is_idempotent = not any(operation.action in ("create", "destroy") for operation in document.operations)
+    return plan.model_copy(update={"is_repeatable": is_idempotent and not is_stream(path)})
+
+
+def _record_document(run_dir: Path, path: Path, stream_content: bytes) -> None:
+    """Record where a commit can find the document again. One that came from a stream is copied."""
+    if is_stream(path):
+        write_durably(run_dir / STDIN_COPY, stream_content)
+    location = "-" if is_stream(path) else str(path.resolve())
+    update_run_record(run_dir, document=location)
+
+
+async def create_snapshot(
+    context: Context, kinds: Collection[str] = (), *, url: str | None = None, branch: str | None = None
+) -> Snapshot:
+    """Return a destination's objects as a document of upserts, optionally only those of some kinds or generics.
+
+    Raises:
+        UsageError: A kind is unknown.
+        ApplyLedgerError: The destination is not declared, or cannot be read completely.
+    """
+    destination = select_destination(context.settings, url, branch)
+    async with read_destination(context.settings, destination) as reader:
+        schema = await reader.schema()
+        for kind in kinds:
+            require_kind(kind, schema.kinds, scope="the destination")
+        return await take_snapshot(reader, kinds)
+
+
+async def _explain_incomplete_read(
+    context: Context, binding: DestinationBinding, position: int | None, error: IncompleteExtractionError
+) -> IncompleteExtractionError:
+    """Return an error that names the run that wrote during the read, or ``error`` if there is none."""
+    run_id = None
+    if position is not None:
+        with suppress(ApplyLedgerError):  # Do not hide the original error.
+            run_id = await _find_concurrent_run(context, binding, position)
+    if run_id is None:
+        return error
+    return IncompleteExtractionError(
+        f"Run {run_id} changed the destination while it was being read. {error.message}",
+        next_action=f"plan again when run {run_id} has ended (`apply-ledger runs show {run_id}`)",
+    )
+
+
+async def _find_concurrent_run(context: Context, binding: DestinationBinding, position: int) -> str | None:
+    """Return the run in flight, or else the last one that wrote after ``position``."""
+    ledger = await context.get_ledger()
+    row = await ledger.get_binding(binding)
+    if row is None:
+        return None
+    if row.in_flight is not None and row.has_live_lease:
+        return row.in_flight.run_id
+    return await ledger.find_last_writing_run(row.id, position)
+
+
+# Lost runs: the cache shows them as applied, but the ledger lacks them because it was lost or restored from a backup.
+# The ledger then has the wrong owners and row ids, so the next pass of each source is held.
+
+
+async def _find_lost_run(ledger: Ledger, cache_dir: Path, binding: DestinationBinding, source: str) -> str | None:
+    """Return the name of a run that was applied to a destination and that the ledger lacks, or None.
+
+    A lost run no longer counts once the ledger has applied a newer plan of that run's source, or of ``source``.
+    """
+    run_dirs = await asyncio.to_thread(lambda: [path.parent for path in cache_dir.glob(f"*/*/{RUN_FILE}")])
+    committed = await ledger.find_final_runs([path.name for path in run_dirs])
+    unknown = [path for path in run_dirs if path.name not in committed]
+    newest_by_source = await asyncio.to_thread(_read_newest_applied, unknown, binding)
+    for lost_source, lost in newest_by_source.items():
+        is_overtaken = [await _has_newer_plan(ledger, binding, name, lost) for name in (source, lost_source)]
+        if not any(is_overtaken):
+            return f"{lost_source}/{lost.run_id}"
+    return None
+
+
+def _read_newest_applied(run_dirs: Iterable[Path], binding: DestinationBinding) -> dict[str, PlanManifest]:
+    """Return the manifest of each source's newest run that was applied to a destination."""
+    manifests = []
+    for run_dir in run_dirs:
+        with suppress(ApplyLedgerError, OSError):  # The directory is damaged, or another process is removing it.
+            if read_run_record(run_dir).status == "applied":
+                manifests.append(read_manifest(run_dir))
+    newest = {}
+    for manifest in sorted(manifests, key=_get_creation_time):
+        # infrahub-sync uses the same folder. Its plans name no source, and it applies them without a ledger.
+        if manifest.source is not None and manifest.destination_binding == binding:
+            newest[manifest.source] = manifest
+    return newest
+
+
+async def _has_newer_plan(ledger: Ledger, binding: DestinationBinding, source: str, lost: PlanManifest) -> bool:
+    row = await ledger.get_binding(binding)
+    baseline = await ledger.get_baseline_manifest(row.id, source) if row else None
+    return baseline is not None and _get_creation_time(baseline) > _get_creation_time(lost)
+
+
+def _get_creation_time(manifest: PlanManifest) -> datetime:
+    return datetime.fromisoformat(manifest.created_at)

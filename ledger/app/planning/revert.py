@@ -1,0 +1,174 @@
+"""Planning the revert of a run. This reads the run from the ledger, and :mod:`producers.revert` inverts it."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from consumers.writer.history import RunHistory, read_history
+from ledger.app.context import Context
+from ledger.app.destinations import (
+    Target,
+    build_infrahub_settings,
+    read_default_branch,
+    read_destination,
+    resolve_run_destination,
+)
+from ledger.app.lookup import find_plan_origin, parse_run_id
+from ledger.app.policy import predict_policy, warn_about_max_deletes
+from ledger.app.runs.branches import notice_endings
+from ledger.app.runs.submit import select_run_binding
+from ledger.core.errors import UnavailableError, UsageError
+from ledger.database.log import BindingRow
+from ledger.infrahub.mutations import derive_client_id
+from ledger.infrahub.reader import InfrahubReader
+from ledger.lifecycle.approval_rules import match_approval_rules
+from ledger.lifecycle.proposals import get_branch_name
+from ledger.plan.manifest import decode_manifest, parse_manifest
+from ledger.plan.read import load_plan_artifact
+from ledger.store.ledger import Ledger
+from producers.planner.request import LedgerState, PlanOptions, PlanRequest
+from producers.planner.result import Plan
+from producers.planner.run import open_run
+from producers.revert.model import StoredRun
+from producers.revert.ownership import OwnershipHistory
+from producers.revert.planning import make_revert_plan
+
+
+@dataclass(frozen=True, slots=True)
+class RevertedRun:
+    """A run to undo. Its two bindings differ if it ran on a branch that has been merged since.
+
+    Attributes:
+        written_to: The binding whose log has the writes of the run.
+        in_effect_on: The binding that has those writes now, and on which they are undone.
+    """
+
+    run_id: str
+    written_to: BindingRow
+    in_effect_on: BindingRow
+
+
+async def plan_revert(context: Context, run: str, target: Target = Target()) -> Plan:
+    """Save the plan that undoes a run. Whatever has changed since is left out as a conflict.
+
+    A run on a branch that has been merged is undone on the default branch.
+
+    Raises:
+        NotFoundError, UsageError: The run was never committed, never started, or left nothing to undo.
+        UnavailableError: The run is queued or in progress.
+    """
+    ledger = await context.get_existing_ledger()
+    run_id = parse_run_id(run)
+    committed = await select_run_binding(context, run_id, target)
+    await notice_endings(context, resolve_run_destination(context, committed.binding, run, target))
+    reverted = await _locate_run(ledger, committed, run_id)
+    destination = resolve_run_destination(context, reverted.in_effect_on.binding, run, target)
+    configuration = _find_configuration(context, run, target)
+    async with (
+        read_destination(context.settings, destination) as reader,
+        read_default_branch(build_infrahub_settings(context.settings, destination), reader) as default_reader,
+    ):
+        with context.reporter.progress("objects") as report:
+            request = PlanRequest(reader, context.settings.cache_dir, progress=report, default_reader=default_reader)
+            plan = await save_revert_plan(ledger, reverted, request, configuration=configuration)
+        for warning in plan.warnings:
+            context.reporter.warning(warning)
+        await _report_paused_syncs(context, plan, reverted.in_effect_on)
+        await _report_policy(context, plan, reader)
+    if reverted.written_to.branch == get_branch_name(run_id):
+        context.reporter.info(f"Run {run_id} was a Proposed Change. Use `apply --propose` to revert it with one.")
+    return plan
+
+
+async def _locate_run(ledger: Ledger, committed: BindingRow, run_id: str) -> RevertedRun:
+    """Follow a run from the binding of its commit to the branch of its proposal, if any, and through a merge."""
+    proposal_branch = await ledger.get_binding(committed.binding.with_branch(get_branch_name(run_id)))
+    written_to = proposal_branch or committed
+    end = await ledger.find_branch_end(written_to.id, run_id)
+    if end is None and written_to.id != committed.id:  # Its proposal's branch is still open.
+        raise UsageError(
+            f"Run {run_id} has not been merged, so it has changed nothing on {committed.branch}.",
+            next_action="close its Proposed Change in Infrahub, or correct the source",
+        )
+    if end is None:  # The run's branch is the default branch, or is still open.
+        return RevertedRun(run_id, written_to, in_effect_on=written_to)
+    if not end.merged:
+        raise UsageError(
+            f"Run {run_id} left nothing to revert, because its branch '{written_to.branch}' was deleted without a"
+            " merge.",
+            next_action="list the other runs with `apply-ledger runs`",
+        )
+    [base] = [row for row in await ledger.list_bindings() if row.id == end.base_binding_id]
+    return RevertedRun(run_id, written_to, in_effect_on=base)
+
+
+def _find_configuration(context: Context, run: str, target: Target) -> str | None:
+    """Return the file of the reverted run's sync. The new plan records it, because it may declare the destination."""
+    path = target.config_file or find_plan_origin(context.settings.cache_dir, run).config_file
+    return str(Path.cwd() / path) if path is not None and path.exists() else None
+
+
+async def save_revert_plan(
+    ledger: Ledger, reverted: RevertedRun, request: PlanRequest, *, configuration: str | None = None
+) -> Plan:
+    """Save the inverse plan of a run. The options and the ledger state of ``request`` are not used."""
+    run_id, written_to, in_effect_on = reverted.run_id, reverted.written_to, reverted.in_effect_on
+    artifact = await ledger.get_artifact(written_to.id, run_id)
+    # Take the revision first, so that resuming the run makes this plan stale.
+    revision = await ledger.get_source_revision(in_effect_on.id, artifact.source) if artifact else None
+    history = await _read_ended_run(ledger, written_to.id, run_id)
+    if artifact is None or not history.started:
+        raise UsageError(
+            f"Run {run_id} never started, so there is nothing to revert.",
+            next_action="list the runs with `apply-ledger runs`",
+        )
+    stored = StoredRun(
+        ledger,
+        in_effect_on.id,
+        parse_manifest(decode_manifest(artifact.manifest)),
+        applied=history.node_ids,
+        in_doubt=history.in_doubt,
+        derive_id=lambda operation_id: derive_client_id(written_to.binding, run_id=run_id, operation_id=operation_id),
+    )
+    await ledger.wait_for_ownership(written_to.id)
+    around_run = await ledger.read_run_ownership(written_to.id, run_id, list(history.node_ids.values()))
+    ownership = await OwnershipHistory.load(ledger, in_effect_on.id, artifact.source, around_run)
+    state = LedgerState(position=ownership.now.position, revision=revision)
+    request = replace(request, options=PlanOptions(continue_on_error=True), ledger=state)
+    with open_run(artifact.source, request) as run:
+        run.details.configuration = configuration
+        if history.in_doubt:
+            run.warnings.append("One outcome of the run is unknown. If that write arrives late, revert the run again.")
+        return await make_revert_plan(run, stored, ownership)
+
+
+async def _read_ended_run(ledger: Ledger, binding_id: int, run_id: str) -> RunHistory:
+    history = await read_history(run_id, ledger.iter_events(binding_id, run_id=run_id))
+    commands = await ledger.list_open_commands(binding_id)
+    if history.run.running or any(command.run_id == run_id and command.kind != "stop" for command in commands):
+        raise UnavailableError(
+            f"Run {run_id} is queued or in progress.",
+            next_action=f"wait for it, or stop it with `apply-ledger stop {run_id}`",
+        )
+    return history
+
+
+async def _report_paused_syncs(context: Context, plan: Plan, row: BindingRow) -> None:
+    ledger = await context.get_ledger()
+    source = plan.manifest.source
+    for sync in await ledger.list_syncs():
+        if sync.schedule and (sync.source, sync.binding_id) == (source, row.id):
+            context.reporter.info(f"Applying this plan pauses the sync '{sync.name}', which would undo it otherwise.")
+
+
+async def _report_policy(context: Context, plan: Plan, reader: InfrahubReader) -> None:
+    """Say why the writer will refuse a revert or make it wait. The planner never holds a part of a revert."""
+    policy = await predict_policy(context, reader.binding)
+    warn_about_max_deletes(context, plan, policy.max_deletes)
+    source = plan.run_dir.parent.name
+    required = policy.get_approval_policy(source)
+    artifact = await asyncio.to_thread(load_plan_artifact, plan.run_dir)
+    if reasons := match_approval_rules(artifact.content.changes, await reader.schema(), required):
+        context.reporter.info(f"This plan will wait for approval, because {' and '.join(reasons)}.")

@@ -1,0 +1,214 @@
+"""Paginated reviews of stored and saved plans, for the HTTP API and the dashboard."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Awaitable, Callable, Sequence
+from itertools import islice
+from pathlib import Path
+from typing import Any, Literal
+
+from pydantic import BaseModel, ConfigDict, Field
+
+from ledger.app.lookup import get_run_name, read_manifest, read_plan_origin
+from ledger.app.planning.review import find_rejected_targets, find_staleness
+from ledger.app.runs.decisions import describe_outdated_request
+from ledger.app.settings import Settings
+from ledger.core.binding import DestinationBinding
+from ledger.core.errors import ApplyLedgerError, ConflictError, NotFoundError
+from ledger.core.models import View
+from ledger.lifecycle.approvals import Approval
+from ledger.lifecycle.run import Run
+from ledger.plan import read_saved_plan
+from ledger.plan.coverage import CoverageLine
+from ledger.plan.errors import raise_for_findings
+from ledger.plan.holds import Hold
+from ledger.plan.manifest import PlanManifest
+from ledger.plan.model import PlannedOperation
+from ledger.review.changes import ChangeGroup
+from ledger.review.listing import CATEGORIES, Category, ChangeList, ObjectChange
+from ledger.store.ledger import Ledger
+from ledger.store.runs import OperationFilter
+
+MAX_SAVED_PLANS = 200
+
+_OUTCOMES = ("unknown", "failed", "not_attempted", "skipped", "applied")
+"""An object that takes several writes shows the first of these that occurs."""
+
+
+class ReviewFilter(BaseModel):
+    """Selects a page of changes. Plans are immutable, so offsets are stable."""
+
+    model_config = ConfigDict(extra="forbid")
+
+    text: str = Field(default="", max_length=200, description="Words to find in names, fields and values.")
+    kind: str | None = Field(default=None, max_length=128)
+    category: Literal[Category, "write"] | None = Field(default=None, description="`write`: create, update or delete.")
+    start: int = Field(default=0, ge=0, le=2**31)
+    limit: int = Field(default=50, ge=1, le=500)
+
+
+class PlanReview(View):
+    """The totals of a plan and one page of its changes, with deletes and conflicts first."""
+
+    run_id: str
+    source: str
+    destination: DestinationBinding | None
+    plan_checksum: str
+    reverts: str | None
+    run: Run | None = Field(default=None, description="The commit and approval. Null for a saved plan.")
+    holds: Sequence[Hold] = Field(default=(), description="Why the plan waits, or will wait, for a decision.")
+    warnings: Sequence[str] = ()
+    counts: dict[str, dict[Category, int]] = Field(description="Objects by kind and category, cascades included.")
+    totals: dict[Category, int]
+    groups: list[ChangeGroup] = Field(description="The equal changes of all updates, the largest group first.")
+    branch_agnostic: int = Field(description="The writes of a plan for a branch that take effect on all branches.")
+    matches: int = Field(description="The number of changes that pass the filters.")
+    changes: list[ObjectChange]
+
+
+class Reviews:
+    """A reader of plans for review. It keeps the latest plan in memory, so that paging through it is fast."""
+
+    def __init__(self, ledger: Ledger, settings: Settings) -> None:
+        self._ledger = ledger
+        self._settings = settings
+        self._latest: tuple[str, ChangeList] | None = None
+        self._loading = asyncio.Lock()
+
+    async def get_stored(self, run: Run, filters: ReviewFilter) -> PlanReview:
+        """Return the review of a committed run from the ledger alone. It is empty until a writer has verified it."""
+        checksum = run.plan_checksum
+        changes = ChangeList([], [])
+        if run.plan_stored:
+            changes = await self._load(checksum, lambda: self._read_stored(checksum))
+        row = await self._ledger.get_binding_by_id(run.binding_id)
+        review = PlanReview(
+            run_id=run.run_id,
+            source=run.source,
+            destination=row.binding if row else None,
+            plan_checksum=checksum,
+            reverts=run.reverts,
+            run=run,
+            **await asyncio.to_thread(_select_page, changes, filters),
+        )
+        if run.approval is not None:
+            review = await self._add_decisions(review, run.binding_id, run.approval)
+        if run.started_at:
+            await self._add_outcomes(run, [change for change in review.changes if change.ordinals])
+        return review
+
+    async def get_saved(self, source: str, run_id: str, filters: ReviewFilter) -> PlanReview:
+        """Return the review of a plan in this host's ``cache_dir``.
+
+        Raises:
+            NotFoundError, PlanArtifactError: The plan is missing or damaged.
+        """
+        run_dir = self._settings.cache_dir / source / run_id
+        manifest = _require_manifest(run_dir)
+        checksum, binding = manifest.plan_checksum, manifest.destination_binding
+        changes = await self._load(checksum, lambda: asyncio.to_thread(_read_saved, run_dir, checksum))
+        row = await self._ledger.get_binding(self._settings.resolve_alias(binding)) if binding else None
+        stale = await find_staleness(self._ledger, row.id, manifest) if row else []
+        warnings = [f"This plan is stale. {finding.message}" for finding in stale]
+        return PlanReview(
+            run_id=run_id,
+            source=source,
+            destination=binding,
+            plan_checksum=checksum,
+            reverts=manifest.reverts,
+            holds=manifest.holds or (),
+            warnings=[*warnings, *read_plan_origin(run_dir).warnings],
+            **await asyncio.to_thread(_select_page, changes, filters),
+        )
+
+    async def list_saved(self) -> list[str]:
+        """Return ``<source>/<run-id>`` for the latest saved plans that are neither empty nor committed."""
+        run_dirs = await asyncio.to_thread(list, self._settings.cache_dir.glob("*/[0-9]*"))
+        committed = await self._ledger.find_final_runs([path.name for path in run_dirs])
+        uncommitted = [run_dir for run_dir in run_dirs if run_dir.name not in committed]
+        return await asyncio.to_thread(_list_latest, uncommitted)
+
+    async def _load(self, checksum: str, read: Callable[[], Awaitable[ChangeList]]) -> ChangeList:
+        """Return the changes of a plan. The checksum covers all of them, wherever they were read from."""
+        async with self._loading:  # Parsing several large plans at once would take too much memory.
+            if self._latest is None or self._latest[0] != checksum:
+                self._latest = (checksum, await read())
+            return self._latest[1]
+
+    async def _read_stored(self, checksum: str) -> ChangeList:
+        operations = [line async for line in self._ledger.iter_plan_lines(checksum)]
+        coverage = [line async for line in self._ledger.iter_coverage_lines(checksum)]
+        return await asyncio.to_thread(_parse_stored, operations, coverage)
+
+    async def _add_decisions(self, review: PlanReview, binding_id: int, approval: Approval) -> PlanReview:
+        rejected = await find_rejected_targets(self._ledger, binding_id, approval)
+        for change in review.changes:
+            change.rejected = change.target in rejected
+        outdated = await describe_outdated_request(self._ledger, binding_id, approval)
+        return review.model_copy(update={"holds": approval.request.holds, "warnings": [outdated] if outdated else []})
+
+    async def _add_outcomes(self, run: Run, changes: list[ObjectChange]) -> None:
+        ordinals = [ordinal for change in changes for ordinal in change.ordinals]
+        found = await self._ledger.list_operations(run, OperationFilter(ordinals=ordinals), limit=None)
+        operations = {operation.ordinal: operation for operation in found}
+        for change in changes:
+            change.outcome = min((operations[ordinal].outcome for ordinal in change.ordinals), key=_OUTCOMES.index)
+            change.node_id = change.node_id or operations[change.ordinals[0]].node_id
+
+
+def _select_page(changes: ChangeList, filters: ReviewFilter) -> dict[str, Any]:
+    """Return the fields of a :class:`PlanReview` that describe the changes."""
+    matches = changes.filter(filters.text, filters.kind, filters.category)
+    page = matches[filters.start : filters.start + filters.limit]
+    counts = changes.count_by_kind()
+    totals: Counter[Category] = sum(counts.values(), Counter())
+    return {
+        "counts": counts,
+        "totals": {name: totals[name] for name in CATEGORIES if name in totals},
+        "groups": changes.groups,
+        "branch_agnostic": changes.branch_agnostic_count,
+        "matches": len(matches),
+        "changes": [changes.build_change(resource) for resource in page],
+    }
+
+
+def _require_manifest(run_dir: Path) -> PlanManifest:
+    try:
+        return read_manifest(run_dir)
+    except OSError:
+        raise NotFoundError(
+            f"Saved plan {get_run_name(run_dir)} does not exist.", next_action="check this server's cache_dir"
+        ) from None
+
+
+def _list_latest(run_dirs: list[Path]) -> list[str]:
+    newest_first = sorted(run_dirs, key=lambda run_dir: run_dir.name, reverse=True)  # A run id starts with its time.
+    with_content = (run_dir for run_dir in newest_first if _has_content(run_dir))
+    return [get_run_name(run_dir) for run_dir in islice(with_content, MAX_SAVED_PLANS)]
+
+
+def _has_content(run_dir: Path) -> bool:
+    try:
+        manifest = _require_manifest(run_dir)
+    except ApplyLedgerError:  # Planning failed or has not finished.
+        return False
+    skipped = manifest.coverage and manifest.coverage.counts.get("skip")
+    claims = manifest.claims and manifest.claims.count
+    return bool(manifest.operations_count or skipped or claims)
+
+
+def _parse_stored(operations: list[bytes], coverage: list[bytes]) -> ChangeList:
+    return ChangeList(
+        [PlannedOperation.model_validate_json(line) for line in operations],
+        [CoverageLine.model_validate_json(line) for line in coverage],
+    )
+
+
+def _read_saved(run_dir: Path, checksum: str) -> ChangeList:
+    plan = read_saved_plan(run_dir)
+    if plan.manifest.plan_checksum != checksum:
+        raise ConflictError("The plan was replaced while it was being read.", next_action="load the review again")
+    raise_for_findings(plan.problems)
+    return ChangeList(plan.operations, plan.coverage or ())

@@ -1,0 +1,258 @@
+"""Verify the ledger and produce evidence: checkpoints and exports.
+
+``url`` and ``branch`` select bindings, and a filter that matches none raises ``UsageError``.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+import structlog
+
+from ledger.app.context import Context, describe_ledger
+from ledger.app.lookup import select_binding, select_bindings
+from ledger.app.runs.branches import try_noticing_endings
+from ledger.app.settings import Settings
+from ledger.audit.checkpoint import (
+    PublishedCheckpoint,
+    find_claimed_signers,
+    find_signers,
+    parse_checkpoint_event,
+    publish_checkpoint,
+    read_checkpoint,
+)
+from ledger.audit.export import ExportManifest, export_binding, read_export_checkpoint, verify_export
+from ledger.audit.keys import KeyFolder, PublicKey, load_public_key
+from ledger.audit.verify import VerifyReport, verify_binding
+from ledger.core.errors import ApplyLedgerError, ConfigurationError, NotFoundError, TamperingError, UsageError
+from ledger.database.connections import Timeouts
+from ledger.database.log import BindingRow
+from ledger.events.catalog import Checkpoint
+from ledger.store.ledger import Ledger
+
+_log = structlog.get_logger(__name__)
+
+
+@dataclass(frozen=True, slots=True)
+class Verification:
+    """The result of verifying a ledger or an export.
+
+    Attributes:
+        subject: What was read, for display.
+        reports: One report per binding.
+    """
+
+    subject: str
+    reports: list[VerifyReport]
+
+    @property
+    def is_intact(self) -> bool:
+        """Whether every check of every binding passed."""
+        return all(report.is_intact for report in self.reports)
+
+
+@dataclass(frozen=True, slots=True)
+class RebuiltBinding:
+    """The rebuilt projections of one binding. ``equal`` is False if any ``changed_tables`` had different rows."""
+
+    binding: str
+    position: int
+    rows: int
+    equal: bool
+    changed_tables: list[str]
+
+
+async def verify(
+    context: Context,
+    *,
+    url: str | None = None,
+    branch: str | None = None,
+    checkpoints: Sequence[Path] = (),
+    keys: Sequence[str] = (),
+) -> Verification:
+    """Verify the hash chain, plans, outcomes and approvals. A failed check is reported in the result, not raised.
+
+    Args:
+        context: The open application.
+        url: Verify only the bindings of this server.
+        branch: Verify only the bindings of this branch.
+        checkpoints: Checkpoint files that the log must extend.
+        keys: The trusted public keys, or paths of key files. Defaults to the installation's keys.
+
+    Raises:
+        NotFoundError: The ledger is empty.
+        ConfigurationError: A key cannot be read, or none of the keys signed a checkpoint.
+        UsageError: ``url`` or ``branch`` leaves out the binding of a checkpoint.
+        TamperingError: The binding of a checkpoint is missing, or the address of a binding was edited.
+    """
+    trusted_keys = _load_trusted_keys(context, keys)
+    trusted_checkpoints = [_load_trusted_checkpoint(path, trusted_keys) for path in checkpoints]
+    ledger = await context.get_existing_ledger()
+    rows = await select_bindings(ledger, url, branch)
+    for row in rows:
+        _require_normal_address(row)
+    for checkpoint in trusted_checkpoints:
+        await _require_selected(ledger, checkpoint, rows)
+    if not rows:
+        raise NotFoundError(
+            "The ledger is empty, so there is nothing to verify.",
+            next_action="check APPLY_LEDGER_DATA_DIR and APPLY_LEDGER_DSN",
+        )
+    reports = []
+    for row in rows:
+        own_checkpoints = [checkpoint for checkpoint in trusted_checkpoints if checkpoint.binding == row.binding]
+        with context.reporter.progress("events") as show:
+            report = await verify_binding(
+                ledger, row.binding, checkpoints=own_checkpoints, keys=trusted_keys, progress=partial(show, "verifying")
+            )
+        reports.append(report)
+    # A sync to a branch also registers the default branch, whose log can stay empty.
+    relevant = [report for report in reports if report.head_position or not report.is_intact]
+    return Verification(describe_ledger(context.settings), relevant or reports)
+
+
+async def verify_on_server(settings: Settings, ledger: Ledger, row: BindingRow) -> VerifyReport:
+    """Verify one binding as :func:`verify` does, with the installation's keys if this process may read them."""
+    _require_normal_address(row)
+    try:
+        keys = KeyFolder(settings.checkpoint_keys).list_keys()
+    except ConfigurationError as error:  # The folder has the private keys too, so a server may be kept out of it.
+        _log.warning("signatures not checked", error=str(error))
+        keys = []
+    return await verify_binding(ledger, row.binding, keys=keys)
+
+
+async def verify_exported(
+    context: Context, folder: Path, *, checkpoints: Sequence[Path] = (), keys: Sequence[str] = ()
+) -> Verification:
+    """Verify an export without the database. See :func:`verify` for the arguments.
+
+    If ``keys`` are given, one of them must have signed the export's checkpoint. Otherwise the export may come from
+    another installation, and a signer that this one does not know is only a warning. A forger gains nothing from that,
+    because the result is the same as for a deleted checkpoint: no ``signed_position``.
+    """
+    has_explicit_keys = bool(keys)
+    trusted_keys = _load_trusted_keys(context, keys)
+    trusted_checkpoints = [_load_trusted_checkpoint(path, trusted_keys) for path in checkpoints]
+    included = read_export_checkpoint(folder)
+    if included is not None:
+        if has_explicit_keys or find_claimed_signers(included, trusted_keys):
+            trusted_checkpoints.append(included)
+        else:
+            context.reporter.warning(
+                "The export's checkpoint was not checked, because none of this machine's keys signed it. "
+                "Pass the signer's public key with --key."
+            )
+    with context.reporter.progress("events") as show:
+        report = await verify_export(
+            folder, checkpoints=trusted_checkpoints, keys=trusted_keys, progress=partial(show, "verifying")
+        )
+    # Whoever passes a key relies on a signature. Deleting the checkpoint must not turn a forgery into a pass.
+    if has_explicit_keys and report.is_intact and report.signed_position is None:
+        raise NotFoundError(
+            f"The export in {folder} has no checkpoint to check with the key.",
+            next_action="pass a checkpoint with --checkpoint, or omit --key to check everything else",
+        )
+    return Verification(f"the export in {folder}, apart from its Parquet tables", [report])
+
+
+async def export(
+    context: Context, folder: Path, *, url: str | None = None, branch: str | None = None
+) -> ExportManifest:
+    """Export the events, plans and latest checkpoint of one binding to a new or empty folder."""
+    ledger = await context.get_existing_ledger()
+    await try_noticing_endings(context, url)
+    row = await select_binding(ledger, url, branch)
+    with context.reporter.progress("events") as show:
+        return await export_binding(ledger, row, folder, progress=partial(show, "exporting"))
+
+
+async def publish_checkpoints(
+    context: Context, folder: Path | None = None, *, url: str | None = None, branch: str | None = None
+) -> list[PublishedCheckpoint]:
+    """Sign the head of each binding that has events. ``folder`` defaults to the ``checkpoint_dir`` setting.
+
+    Raises:
+        ConfigurationError: There is no usable signing key.
+        TamperingError: A log does not extend an earlier checkpoint. The others have been signed nevertheless.
+    """
+    keys = KeyFolder(context.settings.checkpoint_keys)
+    ledger = await context.get_existing_ledger()
+    published, errors = [], []
+    for row in await select_bindings(ledger, url, branch):
+        if row.head_position == 0:
+            continue
+        try:
+            published.append(await publish_checkpoint(ledger, row, keys, folder or context.settings.checkpoint_dir))
+        except TamperingError as error:
+            errors.append(error)
+        except ApplyLedgerError:
+            if not errors:  # Otherwise it would hide the tampering.
+                raise
+            break
+    if errors:
+        raise TamperingError(" ".join(error.message for error in errors), next_action=errors[0].next_action)
+    return published
+
+
+async def list_checkpoints(
+    context: Context, *, url: str | None = None, branch: str | None = None, limit: int = 20
+) -> list[Checkpoint]:
+    """Return the latest checkpoints that the log records, newest first. They are not verified."""
+    ledger = await context.get_existing_ledger()
+    events = []
+    for row in await select_bindings(ledger, url, branch):
+        events += await ledger.list_checkpoint_events(row.id, limit=limit)
+    events.sort(key=lambda event: event.recorded_at, reverse=True)
+    return [parse_checkpoint_event(event) for event in events[:limit]]
+
+
+async def rebuild_projections(context: Context) -> list[RebuiltBinding]:
+    """Compute the projection tables again from the log, compare them with the live rows and replace those (G9)."""
+    await context.get_existing_ledger()  # Raises if there is none, whereas get_dsns() would create one.
+    dsns = await context.get_dsns()
+    results = []
+    # One statement deletes all rows of a binding, which can take longer than the usual limit.
+    async with await Ledger.open(dsns.writer, timeouts=Timeouts(statement=3600)) as ledger:
+        for row in await ledger.list_bindings():
+            position, rows, changed_tables = await ledger.rebuild(row.id)
+            results.append(RebuiltBinding(str(row.binding), position, rows, not changed_tables, changed_tables))
+    return results
+
+
+def _load_trusted_keys(context: Context, keys: Sequence[str]) -> list[PublicKey]:
+    if keys:
+        return [load_public_key(key) for key in keys]
+    return KeyFolder(context.settings.checkpoint_keys).list_keys()
+
+
+def _load_trusted_checkpoint(path: Path, keys: Sequence[PublicKey]) -> Checkpoint:
+    """Read a checkpoint. A wrong key is an error of the caller, so it must not be reported as a tampered ledger."""
+    checkpoint = read_checkpoint(path)
+    if not find_signers(checkpoint, keys):
+        raise ConfigurationError(
+            f"The checkpoint {path} has no valid signature by a trusted key.",
+            next_action="pass the signer's public key with --key; if you did, the file was changed",
+        )
+    return checkpoint
+
+
+def _require_normal_address(row: BindingRow) -> None:
+    """Detect a binding that was given an address under which it would escape verification."""
+    if row.binding != row.binding.normalised():
+        raise TamperingError(
+            f"The address of the binding {row.binding} is not one that apply-ledger would store.",
+            next_action="compare the table ledger.binding with a backup",
+        )
+
+
+async def _require_selected(ledger: Ledger, checkpoint: Checkpoint, selected: Sequence[BindingRow]) -> None:
+    if any(row.binding == checkpoint.binding for row in selected):
+        return
+    message = f"A checkpoint belongs to {checkpoint.binding}, which is not among the bindings to verify."
+    if any(row.binding == checkpoint.binding for row in await ledger.list_bindings()):
+        raise UsageError(message, next_action="omit --url and --branch")
+    raise TamperingError(message, next_action="check the ledger's address; otherwise the binding was removed")

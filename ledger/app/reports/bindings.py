@@ -1,0 +1,70 @@
+"""The status of bindings, as the CLI, the HTTP API and the dashboard show it."""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+from pydantic import Field
+
+from ledger.core.models import Position, Sha256, View
+from ledger.database.log import BindingRow
+from ledger.lifecycle.run import InFlightView
+from ledger.store.ledger import Ledger
+
+
+class WriterView(View):
+    """The lease of a binding."""
+
+    epoch: int = Field(description="Increases each time a writer claims the binding.")
+    host: str | None = Field(description="The host of the lease holder; null if the lease is free.")
+    taken_at: datetime | None
+    lease_expires_in: float | None = Field(description="Seconds; negative if expired, null if the lease is free.")
+    live: bool = Field(description="Whether a process holds the lease now.")
+
+
+class BindingView(View):
+    """A destination, the head of its log, its writer and its open commands."""
+
+    id: int
+    url: str
+    branch: str
+    destination: str = Field(description="The URL and branch as one name.")
+    head_position: Position
+    head_hash: Sha256
+    writer: WriterView
+    in_flight: InFlightView | None
+    settle_for: float = Field(description="Seconds left in the settle period that follows a lost response.")
+    projected_position: Position = Field(description="The last event that the projection tables include.")
+    open_commands: int = Field(description="The number of commands that are queued or being executed.")
+    oldest_open_command_at: datetime | None
+
+
+async def list_bindings(ledger: Ledger) -> list[BindingView]:
+    """Return the status of all bindings, oldest first."""
+    return [await describe_binding(ledger, row) for row in await ledger.list_bindings()]
+
+
+async def describe_binding(ledger: Ledger, row: BindingRow) -> BindingView:
+    """Return the status of a binding. It omits the lease owner, which together with the epoch authorizes writes."""
+    commands = await ledger.list_open_commands(row.id)
+    lags = await ledger.get_projection_lags(row.id)
+    return BindingView(
+        id=row.id,
+        url=row.url,
+        branch=row.branch,
+        destination=str(row.binding),
+        head_position=row.head_position,
+        head_hash=row.head_hash.hex(),
+        writer=WriterView(
+            epoch=row.writer_epoch,
+            host=row.lease_host,
+            taken_at=row.lease_taken_at,
+            lease_expires_in=row.lease_expires_in,
+            live=row.has_live_lease,
+        ),
+        in_flight=InFlightView.model_validate(row.in_flight) if row.in_flight else None,
+        settle_for=row.settle_for,
+        projected_position=max(0, row.head_position - lags[row.id]),
+        open_commands=len(commands),
+        oldest_open_command_at=commands[0].received_at if commands else None,
+    )

@@ -1,0 +1,248 @@
+"""Query what the ledger recorded: its events, and the history and state of objects.
+
+``url`` and ``branch`` select bindings, and a filter that matches none raises ``UsageError``.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Sequence
+from dataclasses import dataclass
+from typing import Any, NamedTuple
+
+from ledger.app.context import Context
+from ledger.app.lookup import find_run_binding, parse_run_id, select_binding, select_bindings, select_bindings_in_use
+from ledger.app.runs.branches import try_noticing_endings
+from ledger.audit.bounds import Bound, resolve_lower_bound, resolve_upper_bound
+from ledger.audit.history import Blame, History, get_blame, get_history
+from ledger.audit.lookup import Identity, Selector, find_nodes, parse_selector, require_known_kind
+from ledger.audit.state import ObjectState, StateChange, get_state, list_state_changes, list_states
+from ledger.database.log import BindingRow
+from ledger.events.catalog import StoredEvent
+from ledger.store.history import Node, Order
+from ledger.store.ledger import Ledger
+
+
+@dataclass(frozen=True, slots=True)
+class EventFilter:
+    """Which events to replay. An event must match every field that is set.
+
+    Attributes:
+        run: A run id.
+        operation_id: An operation id.
+        selector: The object whose outcomes to replay.
+        after: An exclusive position.
+        start: The first position or time.
+        end: The last position or time.
+    """
+
+    run: str | None = None
+    operation_id: str | None = None
+    selector: Selector | None = None
+    after: int = 0
+    start: Bound | None = None
+    end: Bound | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class StateRecord:
+    """The state of an object at position ``as_of`` of a binding."""
+
+    url: str
+    branch: str
+    as_of: int
+    state: ObjectState
+
+    def to_dict(self) -> dict[str, Any]:
+        """Return the record as a flat JSON object."""
+        return {"url": self.url, "branch": self.branch, "as_of": self.as_of, **self.state.to_dict()}
+
+
+@dataclass(frozen=True, slots=True)
+class ChangeRecord:
+    """The change of an object between two positions of a binding."""
+
+    url: str
+    branch: str
+    start: int
+    end: int
+    change: StateChange
+
+    def to_dict(self) -> dict[str, Any]:
+        """Return the record as a flat JSON object."""
+        return {"url": self.url, "branch": self.branch, "from": self.start, "to": self.end, **self.change.to_dict()}
+
+
+async def history(
+    context: Context, *terms: str | Identity, url: str | None = None, branch: str | None = None
+) -> list[History]:
+    """Return every attempt to write an object, with one history for each binding and node.
+
+    ``terms`` are an optional kind, followed by a present or former name, an identity or a node id: ``"sw1"``,
+    ``"DcimDeviceType", "Juniper / MX80"`` or ``"IpamASN", {"asn": 65013}``. If several nodes have had the name, the one
+    that has it now comes first.
+
+    Raises:
+        UsageError: The terms have none of these forms.
+        NotFoundError: No object matches, or unrelated objects do.
+    """
+    selector = parse_selector(terms)
+    ledger = await context.get_existing_ledger()
+    await try_noticing_endings(context, url)
+    rows = await select_bindings_in_use(ledger, url, branch)
+    return [await get_history(ledger, node) for node in await _find_nodes(ledger, rows, selector)]
+
+
+async def blame(
+    context: Context, *terms: str | Identity, url: str | None = None, branch: str | None = None, at: Bound | None = None
+) -> list[Blame]:
+    """Return the value, owner and last change of each field of an object, now or ``at`` a position or time.
+
+    The terms, the order and the errors are those of :func:`history`.
+    """
+    selector = parse_selector(terms)
+    ledger = await context.get_existing_ledger()
+    await try_noticing_endings(context, url)
+    rows = await select_bindings_in_use(ledger, url, branch)
+    rows_by_id = {row.id: row for row in rows}
+    blames = []
+    for node in await _find_nodes(ledger, rows, selector):
+        position = await resolve_upper_bound(ledger, rows_by_id[node.binding_id], at)
+        blames.append(await get_blame(ledger, node, at=position))
+    return blames
+
+
+async def replay(
+    context: Context, where: EventFilter | None = None, *, url: str | None = None, branch: str | None = None
+) -> AsyncGenerator[StoredEvent, None]:
+    """Yield the events that match a filter, in order within each binding.
+
+    The events of a merged branch come just before the record of its merge, unless that branch is selected itself.
+
+    Raises:
+        NotFoundError: The run or the object is not in the ledger.
+    """
+    where = where or EventFilter()
+    run_id = None if where.run is None else parse_run_id(where.run)
+    ledger = await context.get_existing_ledger()
+    if run_id is not None:
+        await find_run_binding(ledger, run_id)  # Raises if the run is unknown.
+    rows = await select_bindings(ledger, url, branch)
+    nodes = await _find_nodes(ledger, rows, where.selector) if where.selector else []
+    for row in rows:
+        lower = max(where.after, await resolve_lower_bound(ledger, row, where.start))
+        upper = await resolve_upper_bound(ledger, row, where.end)
+        if lower >= upper:
+            continue
+        if where.selector:
+            own_nodes = [node for node in nodes if node.binding_id == row.id]
+            ranges = await _list_outcome_ranges(ledger, own_nodes, lower, upper)
+        else:
+            ranges = await _list_ranges(ledger, row, lower, upper)
+        other_ids = {other.id for other in rows} - {row.id}  # These logs are replayed in their own turn.
+        for item in ranges:
+            if item.binding_id in other_ids:
+                continue
+            async for event in ledger.iter_events(item.binding_id, after=item.after, until=item.until, run_id=run_id):
+                if where.operation_id in (None, event.operation_id):
+                    yield event
+
+
+async def state(
+    context: Context,
+    *,
+    url: str | None = None,
+    branch: str | None = None,
+    at: Bound | None = None,
+    kind: str | None = None,
+    selector: Selector | None = None,
+) -> AsyncGenerator[StateRecord, None]:
+    """Yield the recorded state of each object, or of the selected one, at a position or time, by default the latest.
+
+    Raises:
+        NotFoundError: The kind or the object is not in the ledger.
+    """
+    ledger = await context.get_existing_ledger()
+    rows = await select_bindings_in_use(ledger, url, branch)
+    await _catch_up(ledger, rows)
+    await require_known_kind(ledger, [row.id for row in rows], kind)
+    nodes = await _find_nodes(ledger, rows, selector) if selector else []
+    for row in rows:
+        position = await _resolve_projected_position(ledger, row, at)
+        if selector:
+            states = [await get_state(ledger, node, position) for node in nodes if node.binding_id == row.id]
+        else:
+            states = await list_states(ledger, row.id, position, kind=kind)
+        for item in states:
+            if item.exists:
+                yield StateRecord(row.url, row.branch, position, item)
+
+
+async def diff(
+    context: Context,
+    start: Bound,
+    end: Bound,
+    *,
+    url: str | None = None,
+    branch: str | None = None,
+    kind: str | None = None,
+) -> AsyncGenerator[ChangeRecord, None]:
+    """Yield the objects of one binding whose recorded state differs between two positions or times.
+
+    Raises:
+        NotFoundError: The kind is not in the ledger.
+    """
+    ledger = await context.get_existing_ledger()
+    row = await select_binding(ledger, url, branch)
+    await _catch_up(ledger, [row])
+    await require_known_kind(ledger, [row.id], kind)
+    first = await _resolve_projected_position(ledger, row, start)
+    second = await _resolve_projected_position(ledger, row, end)
+    for change in await list_state_changes(ledger, row.id, first, second, kind=kind):
+        yield ChangeRecord(row.url, row.branch, first, second, change)
+
+
+async def _catch_up(ledger: Ledger, rows: Sequence[BindingRow]) -> None:
+    for row in rows:
+        await ledger.catch_up(row.id)
+
+
+async def _find_nodes(ledger: Ledger, rows: Sequence[BindingRow], selector: Selector) -> list[Node]:
+    await _catch_up(ledger, rows)
+    return await find_nodes(ledger, [row.id for row in rows], selector)
+
+
+async def _resolve_projected_position(ledger: Ledger, row: BindingRow, bound: Bound | None) -> int:
+    """Resolve a bound, but not beyond the tables, so that a state never names a position that it does not include."""
+    return min(await resolve_upper_bound(ledger, row, bound), await ledger.get_projected_position(row.id))
+
+
+class _Range(NamedTuple):
+    """The events of one log after one position and up to another."""
+
+    binding_id: int
+    after: int
+    until: int
+
+
+async def _list_ranges(ledger: Ledger, row: BindingRow, after: int, until: int) -> list[_Range]:
+    """Split a part of a log at each merge, and insert the events of the merged branch before the merge's own."""
+    ranges = []
+    for merge in await ledger.list_merges(row.id):
+        if after < merge.position <= until:
+            before_merge = merge.position - 1
+            ranges.append(_Range(row.id, after, before_merge))
+            ranges.append(_Range(merge.branch_binding_id, merge.opened_position - 1, merge.head_position))
+            after = before_merge
+    return [*ranges, _Range(row.id, after, until)]
+
+
+async def _list_outcome_ranges(ledger: Ledger, nodes: Sequence[Node], after: int, until: int) -> list[_Range]:
+    """Return a range of one event for each attempt to write the nodes, in the log in which it was recorded."""
+    ranges: dict[Order, _Range] = {}
+    for node in nodes:
+        for entry in (await get_history(ledger, node)).entries:
+            if after < entry.position <= until:
+                binding_id = entry.merge.branch_binding_id if entry.merge else node.binding_id
+                position = entry.branch_position if entry.merge else entry.position
+                ranges[Order(entry.position, entry.branch_position)] = _Range(binding_id, position - 1, position)
+    return [ranges[order] for order in sorted(ranges)]

@@ -1,0 +1,202 @@
+"""Decisions on waiting plans. The database checks who may decide, so no front end can skip the rules (ADR 0032)."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from datetime import UTC, datetime
+
+from pydantic import SecretStr
+
+from consumers.writer.narrowing import narrow_rejected
+from ledger.app.context import Context
+from ledger.app.destinations import Target
+from ledger.app.lookup import (
+    parse_run_id,
+)
+from ledger.app.runs.branches import try_noticing_endings
+from ledger.app.runs.execution import WaitOptions, wait_for_run
+from ledger.app.runs.submit import parse_checksum, select_run_binding, validate_reason
+from ledger.app.tokens import parse_token_id
+from ledger.core.errors import ConflictError, UnavailableError, UsageError
+from ledger.core.text import format_duration, shorten_text, with_close_match
+from ledger.database.errors import DecisionForbiddenError
+from ledger.database.log import BindingRow
+from ledger.events.catalog import EventKind
+from ledger.lifecycle.approvals import Approval, Decision
+from ledger.plan.changes import join_records
+from ledger.plan.describe import format_name, format_object, list_spellings
+from ledger.plan.ids import TargetId
+from ledger.plan.model import PlannedOperation
+from ledger.plan.read import PlanArtifact
+from ledger.store.ledger import Ledger
+
+MAX_DECISION_REASON = 4096
+
+_NARROWING_TIMEOUT = 20.0
+"""Seconds for which a login that cannot write waits for the worker to split off the changes that go on waiting."""
+
+
+async def approve_plan(
+    context: Context,
+    run: str,
+    *,
+    reason: str,
+    token: SecretStr | None = None,
+    expected_checksum: str | None = None,
+    target: Target = Target(),
+    confirm_lift: Callable[[Decision], bool] = lambda _: True,
+) -> Approval:
+    """Approve a waiting plan and queue its run, or lift a rejection so that the next pass proposes its changes again.
+
+    Args:
+        context: The installation and the caller, whom the log names if there is no token.
+        run: The name of a committed run.
+        reason: Why. It is recorded permanently.
+        token: An approver's token, which is needed if an approval rule applies. For a local caller, it defaults to the
+            setting ``approver_token``.
+        expected_checksum: The checksum of the reviewed plan. Defaults to that of the run.
+        target: Selects the destination, if the run has several.
+        confirm_lift: Is given the run's rejection, which may be newer than the caller's review, and returns whether to
+            lift it. If not, the approval is refused.
+
+    Raises:
+        UsageError: The reason is empty or too long.
+        ForbiddenError: The decision needs an approver's token, or the token's owner committed the plan.
+        ConflictError: The run's state does not allow the decision, or it has another checksum.
+    """
+    _validate_decision_reason(context, reason)
+    ledger = await context.get_ledger()
+    run_id = parse_run_id(run)
+    row = await select_run_binding(context, run_id, target)
+    if any(proposal.run_id == run_id for proposal in await ledger.list_open_proposals(row.url)):
+        await try_noticing_endings(context, row.url)  # A person may have just closed it, which is a rejection.
+    approval = await _get_approval(ledger, row, run_id)
+    if warning := await describe_outdated_request(ledger, row.id, approval):
+        context.reporter.warning(warning)
+    is_lift = approval.rejection is not None and confirm_lift(approval.rejection)
+    # The database refuses to approve a rejected run, also one that is rejected after this check.
+    kind = EventKind.REJECTION_LIFTED if is_lift else EventKind.PLAN_APPROVED
+    checksum = _select_checksum(approval, expected_checksum)
+    await ledger.decide_plan(row.id, run_id, kind, checksum, reason=reason, by=_get_decider(context, token))
+    return await _get_approval(ledger, row, run_id)
+
+
+async def reject_plan(
+    context: Context,
+    run: str,
+    *,
+    reason: str,
+    only: Sequence[str] = (),
+    token: SecretStr | None = None,
+    expected_checksum: str | None = None,
+    target: Target = Target(),
+) -> Approval:
+    """Reject a waiting plan. Later passes skip its changes for as long as the source asks for them.
+
+    ``only`` limits the rejection to some objects, each given by its name, by its kind and name, or by its id. The
+    changes that do not need them go on waiting, as the run that the result names as ``remainder``. For the other
+    arguments and the errors, see :func:`approve_plan`.
+    """
+    _validate_decision_reason(context, reason)
+    ledger = await context.get_ledger()
+    run_id = parse_run_id(run)
+    row = await select_run_binding(context, run_id, target)
+    approval = await _get_approval(ledger, row, run_id)
+    targets = _resolve_names(only, await ledger.read_plan(row.id, run_id), run) if only else []
+    checksum = _select_checksum(approval, expected_checksum)
+    decider = _get_decider(context, token)
+    await ledger.decide_plan(
+        row.id, run_id, EventKind.PLAN_REJECTED, checksum, reason=reason, by=decider, targets=targets
+    )
+    # Splitting off the changes that go on waiting needs the writer's role. A committer's login leaves it to a worker.
+    if targets and not ledger.is_committer:
+        await narrow_rejected(ledger, row.id, run_id)
+    elif targets and await ledger.is_served(row):
+        with suppress(UnavailableError):  # The worker is busy. The command stays queued.
+            await wait_for_run(context, run, WaitOptions(_NARROWING_TIMEOUT), Target(binding_id=row.id))
+    return await _get_approval(ledger, row, run_id)
+
+
+def _validate_decision_reason(context: Context, reason: str) -> None:
+    if not reason.strip() or len(reason) > MAX_DECISION_REASON:
+        raise UsageError(
+            f"A decision needs a reason of 1 to {MAX_DECISION_REASON:,} characters.",
+            next_action="give one with --reason, or in the reason field",
+        )
+    validate_reason(context, reason)
+
+
+async def _get_approval(ledger: Ledger, row: BindingRow, run_id: str) -> Approval:
+    approval = await ledger.get_approval(row.id, run_id)
+    if approval is None:
+        raise ConflictError(
+            f"Run {run_id} is not waiting for approval on {row.binding}.",
+            next_action="list the waiting runs with `apply-ledger runs`",
+        )
+    return approval
+
+
+def _select_checksum(approval: Approval, expected: str | None) -> str:
+    return approval.request.plan_checksum if expected is None else parse_checksum(expected)
+
+
+def _get_decider(context: Context, token: SecretStr | None) -> SecretStr | str:
+    """Return the approver's token or, if there is none, the caller's name."""
+    if token is None and not context.remote:
+        token = context.settings.approver_token
+    text = token.get_secret_value().strip() if token else ""
+    if not text:
+        return context.actor
+    if parse_token_id(text) is None:  # Another system's secret must not reach the database.
+        raise DecisionForbiddenError(
+            "The approver's token is not a token of apply-ledger.",
+            next_action="ask for one from `apply-ledger token create NAME --role approver`",
+        )
+    return SecretStr(text)
+
+
+def _resolve_names(names: Sequence[str], plan: PlanArtifact, run: str) -> list[TargetId]:
+    """Return the target of the one change that each name stands for."""
+    changes_by_name: dict[str, list[PlannedOperation]] = defaultdict(list)
+    for change in join_records(plan.operations).changes:
+        operation = change.merge_operations()
+        label = format_object(operation.kind, operation.identity)
+        for spelling in {change.target, label, *list_spellings(operation.kind, format_name(operation.identity))}:
+            changes_by_name[spelling].append(operation)
+
+    targets = []
+    for name in names:
+        matches = changes_by_name.get(name, [])
+        if not matches:
+            raise UsageError(
+                f"The plan changes no object named {with_close_match(name, changes_by_name)}.",
+                next_action=f"use a name or an id from `apply-ledger show {run}`; "
+                "an object in a cascade goes with the one whose delete removes it",
+            )
+        if len(matches) > 1:
+            choices = ", ".join(f"{item.target} ({item.action} {item.kind})" for item in matches)
+            raise UsageError(
+                f"The plan has {len(matches):,} changes to objects named {name!r}.",
+                next_action=f"use one of these instead: {shorten_text(choices, 1000)}",
+            )
+        targets.append(matches[0].target)
+    return targets
+
+
+async def describe_outdated_request(ledger: Ledger, binding_id: int, approval: Approval) -> str | None:
+    """Return a warning if a request is waiting and its source is failing. A pass that fails withdraws nothing."""
+    request = approval.request
+    if approval.state != "waiting" or request.reverts is not None:
+        return None
+    planned_at = datetime.fromisoformat(request.created_at)
+    for sync in await ledger.list_syncs():
+        is_same_source = (sync.binding_id, sync.source) == (binding_id, request.source)
+        if is_same_source and sync.error and sync.last_check is not None and sync.last_check > planned_at:
+            age = format_duration((datetime.now(UTC) - planned_at).total_seconds())
+            return (
+                f"This request is {age} old and may be out of date. The last pass of {sync.name} has failed since,"
+                " so the source may no longer ask for these changes."
+            )
+    return None

@@ -1,0 +1,118 @@
+"""The dry run: the writer's admission of a saved plan, without the run that would follow it."""
+
+from __future__ import annotations
+
+from pydantic import BaseModel
+
+from consumers.writer.admission.approval import check_approval
+from consumers.writer.admission.checks import Admission, read_committed_plan
+from consumers.writer.admission.freshness.monitor import FreshnessMonitor
+from consumers.writer.delivery.branch_delivery import check_delivery
+from consumers.writer.delivery.branches import require_writable
+from consumers.writer.history import read_history
+from ledger.app.context import Context
+from ledger.app.destinations import Target, build_infrahub_settings, get_schema_cache
+from ledger.app.policy import predict_policy
+from ledger.app.runs.branches import notice_endings
+from ledger.app.runs.submit import prepare_commit
+from ledger.core.binding import DestinationBinding
+from ledger.core.errors import ErrorGroup, Finding, RefusalError
+from ledger.core.exit_codes import ExitCode
+from ledger.database.log import UNREGISTERED_ID
+from ledger.events.catalog import ApprovalRequested, PlanSuperseded
+from ledger.events.commit import PlanCommit, Policy
+from ledger.infrahub.destination import InfrahubOpener
+from ledger.plan.errors import get_refusal_exit_code
+from ledger.store.ledger import Ledger
+
+
+class DryRunResult(BaseModel):
+    """What the writer would do with a plan if it were committed now.
+
+    Attributes:
+        findings: Why the plan would be refused. Empty if it would be admitted.
+        approval_reasons: Why it would wait for approval, as clauses such as "it deletes 2 objects".
+    """
+
+    run_id: str
+    plan_checksum: str
+    binding: DestinationBinding
+    operations_count: int
+    findings: list[Finding]
+    approval_reasons: list[str]
+
+    @property
+    def exit_code(self) -> ExitCode:
+        """The exit code of ``apply --dry-run``."""
+        return get_refusal_exit_code(self.findings) if self.findings else ExitCode.DONE
+
+
+class _NoLease:
+    """The dispatch guard of a dry run, which only reads."""
+
+    def before_send(self, *, write: bool = True) -> None:
+        pass
+
+
+async def dry_run(
+    context: Context,
+    run: str,
+    *,
+    policy: Policy,
+    expected_checksum: str | None = None,
+    target: Target = Target(),
+) -> DryRunResult:
+    """Check a saved plan as the writer would, and neither commit nor apply it. The arguments are a commit's."""
+    settings = context.settings
+    commit, destination = prepare_commit(
+        context, run, expected_checksum=expected_checksum, reason="", policy=policy, target=target
+    )
+    await notice_endings(context, destination)
+    enforced = await predict_policy(context, destination.binding)
+    ledger = await context.get_ledger()
+    row = await ledger.get_binding(destination.binding)
+    binding_id = UNREGISTERED_ID if row is None else row.id
+    history = await read_history(commit.run_id, ledger.iter_events(binding_id, run_id=commit.run_id))
+    opener = InfrahubOpener(lambda _: build_infrahub_settings(settings, destination), schema_cache=get_schema_cache())
+    findings, reasons = [], []
+    async with opener(destination.binding, run_id=commit.run_id, guard=_NoLease()) as opened:
+        admission = Admission(
+            ledger=ledger,
+            binding_id=binding_id,
+            bindings=(destination.binding, *destination.alias_bindings),
+            destination=opened,
+            commit=commit,
+            policy=policy,
+            approved=await _find_approved_request(ledger, binding_id, commit),
+            history=history,
+            freshness=FreshnessMonitor(history),
+            destination_policy=enforced,
+        )
+        try:
+            require_writable(await opened.branches.read_own())
+            admitted = await admission.admit(read_committed_plan(settings.cache_dir, commit))
+            wait = await check_approval(admission, admitted.artifact)
+            if isinstance(wait, ApprovalRequested):
+                reasons = [hold.reason for hold in wait.holds]
+            elif isinstance(wait, PlanSuperseded):
+                reasons = [f"run {wait.superseded_by} already waits with the same changes"]
+            elif not admitted.artifact.manifest.withdraws:  # Otherwise the writer may close the open proposal first.
+                await check_delivery(admission, admitted.artifact)
+        except (ErrorGroup, RefusalError) as refusal:
+            findings = list(refusal.findings)
+    return DryRunResult(
+        run_id=commit.run_id,
+        plan_checksum=commit.plan_checksum,
+        binding=destination.binding,
+        operations_count=commit.operations_count,
+        findings=findings,
+        approval_reasons=reasons,
+    )
+
+
+async def _find_approved_request(ledger: Ledger, binding_id: int, commit: PlanCommit) -> ApprovalRequested | None:
+    """Return the request for this plan, if it has been committed before and a person has approved it."""
+    approval = await ledger.get_approval(binding_id, commit.run_id)
+    if approval is None or approval.state != "approved" or approval.request.plan_checksum != commit.plan_checksum:
+        return None
+    return approval.request

@@ -1,0 +1,175 @@
+"""Applying a committed run: creating this process's writer, waiting for the run, and noting its result in ``run.json``.
+
+The process writes the run itself if the destination has no other writer. Otherwise it follows the run in the ledger.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from dataclasses import dataclass, field, replace
+from datetime import UTC, datetime
+from pathlib import Path
+
+from consumers.writer.lease import LeaseExpiringError, LeaseLostError
+from consumers.writer.settings import WriterHooks, WriterProgress, WriterSettings
+from consumers.writer.writer import BindingWriter
+from ledger.app.context import Context, ProgressCallback, Reporter
+from ledger.app.destinations import build_infrahub_settings, get_schema_cache
+from ledger.app.lookup import read_manifest
+from ledger.app.settings import DestinationSettings
+from ledger.core.binding import DestinationBinding
+from ledger.core.text import shorten_text
+from ledger.database.errors import FencedError, LeaseHeldError
+from ledger.events.run_state import RunState
+from ledger.infrahub.destination import InfrahubOpener
+from ledger.lifecycle.run import Run, RunSummary
+from ledger.store.ledger import Ledger
+from producers.run_directory import update_run_record, write_rowcounts
+
+POLL_INTERVAL = 0.5
+"""Seconds between looks at a run that another process writes. The first looks follow each other sooner."""
+
+
+@dataclass
+class RunWaiter:
+    """Drives one run to its end."""
+
+    ledger: Ledger
+    reporter: Reporter
+    binding_id: int
+    run_id: str
+    report_progress: ProgressCallback
+    _last_notice: str = field(default="", init=False)
+    _position: int = field(default=0, init=False)
+    _finished_operations: set[str] = field(default_factory=set, init=False)
+
+    async def is_pending(self) -> bool:
+        """Return whether a command that would start or continue the run is open."""
+        commands = await self.ledger.list_open_commands(self.binding_id)
+        return any(command.run_id == self.run_id and command.kind != "stop" for command in commands)
+
+    async def report_queue(self) -> None:
+        """Report the runs that are ahead of this one in the inbox."""
+        for command in await self.ledger.list_open_commands(self.binding_id):
+            if command.kind == "stop":
+                continue
+            if command.run_id == self.run_id:
+                return
+            commit = await self.ledger.get_run_commit(self.binding_id, command.run_id)
+            source = "" if commit is None else f" of {shorten_text(commit.source)}"
+            self.reporter.info(
+                f"Waiting for run {command.run_id}{source}, which is ahead in the queue"
+                f" ({command.kind} at {command.describe()})."
+            )
+
+    def observe(self, progress: WriterProgress) -> None:
+        """Report the progress of this process's writer."""
+        if progress.phase == "applying":
+            phase = "applying" if progress.run_id == self.run_id else f"applying run {progress.run_id} first"
+            self.report_progress(phase, progress.done, progress.total)
+
+    async def wait(
+        self, writer: BindingWriter | None, *, actor: str, stop: asyncio.Event, detach: asyncio.Event
+    ) -> None:
+        """Write the run, or follow it for as long as another process does. Without a ``writer``, only follow it."""
+        interval = POLL_INTERVAL / 10  # Most runs are short.
+        while not (stop.is_set() or detach.is_set()) and await self.is_pending():
+            if writer is not None and await self._try_writing(writer, actor, stop, detach):
+                return
+            await self._report_followed_progress()
+            await asyncio.sleep(interval)
+            interval = min(1.5 * interval, POLL_INTERVAL)
+
+    async def _try_writing(self, writer: BindingWriter, actor: str, stop: asyncio.Event, detach: asyncio.Event) -> bool:
+        """Write the run and return True, or return False if that is up to another process."""
+        # An idle worker holds no lease. It still goes first, because its settings are the destination's policy.
+        worker = await self.ledger.find_worker(writer.binding)
+        if worker is not None:
+            self._notify(f"The worker on {worker.host} applies this run.")
+            return False
+        try:
+            await writer.drain(self.run_id, actor=actor, interrupted=stop, shutdown=detach)
+        except LeaseHeldError as error:
+            if "host" in error.facts:
+                notice = f"The writer on {error.facts['host']} (running since {error.facts['since']}) applies this run."
+                self._notify(notice, f" Should it stop, this process takes over in {error.facts['seconds']:.0f} s.")
+            return False
+        except (FencedError, LeaseLostError, LeaseExpiringError) as error:
+            self._notify(f"Waiting for the next writer. {error.message}")
+            return False
+        return True
+
+    def _notify(self, notice: str, countdown: str = "") -> None:
+        if notice != self._last_notice:
+            self._last_notice = notice
+            self.reporter.info(notice + countdown)
+
+    async def _report_followed_progress(self) -> None:
+        async for event in self.ledger.iter_events(self.binding_id, after=self._position, run_id=self.run_id):
+            self._position = event.position
+            if event.operation_id is not None:
+                self._finished_operations.add(event.operation_id)
+        if self._finished_operations:  # A separate phase keeps the other writer's work out of this process's rate.
+            self.report_progress("following", len(self._finished_operations), None)
+
+
+@dataclass
+class _PauseAnnouncer:
+    """Tells the user why a writer pauses: once for each merge, and once for each settle period."""
+
+    reporter: Reporter
+    binding: DestinationBinding
+    _is_merging: bool = field(default=False, init=False)
+    _settled_at: float = field(default=0.0, init=False)
+
+    def observe(self, progress: WriterProgress) -> None:
+        if progress.phase == "settling":
+            self._announce_settling(progress.seconds)
+            return
+        if progress.phase == "merging" and not self._is_merging:
+            self.reporter.info("Infrahub is merging a branch and blocks writes. The run continues afterwards.")
+        self._is_merging = progress.phase == "merging"
+
+    def _announce_settling(self, seconds: float) -> None:
+        settled_at = time.monotonic() + seconds
+        if settled_at > self._settled_at + 1:  # Reports of one period give slightly different ends.
+            self._settled_at = settled_at
+            self.reporter.info(f"Waiting {seconds:.0f} s for an earlier request to {self.binding} to settle.")
+
+
+def create_writer(context: Context, dsn: str, destination: DestinationSettings, hooks: WriterHooks) -> BindingWriter:
+    """Return a writer for a declared destination. It announces its pauses through the reporter."""
+    settings, binding = context.settings, destination.binding
+    announcer = _PauseAnnouncer(context.reporter, binding)
+
+    def report(progress: WriterProgress) -> None:
+        hooks.on_progress(progress)
+        announcer.observe(progress)
+
+    opener = InfrahubOpener(
+        lambda opened: build_infrahub_settings(settings, destination.for_branch(opened.branch)),
+        schema_cache=get_schema_cache(),
+    )
+    writer_settings = WriterSettings(
+        artifact_root=settings.artifact_root,
+        aliases=destination.alias_bindings,
+        covers_branches=destination.covers_other_branches,
+        inherits_policy=not settings.has_own_entry(binding),
+        retention_days=settings.retention_days,
+        dashboard_url=settings.dashboard_url,
+        **settings.get_declared_policy(binding),
+        **settings.writer.model_dump(),
+    )
+    return BindingWriter(dsn, binding, opener, writer_settings, replace(hooks, on_progress=report))
+
+
+def update_run_directory(run_dir: Path, run: Run) -> None:
+    """Write the result to ``run.json``, and the row counts if the run was applied."""
+    summary = RunSummary.model_validate(run).model_dump()
+    status = RunState.OPEN if run.is_pending else run.state
+    update_run_record(run_dir, status=status, summary=summary, finished_at=datetime.now(UTC).isoformat())
+    if run.state is RunState.APPLIED:
+        manifest = read_manifest(run_dir)
+        if manifest.source_snapshot and not manifest.only:
+            write_rowcounts(run_dir.parent, manifest.source_snapshot)

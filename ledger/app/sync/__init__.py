@@ -1,0 +1,1 @@
+"""Syncs, which plan, commit and wait in one pass. Start with ``passes``."""

@@ -1,0 +1,556 @@
+"""One pass of a sync, for the ``sync`` command and the scheduler alike.
+
+Suppose that a source has a new site, and has dropped a device whose delete needs approval. The pass then:
+
+1. plans, which saves a *safe* plan that creates the site and a *held* plan that deletes the device;
+2. applies the safe plan;
+3. proposes a run that was approved earlier, if that had to wait for another proposal;
+4. returns to step 1 for another *round*, if a new plan can get further, such as past a rejected write;
+5. requests a decision on the held plan, unless an earlier pass has already requested the same.
+
+The steps only note what has happened, in a :class:`_Round`. From the rounds, :class:`_Report` derives everything that
+the pass says about itself: its result, its exit code, and what it records as the status of the sync.
+
+If nothing has changed since a pass that had nothing to commit, it repeats that pass's report instead
+(:mod:`ledger.app.sync.shortcut`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, replace
+from typing import Literal
+
+from pydantic import BaseModel, ConfigDict
+
+from consumers.writer.history import read_history
+from ledger.app.context import Context, ledger_exists
+from ledger.app.destinations import Target
+from ledger.app.planning.inputs import ResolvedSource, Source, check_source, report_warnings, resolve_source
+from ledger.app.planning.review import Review, review_plan
+from ledger.app.policy import has_unrecorded_policy
+from ledger.app.runs.decisions import approve_plan
+from ledger.app.runs.execution import WaitOptions, get_run, wait_for_run
+from ledger.app.runs.submit import Receipt, commit_plan, resume_run, validate_reason
+from ledger.app.sync.retention import mark_disposable, remove_old_branches, remove_old_runs
+from ledger.app.sync.schedules import describe_error, get_sync, record_commit, record_failure, record_pass
+from ledger.app.sync.shortcut import PendingShortcut, Shortcut
+from ledger.core.errors import ApplyLedgerError, UsageError
+from ledger.core.exit_codes import ExitCode
+from ledger.database.errors import StoreError
+from ledger.events.commit import Policy
+from ledger.events.run_state import RunState
+from ledger.infrahub.errors import UnknownBranchError
+from ledger.infrahub.revisions import Watch
+from ledger.lifecycle.held_changes import fingerprint_plan
+from ledger.lifecycle.retries import RetryPolicy
+from ledger.lifecycle.run import Run
+from ledger.plan import SavedPlan
+from ledger.plan.read import load_plan_artifact
+from producers.errors import SyncBusyError
+from producers.planner.request import PlanOptions
+from producers.planner.result import Plan
+
+MAX_REPLANS = 10
+SCHEDULER_ACTOR = "scheduler"
+
+Outcome = Literal["unchanged", "declined", "duplicate", "committed"]
+
+
+class SyncResult(BaseModel):
+    """The result of one pass, as ``sync --output json`` prints it.
+
+    Attributes:
+        outcome: ``unchanged`` if there was nothing new to write or record, ``declined`` if the last plan was not
+            confirmed or the pass was stopped before it, ``duplicate`` if the only changes already waited for a decision
+            or a merge, and otherwise ``committed``. A ``declined`` pass can have ``earlier_runs``.
+        shortcut: Whether nothing has changed since an earlier pass, so that no rows were read. ``plan`` is its plan.
+        plan: The last plan of the pass. Its ``findings`` are the open problems.
+        run: The approved run that the pass has resumed after its last plan, or else the run of that plan's safe
+            changes, or else ``held_run``, or else the last of ``earlier_runs``, or else that of the open proposal.
+        held_run: The run of the held changes, which may be from an earlier pass.
+        earlier_runs: The runs after which the pass planned again or resumed an approved run, oldest first. Together
+            with ``run`` and ``held_run``, these are all runs of the pass.
+        exit_code: The exit status of ``sync``. Check it, because a failed run raises no error.
+    """
+
+    model_config = ConfigDict(frozen=True)
+
+    outcome: Outcome
+    shortcut: bool = False
+    plan: Plan
+    run: Run | None = None
+    held_run: Run | None = None
+    earlier_runs: tuple[Run, ...] = ()
+    exit_code: ExitCode = ExitCode.DONE
+
+
+@dataclass(frozen=True, slots=True)
+class Prompts:
+    """How a pass involves a person. By default it is unattended.
+
+    Attributes:
+        preview: Receives each plan before it is committed.
+        confirm: Decides whether a safe plan is applied. Without it, the plan is applied.
+        release: Decides whether to approve held changes that need no approver. Without it, they wait.
+    """
+
+    preview: Callable[[Review], None] | None = None
+    confirm: Callable[[Review], bool] | None = None
+    release: Callable[[Review], bool] | None = None
+
+
+async def run_sync(
+    context: Context,
+    source: Source,
+    options: PlanOptions = PlanOptions(),
+    *,
+    prompts: Prompts = Prompts(),
+    reason: str = "",
+    policy: Policy = Policy(),
+    wait: WaitOptions = WaitOptions(),
+) -> SyncResult:
+    """Apply the safe changes and commit the held ones. A pass with nothing new sends no mutation and appends no event.
+
+    Args:
+        context: The installation and the caller.
+        source: The configuration or document.
+        options: How to plan. Deletes are held without ``prune``, and ``continue_on_error`` also covers rejected writes.
+        prompts: Whom to show the plans and ask.
+        reason: Why the plans are applied.
+        policy: How the writer delivers the plans, and handles unknown outcomes and crashes. ``allow_deletes`` follows
+            from ``options``.
+        wait: When to give up waiting for a run.
+
+    Raises:
+        ApplyLedgerError: See ``create_plan``, ``commit_plan`` and ``wait_for_run``.
+    """
+    validate_reason(context, reason)  # Planning can take minutes, so report a missing reason first.
+    resolved = resolve_source(context.settings, source)
+    return await Pass(context, resolved, options, reason, policy, wait, prompts).run()
+
+
+@dataclass(frozen=True, slots=True)
+class _Round:
+    """One plan of a pass, and what has become of it.
+
+    Attributes:
+        runs: The run of the safe plan, and then the approved run that was resumed. Either can be missing.
+        held_run: The run that has the held changes. Only the last round can have one.
+        is_cut_short: Whether a part of the plan was not committed, or the approved run not resumed, because a person
+            said no, the pass was interrupted, or its schedule stood in the way. This ends the pass.
+    """
+
+    plan: Plan
+    runs: tuple[Run, ...] = ()
+    held_run: Run | None = None
+    is_cut_short: bool = False
+
+    def has_committed(self, part: Plan) -> bool:
+        """Return whether the safe or the held part of the plan has become a run."""
+        return any(run is not None and run.run_id == part.run_id for run in (*self.runs, self.held_run))
+
+    @property
+    def has_new_request(self) -> bool:
+        """Whether ``held_run`` was committed in this round, and not by an earlier pass."""
+        return self.plan.held_part is not None and self.has_committed(self.plan.held_part)
+
+
+@dataclass(frozen=True, slots=True)
+class _Report:
+    """What a pass says about itself, as it follows from its rounds.
+
+    Attributes:
+        rounds: At least one, oldest first.
+        proposed_run: The run of the proposal that was open when the last plan was made.
+        is_shortcut: Whether the only round repeats the plan of an earlier pass.
+    """
+
+    rounds: Sequence[_Round]
+    proposed_run: Run | None
+    is_shortcut: bool
+
+    @property
+    def last(self) -> _Round:
+        return self.rounds[-1]
+
+    @property
+    def runs(self) -> tuple[Run, ...]:
+        """The runs of all rounds, apart from the held one."""
+        return tuple(run for item in self.rounds for run in item.runs)
+
+    @property
+    def is_recorded(self) -> bool:
+        """Whether the pass becomes the status of the sync. Only one that was cut short before any run does not."""
+        return bool(self.runs) or not self.last.is_cut_short
+
+    @property
+    def ends_idle(self) -> bool:
+        """Whether the last round had nothing to do. The sync has then succeeded. Otherwise its last run decides."""
+        if self.last.runs or self.last.has_new_request or self.last.is_cut_short:
+            return False
+        held_run = self.last.held_run  # The request of an earlier pass may have been approved and written in this one.
+        return held_run is None or (held_run.state is RunState.WAITING and not held_run.is_pending)
+
+    def build_result(self) -> SyncResult:
+        return SyncResult(
+            outcome=self._choose_outcome(),
+            shortcut=self.is_shortcut,
+            plan=self.last.plan,
+            run=self._choose_run(),
+            held_run=self.last.held_run,
+            earlier_runs=self.runs[:-1] if self.last.runs else self.runs,
+            exit_code=self._choose_exit_code(),
+        )
+
+    def _choose_outcome(self) -> Outcome:
+        if self.last.is_cut_short and not self.last.runs:
+            return "declined"
+        if self.runs or self.last.has_new_request:
+            return "committed"
+        return "duplicate" if self.last.held_run or self.proposed_run else "unchanged"
+
+    def _choose_run(self) -> Run | None:
+        if self.last.runs:
+            return self.last.runs[-1]
+        if self.last.held_run is not None:
+            return self.last.held_run
+        if self.runs:
+            return self.runs[-1]
+        return None if self.last.is_cut_short else self.proposed_run
+
+    def _choose_exit_code(self) -> ExitCode:
+        last = self.last
+        if last.held_run is not None:  # The safe changes have succeeded.
+            return last.held_run.exit_code
+        if last.runs and last.runs[-1].exit_code is not ExitCode.DONE:
+            return last.runs[-1].exit_code
+        if last.is_cut_short:  # REFUSED promises that nothing was written.
+            may_have_written = any(run.state is not RunState.REFUSED for run in self.runs)
+            return ExitCode.INTERRUPTED if may_have_written else ExitCode.REFUSED
+        # An object that --only names can be held by the request of an earlier pass.
+        is_selection_held = any(item.outcome == "held" for item in last.plan.selected)
+        return ExitCode.APPROVAL_MISSING if is_selection_held else ExitCode.DONE
+
+
+@dataclass(frozen=True, slots=True)
+class Pass:
+    """One pass. :func:`run_sync` describes the other attributes.
+
+    Attributes:
+        schedule: The name of the ``[[sync]]`` entry, if the scheduler runs the pass.
+    """
+
+    context: Context
+    source: ResolvedSource
+    options: PlanOptions
+    reason: str
+    policy: Policy
+    wait: WaitOptions
+    prompts: Prompts = Prompts()
+    schedule: str | None = None
+
+    async def run(self) -> SyncResult:
+        """Run the pass and record it as the status of the sync."""
+        may_release = self.prompts.release is not None
+        retry_policy = self._choose_retry_policy(earlier=())
+        shortcut = Shortcut(self.context, self.source, self.options, self.policy, retry_policy, may_release)
+        async with self._recording_failure():
+            check_source(self.context, self.source, self.options)
+            found = await shortcut.check()
+        if isinstance(found, Plan):
+            rounds = [await self._repeat_plan(found)]
+        else:
+            rounds = await self._run_rounds(watch=None if found is None else found.watch)
+
+        proposal = rounds[-1].plan.backlog.proposal
+        proposed_run = None if proposal is None else await get_run(self.context, proposal.run_id)
+        report = _Report(rounds, proposed_run, is_shortcut=isinstance(found, Plan))
+        await self._record(report)
+        if report.ends_idle and not report.runs:
+            if isinstance(found, PendingShortcut):
+                found.save(report.last.plan)
+            await remove_old_branches(self.context, self.source.destination)
+        await self._report_other_requests(report.last.held_run)
+        return report.build_result()
+
+    async def _repeat_plan(self, plan: Plan) -> _Round:
+        self.context.reporter.info(f"Nothing has changed since plan {plan.run_id}, so no rows were read.")
+        report_warnings(self.context, self.source, plan.warnings)
+        if plan.held_part is None or plan.held_part.duplicate_of is None:
+            return _Round(plan)
+        return _Round(plan, held_run=await get_run(self.context, plan.held_part.duplicate_of))
+
+    async def _run_rounds(self, watch: Watch | None) -> list[_Round]:
+        """Take the five steps. ``watch`` is for the shortcut, which can only save the first plan."""
+        earlier: list[_Round] = []
+        while True:
+            plan = await self._plan(earlier, watch=None if earlier else watch)
+            current = await self._apply_safe_plan(plan)
+            current = await self._propose_approved_run(current)
+            if not self._should_plan_again(current, earlier):
+                break
+            run = current.runs[-1]
+            self.context.reporter.info(f"Run {run.run_id} ended as {run.state}, and the pass plans again.")
+            self._discard_unused_plans(current)
+            earlier.append(current)
+        current = await self._request_decision(current)
+        self._discard_unused_plans(current)
+        return [*earlier, current]
+
+    # Step 1: planning
+
+    async def _plan(self, earlier: Sequence[_Round], watch: Watch | None) -> Plan:
+        from ledger.app.planning.plans import (
+            plan_source,  # The planner is slow to import, and the shortcut does without it.
+        )
+
+        async with self._recording_failure():
+            return await plan_source(
+                self.context,
+                self.source,
+                self.options,
+                apply_here=True,
+                retry_policy=self._choose_retry_policy(earlier),
+                watch=watch,
+                deliver=self.policy.deliver,
+            )
+
+    # Step 2: the safe changes
+
+    async def _apply_safe_plan(self, plan: Plan) -> _Round:
+        if plan.holds:  # No change is safe.
+            return _Round(plan)
+        review = await review_plan(self.context, plan.run)
+        if not await _needs_commit(self.context, self.source, plan, review.plan):
+            return _Round(plan)
+        self._preview(review)
+        if await self._may_commit() and self._confirm(review):
+            return _Round(plan, runs=(await self._commit(plan),))
+        return _Round(plan, is_cut_short=True)
+
+    # Step 3: an approved run
+
+    async def _propose_approved_run(self, current: _Round) -> _Round:
+        """Resume the approved run whose turn has come. A source has one open proposal at a time."""
+        backlog = current.plan.backlog
+        if backlog.approved_run is None or backlog.proposal is not None:
+            return current
+        # A safe run that is not applied has either failed, or become the open proposal.
+        if current.is_cut_short or any(run.state is not RunState.APPLIED for run in current.runs):
+            return current
+        if not await self._may_commit():
+            return replace(current, is_cut_short=True)
+        reason = self.reason or "The earlier proposal has ended"
+        async with self._recording_failure():
+            receipt = await resume_run(self._committer, backlog.approved_run, reason=reason, target=self._target)
+        resumed = await self._record_and_wait(receipt, current.plan)
+        return replace(current, runs=(*current.runs, resumed))
+
+    # Step 4: another round
+
+    def _should_plan_again(self, current: _Round, earlier: Sequence[_Round]) -> bool:
+        if current.is_cut_short or not current.runs or not current.plan.is_repeatable or len(earlier) == MAX_REPLANS:
+            return False
+        run = current.runs[-1]
+        if run.is_pending:
+            return False
+        if any(item.runs[-1].plan_checksum == run.plan_checksum for item in earlier):
+            return False  # Planning again has already led back to the same plan.
+        if run.state is RunState.APPLIED:
+            return current.plan.needs_second_pass
+        if run.state is RunState.REFUSED:
+            return self._is_unattended and run.exit_code is ExitCode.STALE
+        has_failed_write = (
+            run.state in (RunState.FAILED, RunState.INTERRUPTED)
+            and run.failure is not None
+            and run.failure.is_about_write
+        )
+        return has_failed_write and self.options.continue_on_error
+
+    def _choose_retry_policy(self, earlier: Sequence[_Round]) -> RetryPolicy:
+        """Return which of the writes that have failed before the next plan leaves out."""
+        if not self.options.continue_on_error:
+            return RetryPolicy()
+        backs_off = self._is_unattended  # Somebody at a terminal has probably just corrected the cause.
+        if not earlier:
+            return RetryPolicy(backs_off=backs_off)
+        if len(earlier) == MAX_REPLANS:  # The last plan risks no retry, so that the pass can end well.
+            return RetryPolicy(skip_after=0)
+        pass_start = earlier[0].runs[0].committed_position  # What has failed in this pass is not tried again.
+        return RetryPolicy(skip_after=pass_start, backs_off=backs_off)
+
+    # Step 5: the held changes
+
+    async def _request_decision(self, current: _Round) -> _Round:
+        """Commit the held plan unless its changes already wait, and let the person at the terminal release them."""
+        held_plan = current.plan.held_part
+        has_failed = any(not run.state.is_complete for run in current.runs)
+        if held_plan is None or current.is_cut_short or has_failed:  # The held changes may need the safe ones.
+            return current
+        review = await review_plan(self.context, held_plan.run)
+        if held_plan.duplicate_of is not None:
+            run = await get_run(self.context, held_plan.duplicate_of)
+            if run.is_pending:  # It has been approved, and may need this process as its writer.
+                run = await wait_for_run(self.context, run.run_id, self.wait)
+        elif await self._may_commit():
+            self._preview(review)
+            run = await self._commit(held_plan)
+        else:
+            return replace(current, is_cut_short=True)
+        return replace(current, held_run=await self._offer_release(run, held_plan, review))
+
+    async def _offer_release(self, run: Run, held_plan: Plan, review: Review) -> Run:
+        """Ask whether to apply a run that waits with the changes of a held plan. Return the run as it is afterwards."""
+        if self.prompts.release is None or not await _can_release(run, held_plan):
+            return run
+        if held_plan.duplicate_of is not None:  # The request of an earlier pass is shown again only with a question.
+            self._preview(review)
+        if not self.prompts.release(review):
+            return run
+        reason = self.reason or "Confirmed during sync"
+        await approve_plan(
+            self._committer,
+            run.run_id,
+            reason=reason,
+            expected_checksum=run.plan_checksum,
+            confirm_lift=lambda _: False,  # Somebody may have rejected the run while the question was open.
+        )
+        return await wait_for_run(self.context, run.run_id, self.wait)
+
+    # The status of the sync, and the run directories
+
+    def _discard_unused_plans(self, finished: _Round) -> None:
+        for part in finished.plan.parts:
+            # A person may still want to look at a plan that they have declined.
+            is_kept = part is finished.plan and finished.is_cut_short and not self._is_unattended
+            if not is_kept and not finished.has_committed(part):
+                mark_disposable(part)
+
+    async def _record(self, report: _Report) -> None:
+        if not report.is_recorded:
+            return
+        if not self.options.only:  # A partial pass says nothing about the state of the whole sync.
+            await record_pass(self.context, self.source.sync_target, report.last.plan, is_idle=report.ends_idle)
+        if not report.is_shortcut:  # It has added no run directory, and there can be many old ones.
+            await remove_old_runs(self.context, self.source.name)
+
+    @asynccontextmanager
+    async def _recording_failure(self) -> AsyncIterator[None]:
+        """Record an error in the block as the status of the sync, and raise it again."""
+        try:
+            yield
+        except (UsageError, SyncBusyError, StoreError):
+            raise  # These say nothing about the health of the sync.
+        except ApplyLedgerError as error:
+            is_mistyped_branch = isinstance(error, UnknownBranchError) and self.schedule is None
+            if ledger_exists(self.context.settings) and not self.options.only and not is_mistyped_branch:
+                await record_failure(self.context, self.source.sync_target, describe_error(error))
+            raise
+
+    async def _report_other_requests(self, held_run: Run | None) -> None:
+        """Mention the waiting changes that this pass did not ask for, such as the deletes of an earlier prune."""
+        ledger = await self.context.get_ledger()
+        row = await ledger.get_binding(self.source.destination.binding)
+        if row is None:
+            return
+        held_run_id = None if held_run is None else held_run.run_id
+        for approval in await ledger.list_pending_approvals(row.id, self.source.name):
+            if approval.state == "waiting" and approval.run_id != held_run_id:
+                self.context.reporter.info(
+                    f"Changes of an earlier pass still wait for a decision. See `apply-ledger show {approval.run_id}`."
+                )
+
+    # Asking and committing
+
+    @property
+    def _is_unattended(self) -> bool:
+        return self.prompts.confirm is None
+
+    def _preview(self, review: Review) -> None:
+        if self.prompts.preview is not None:
+            self.prompts.preview(review)
+
+    def _confirm(self, review: Review) -> bool:
+        return self.prompts.confirm is None or self.prompts.confirm(review)
+
+    async def _may_commit(self) -> bool:
+        """Return False if the pass has been interrupted, or its schedule has been paused or has a run in the queue."""
+        if any(event is not None and event.is_set() for event in (self.wait.stop, self.wait.detach)):
+            return False
+        if self.schedule is None:
+            return True
+        # A revert pauses the sync before its first write. One that starts after this check makes the plan stale.
+        status = await get_sync(self.context, self.schedule)
+        return not (status.paused or status.applying)
+
+    @property
+    def _committer(self) -> Context:
+        if self.schedule is None:
+            return self.context
+        return self.context.on_behalf_of(SCHEDULER_ACTOR, authenticated=True)
+
+    @property
+    def _target(self) -> Target:
+        binding = self.source.destination.binding
+        return Target(binding.url, binding.branch)
+
+    async def _commit(self, plan: Plan) -> Run:
+        """Commit a plan and wait until its run has ended or waits for a decision."""
+        # The planner holds the deletes that nobody has asked for. This makes the writer check that as well.
+        allow_deletes = bool(self.options.prune_mode or plan.holds)
+        async with self._recording_failure():
+            receipt = await commit_plan(
+                self._committer,
+                plan.run,
+                expected_checksum=plan.plan_checksum,
+                reason=self.reason,
+                policy=self.policy.model_copy(update={"allow_deletes": allow_deletes}),
+                target=self._target,
+            )
+        return await self._record_and_wait(receipt, plan)
+
+    async def _record_and_wait(self, receipt: Receipt, plan: Plan) -> Run:
+        if not self.options.only:  # This comes first, because the pass may be killed while it waits.
+            await record_commit(self.context, self.source.sync_target, plan)
+        return await wait_for_run(self.context, receipt, self.wait)
+
+
+async def _needs_commit(context: Context, source: ResolvedSource, plan: Plan, saved: SavedPlan) -> bool:
+    """Return whether a safe plan has anything to write, or to add to the last applied run of its source."""
+    if plan.needs_apply or saved.manifest.withdraws or await has_unrecorded_policy(context, source.destination):
+        return True
+    # Fingerprints and recorded deletes are left to the next full pass, or to the first after the merge.
+    if saved.manifest.only or plan.backlog.proposal is not None:
+        return False
+    return await _adds_to_baseline(context, source, saved)
+
+
+async def _adds_to_baseline(context: Context, source: ResolvedSource, saved: SavedPlan) -> bool:
+    """Return whether a plan without writes has other fingerprints or recorded deletes than the last applied run."""
+    ledger = await context.get_ledger()
+    row = await ledger.get_binding(source.destination.binding)
+    previous = await ledger.get_baseline_manifest(row.id, source.name) if row else None
+    if row is None or previous is None:
+        return bool(saved.operations)
+    if saved.manifest.source_fingerprints != previous.source_fingerprints:  # The pass has confirmed new ones.
+        return True
+    if not saved.operations:
+        return False
+    # Recorded deletes are not executed, so every later plan repeats them under the same operation ids.
+    outcomes = await read_history(previous.run_id, ledger.iter_events(row.id, run_id=previous.run_id))
+    return not all(outcomes.has_success(operation.operation_id) for operation in saved.operations)
+
+
+async def _can_release(run: Run, shown: Plan) -> bool:
+    """Return whether a run waits, needs no approver, and has exactly the changes that its committer was shown."""
+    if run.state is not RunState.WAITING or run.approval is None or run.approval.request.needs_approver:
+        return False
+    # The request of an earlier pass can have more changes, such as the deletes of a prune.
+    return run.run_id == shown.run_id or run.approval.covers(await _compute_fingerprint(shown))
+
+
+async def _compute_fingerprint(plan: Plan) -> str:
+    return await asyncio.to_thread(lambda: fingerprint_plan(load_plan_artifact(plan.run_dir)))

@@ -1,0 +1,161 @@
+"""The status of syncs, and the control of their schedules. :mod:`ledger.app.worker.scheduler` runs the passes.
+
+The status is kept outside the log, so that an idle pass appends no event. The functions that take the name of a sync
+raise ``NotFoundError`` if it is unknown. Those that control it raise ``ConflictError`` if it has no schedule.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import difflib
+from collections.abc import Sequence
+from contextlib import suppress
+from datetime import UTC, datetime
+
+from ledger.app.context import Context
+from ledger.app.planning.inputs import ResolvedSource, get_scheduled_source, resolve_source
+from ledger.app.runs.submit import validate_reason
+from ledger.app.settings import SyncSettings
+from ledger.app.sync.retention import remove_old_runs
+from ledger.core.errors import ApplyLedgerError, ConflictError, NotFoundError, format_sentence
+from ledger.database.errors import StoreError
+from ledger.store.syncs import OpenProblem, SyncAction, SyncStatus, SyncTarget
+from producers.planner.result import Plan
+
+
+async def list_syncs(context: Context) -> Sequence[SyncStatus]:
+    """Return the status of every source, scheduled or not, sorted by name."""
+    ledger = await context.get_ledger()
+    statuses = await ledger.list_syncs()  # A source that feeds several destinations has a status for each.
+    known_names = {status.name for status in statuses}
+    for entry in context.settings.sync:
+        if entry.name not in known_names:
+            statuses.append(SyncStatus(name=entry.name, source=entry.name, schedule=entry.schedule))
+    return sorted(statuses, key=lambda status: status.name)
+
+
+async def get_sync(context: Context, name: str) -> SyncStatus:
+    """Return the status of one sync."""
+    ledger = await context.get_ledger()
+    if matches := await ledger.list_syncs(name):
+        return matches[0]  # The scheduled one, if a source of this name has several destinations.
+    statuses = await list_syncs(context)
+    for status in statuses:
+        if status.name == name:  # No worker has declared this entry yet.
+            return status
+    similar = [status.name for status in statuses if status.source == name]
+    similar += difflib.get_close_matches(name, [status.name for status in statuses])
+    advice = f"try '{similar[0]}', or list" if similar else "list"
+    raise NotFoundError(f"There is no sync '{name}'.", next_action=f"{advice} the syncs with `apply-ledger syncs`")
+
+
+# Control
+
+
+async def trigger_sync(context: Context, name: str, *, retry: bool = True) -> SyncStatus:
+    """Ask for a pass of a sync that is not paused. Any number of triggers during a pass cause one more.
+
+    With ``retry``, the writes that are backing off are tried without further delay.
+    """
+    return await _control(context, name, "retry" if retry else "trigger")
+
+
+async def pause_sync(context: Context, name: str, *, reason: str = "") -> SyncStatus:
+    """Stop scheduling a sync. A pass that is planning commits nothing, but a committed run continues."""
+    validate_reason(context, reason)
+    return await _control(context, name, "pause", context.actor, reason)
+
+
+async def unpause_sync(context: Context, name: str) -> SyncStatus:
+    """Schedule a sync again. If it has missed any passes, one starts now."""
+    return await _control(context, name, "unpause")
+
+
+async def _control(context: Context, name: str, action: SyncAction, actor: str = "", reason: str = "") -> SyncStatus:
+    ledger = await context.get_ledger()
+    entry = context.settings.find_sync(name)
+    if entry is not None and await ledger.read_schedule_clock(name) is None:  # No worker has declared it yet.
+        await declare_sync(context, entry)
+    status = await get_sync(context, name)
+    if status.schedule is None:
+        raise ConflictError(
+            f"Sync '{name}' is not scheduled.", next_action="add a [[sync]] to the settings of `apply-ledger work`"
+        )
+    if status.paused and action in ("trigger", "retry"):
+        raise ConflictError(f"Sync '{name}' is paused.", next_action=f"run `apply-ledger syncs unpause {name}`")
+    await ledger.control_schedule(name, action, actor, reason)
+    return await get_sync(context, name)
+
+
+async def forget_sync(context: Context, name: str) -> None:
+    """Remove a retired sync from lists and alerts, until it runs again. Its runs stay in the ledger."""
+    if context.settings.find_sync(name):
+        raise ConflictError(
+            f"Sync '{name}' is still in the settings.", next_action="remove its [[sync]] and restart the workers"
+        )
+    await get_sync(context, name)  # Raises if the name is unknown.
+    ledger = await context.get_ledger()
+    await ledger.control_schedule(name, "forget")
+
+
+async def declare_sync(context: Context, entry: SyncSettings) -> ResolvedSource | None:
+    """Store a ``[[sync]]`` entry and return its source.
+
+    If the source cannot be loaded, record the error and return None, so that the other syncs are not affected.
+    """
+    ledger = await context.get_ledger()
+    cron = f"{entry.schedule} {entry.timezone or ''}".strip()
+    next_pass = entry.get_next_pass(datetime.now(UTC))
+    try:
+        source = await asyncio.to_thread(resolve_source, context.settings, get_scheduled_source(entry))
+    except ApplyLedgerError as error:
+        await ledger.declare_schedule(
+            entry.name, SyncTarget(entry.name), cron, next_pass, approve_deletes=entry.approve_deletes
+        )
+        await record_sync_error(context, entry.name, describe_error(error))
+        return None
+    await ledger.declare_schedule(
+        entry.name, source.sync_target, cron, next_pass, approve_deletes=entry.approve_deletes
+    )
+    return source
+
+
+# Recording the status. A pass does not depend on it, and its login may be read-only, so store errors are ignored.
+
+
+async def record_commit(context: Context, target: SyncTarget, plan: Plan) -> None:
+    """Record that a pass has committed a plan, whose run now determines the state of the sync."""
+    with suppress(StoreError):
+        ledger = await context.get_ledger()
+        await ledger.record_pass(target, warnings=plan.warnings)
+
+
+async def record_pass(context: Context, target: SyncTarget, plan: Plan, *, is_idle: bool) -> None:
+    """Record a pass with the problems of its last plan. If it ends idle it has succeeded, or else its run decides."""
+    with suppress(StoreError):
+        ledger = await context.get_ledger()
+        since = {problem.key: problem.since for problem in await ledger.list_open_problems(target)}
+        now = context.clock()
+        problems = [OpenProblem(**dict(problem), since=since.get(problem.key, now)) for problem in plan.findings]
+        await ledger.record_pass(target, succeeded=is_idle, problems=problems, warnings=plan.warnings)
+
+
+async def record_failure(context: Context, target: SyncTarget, message: str) -> None:
+    """Record that a pass failed, and remove the directories that earlier failures have left."""
+    with suppress(StoreError):
+        ledger = await context.get_ledger()
+        await ledger.record_pass(target, error=message)
+        await remove_old_runs(context, target.source)
+
+
+async def record_sync_error(context: Context, name: str, message: str) -> None:
+    """Record a failure of a scheduled sync of which only the name is known."""
+    status = await get_sync(context, name)
+    await record_failure(context, SyncTarget(status.source, status.url, status.branch), message)
+
+
+def describe_error(error: ApplyLedgerError) -> str:
+    """Return an error with its first finding and the next step, on one line."""
+    first = error.findings[0]
+    sentences = dict.fromkeys([error.message, first.message, format_sentence(first.next_action)])
+    return " ".join(sentences)

@@ -1,0 +1,319 @@
+"""The shortcut of a pass: if nothing that the last plan depended on has changed, its report is repeated (ADR 0043).
+
+A pass that had nothing to commit saves the *revisions* of its inputs, each of which it has read before the input
+itself. The next pass reads them again, at a cost that does not depend on the number of objects. A wrong shortcut would
+stop a sync silently, so whatever cannot be compared counts as changed, and all planning removes what was saved.
+
+A pass that has committed saves nothing, because a revision can neither tell its writes from somebody else's, nor show
+that Infrahub has stored the values as they were sent.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import json
+import os
+from contextlib import suppress
+from dataclasses import asdict, dataclass, replace
+from importlib.metadata import version
+from pathlib import Path
+from typing import Any, Self
+
+from pydantic import AwareDatetime, BaseModel, SecretStr, TypeAdapter
+
+from consumers.writer.delivery.branches import has_unrecorded_endings
+from ledger.app.context import Context
+from ledger.app.destinations import get_schema_cache, open_infrahub_connector
+from ledger.app.planning.inputs import ResolvedSource
+from ledger.app.policy import has_unrecorded_policy
+from ledger.app.runs.branches import explaining_unknown_branch
+from ledger.app.runs.execution import get_run
+from ledger.core.errors import ApplyLedgerError
+from ledger.database.errors import LedgerUnavailableError
+from ledger.events.commit import Policy
+from ledger.events.run_state import RunState
+from ledger.infrahub.branches import Branch
+from ledger.infrahub.reader import InfrahubReader, open_reader
+from ledger.infrahub.revisions import Revision, Watch
+from ledger.lifecycle.retries import RetryPolicy
+from ledger.plan.files import write_durably
+from producers.config.model import LoadedConfiguration
+from producers.config.settings import expand_variables
+from producers.config.transforms import is_deterministic
+from producers.documents.reader import compute_digest, is_stream, read_files
+from producers.planner.request import PlanOptions
+from producers.planner.result import Plan
+from producers.run_directory import SHORTCUT_FILE
+from producers.sources import close_source, has_revision, open_source, read_source_revision
+from producers.sources.context import SourceContext
+
+_EMPTY_LOG = (0, bytes(32).hex())
+
+_ANY: TypeAdapter[Any] = TypeAdapter(Any)
+
+
+class _Revisions(BaseModel):
+    """What a plan depends on, apart from the destination.
+
+    Attributes:
+        configuration: A hash of the sync's file, its variables, the settings, the options and the product's version.
+        source: A hash of the source's revision, and of the settings with which it was read.
+        heads: The position and hash of the last event of the destination and of its default branch, by branch.
+        approve_deletes: Whether a schedule makes the source's deletes wait. No event records that.
+    """
+
+    read_at: AwareDatetime
+    configuration: str
+    source: str
+    heads: dict[str, tuple[int, str]]
+    approve_deletes: bool
+
+
+class _SavedPass(BaseModel):
+    """A pass that had nothing to commit.
+
+    Attributes:
+        postponed: The positions of the failed or unstable writes that were not due for a retry.
+    """
+
+    revisions: _Revisions
+    destination: Revision
+    postponed: list[int]
+    full_read_due_at: AwareDatetime
+    plan: Plan
+
+    @classmethod
+    def load(cls, path: Path) -> Self | None:
+        try:
+            return cls.model_validate_json(path.read_bytes())
+        except (OSError, ValueError):  # This includes a file in another version's format.
+            return None
+
+    def write(self, path: Path) -> None:
+        write_durably(path, self.model_dump_json().encode())
+
+
+@dataclass(frozen=True, slots=True)
+class PendingShortcut:
+    """The revisions that a pass has read before it plans. It saves them if it has nothing to commit.
+
+    Attributes:
+        watch: Give this to the planner's reader, which adds the revision of every kind that it reads.
+    """
+
+    path: Path
+    revisions: _Revisions
+    postponed: list[int]
+    watch: Watch
+
+    def save(self, plan: Plan) -> None:
+        """Let later passes repeat a plan that had nothing to commit."""
+        if self.watch.revision is None:  # A change of the destination could go unnoticed.
+            return
+        if plan.claims_count is None or plan.full_read_due_at is None:  # It was made without ownership, or the cache.
+            return
+        saved = _SavedPass(
+            revisions=self.revisions,
+            destination=self.watch.revision,
+            postponed=self.postponed,
+            full_read_due_at=plan.full_read_due_at,
+            plan=plan,
+        )
+        saved.write(self.path)
+
+
+@dataclass(frozen=True, slots=True)
+class Shortcut:
+    """Decides whether one pass has to plan.
+
+    Attributes:
+        may_release: Whether a person can release held changes. They must then be shown a new plan of them.
+    """
+
+    context: Context
+    source: ResolvedSource
+    options: PlanOptions
+    policy: Policy
+    retry_policy: RetryPolicy
+    may_release: bool
+
+    async def check(self) -> Plan | PendingShortcut | None:
+        """Return the last plan if a new one would be the same.
+
+        Otherwise report why not, and return what the pass may save after planning. That is None if its inputs have no
+        revisions.
+
+        Raises:
+            ApplyLedgerError: The destination cannot be read.
+        """
+        if self.options.only or not self.options.use_cache:
+            return None
+        source_revision = await _read_source_revision(self.context, self.source)
+        if source_revision is None:
+            return None
+        settings = self.source.build_infrahub_settings(self.context.settings)
+        with suppress(LedgerUnavailableError):  # Planning reports this.
+            async with (
+                explaining_unknown_branch(settings),
+                open_reader(settings, schema_cache=get_schema_cache()) as reader,
+            ):
+                return await self._compare(reader, source_revision)
+        return None
+
+    async def _compare(self, reader: InfrahubReader, source_revision: str) -> Plan | PendingShortcut:
+        path = self.context.settings.cache_dir / self.source.name / SHORTCUT_FILE
+        watch = await reader.start_watch()
+        revisions = await self._read_revisions(source_revision, watch.branch)
+        saved = _SavedPass.load(path)
+        if saved is not None:
+            reason = await self._find_change(saved, revisions, reader, watch)
+            if reason is None:
+                if revisions.heads != saved.revisions.heads:  # The next pass need not look at the same events again.
+                    saved.model_copy(update={"revisions": revisions}).write(path)
+                return saved.plan
+            self.context.reporter.info(f"Planning, because {reason}.")
+        return PendingShortcut(path, revisions, await self._list_postponed(), watch)
+
+    async def _read_revisions(self, source_revision: str, branch: Branch) -> _Revisions:
+        ledger = await self.context.get_ledger()
+        heads = {}
+        for name in {branch.name, branch.base or branch.name}:
+            row = await ledger.get_binding(self.source.destination.binding.with_branch(name))
+            heads[name] = _EMPTY_LOG if row is None else (row.head_position, row.head_hash.hex())
+        row = await ledger.get_binding(self.source.destination.binding)
+        return _Revisions(
+            read_at=self.context.clock(),
+            configuration=self._hash_configuration(),
+            source=source_revision,
+            heads=heads,
+            approve_deletes=row is not None and self.source.name in await ledger.list_approve_deletes(row.id),
+        )
+
+    def _hash_configuration(self) -> str:
+        source = self.source
+        # A pass that was asked for a full read makes the same plan as the next one, which is not.
+        options = asdict(replace(self.options, full_extract=False))
+        declared_policy = self.context.settings.get_declared_policy(source.destination.binding)
+        parts = [version("apply-ledger"), options, self.policy, source.destination, declared_policy]
+        if isinstance(source.content, LoadedConfiguration):
+            settings = source.content.config.destination.settings
+            lineage = expand_variables({role: settings.get(role) for role in ("source", "owner")}, os.environ)
+            parts += [source.content.path, source.content.config_version, lineage]
+        return _hash(parts, salt=source.name)
+
+    async def _find_change(
+        self, saved: _SavedPass, revisions: _Revisions, reader: InfrahubReader, watch: Watch
+    ) -> str | None:
+        """Return why the last plan may be out of date, or None. The destination comes last, because it costs most."""
+        if self.options.full_extract or not saved.revisions.read_at <= revisions.read_at < saved.full_read_due_at:
+            return "a full read is due"
+        if revisions.configuration != saved.revisions.configuration:
+            return "the configuration or the options have changed"
+        if revisions.source != saved.revisions.source:
+            return "the source has changed"
+        if await self._has_ledger_changed(saved, revisions) or await self._has_request_ended(saved.plan):
+            return "the ledger has changed"
+        ledger = await self.context.get_ledger()
+        if await has_unrecorded_endings(ledger, reader.branches):  # Planning records them.
+            return "a proposal or a branch has ended"
+        # A write that is left out is always a problem, so a plan without problems saves these queries.
+        if saved.plan.findings and saved.postponed != await self._list_postponed():
+            return "a retry is due"
+        if self.may_release and saved.plan.held_part is not None:
+            return "changes are held"
+        if not any(part.run_dir.is_dir() for part in saved.plan.parts):
+            return "the last plan has been removed"
+        await reader.watch_kinds(saved.destination.kinds)  # This adds them to ``watch.revision``.
+        if watch.revision != saved.destination:
+            return "the destination has changed"
+        return None
+
+    async def _has_ledger_changed(self, saved: _SavedPass, revisions: _Revisions) -> bool:
+        ledger = await self.context.get_ledger()
+        if revisions.approve_deletes != saved.revisions.approve_deletes:
+            return True
+        for branch, (position, event_hash) in saved.revisions.heads.items():
+            if revisions.heads.get(branch) == (position, event_hash):
+                continue
+            row = await ledger.get_binding(self.source.destination.binding.with_branch(branch))
+            if row is None or await ledger.has_relevant_events(
+                row.id, position, bytes.fromhex(event_hash), self.source.name, saved.destination.kinds
+            ):
+                return True
+        return await has_unrecorded_policy(self.context, self.source.destination)
+
+    async def _has_request_ended(self, plan: Plan) -> bool:
+        """Return whether the run that has a plan's held changes no longer waits for a decision."""
+        if plan.held_part is None or plan.held_part.duplicate_of is None:
+            return False
+        run = await get_run(self.context, plan.held_part.duplicate_of)
+        return run.state is not RunState.WAITING or run.is_pending
+
+    async def _list_postponed(self) -> list[int]:
+        ledger = await self.context.get_ledger()
+        row = await ledger.get_binding(self.source.destination.binding)
+        if row is None:
+            return []
+        await ledger.wait_for_ownership(row.id)  # Then the tables have every run that the planner will see.
+        failed = await ledger.list_failed_writes(row.id, self.source.name)
+        unstable = await ledger.list_unstable_writes(row.id, self.source.sync_target)
+        attempts = [write.attempts for write in failed] + [write.attempts for write in unstable]
+        now = self.context.clock()
+        return sorted(item.position for item in attempts if self.retry_policy.leaves_out(item, now))
+
+
+async def _read_source_revision(context: Context, source: ResolvedSource) -> str | None:
+    """Return a hash that changes with the source's rows, or None if there is none. Planning reports any error."""
+    try:
+        if isinstance(source.content, LoadedConfiguration):
+            parts = await _read_configured_source(context, source, source.content)
+        else:
+            parts = _read_document(source.content)
+    except ApplyLedgerError:
+        return None
+    return None if parts is None else _hash(parts, salt=source.name)
+
+
+async def _read_configured_source(
+    context: Context, source: ResolvedSource, loaded: LoadedConfiguration
+) -> list[Any] | None:
+    config = loaded.config
+    if not has_revision(config) or not all(is_deterministic(entry.transforms) for entry in config.schema_mapping):
+        return None
+    settings = expand_variables(config.source.settings, os.environ)
+    endpoints = sorted({entry.mapping for entry in config.schema_mapping if entry.mapping})
+    async with open_infrahub_connector(source.build_infrahub_settings(context.settings)) as connector:
+        opened = open_source(
+            config.source.name,
+            settings=settings,
+            base_directory=loaded.base_directory,
+            overridden=loaded.source_settings,
+            context=SourceContext(os.environ, config.schema_mapping, connector),
+        )
+        try:
+            revision = await asyncio.to_thread(read_source_revision, opened, endpoints)
+            # A source may complete its settings from the environment.
+            completed = [getattr(opened, name, None) for name in ("effective_settings", "location")]
+        finally:
+            close_source(opened)
+    return None if revision is None else [revision, settings, completed]
+
+
+def _read_document(path: Path) -> list[Any] | None:
+    if is_stream(path):  # It can be read only once.
+        return None
+    files = read_files(path)
+    return [[file.name for file in files], compute_digest(files)]
+
+
+def _hash(parts: list[Any], *, salt: str) -> str:
+    """Return a hash of some values. They can include credentials, so it is salted and slow to compute (G12)."""
+    text = json.dumps(parts, default=_encode)
+    return hashlib.scrypt(text.encode(), salt=salt.encode(), n=2**12, r=8, p=1, dklen=16).hex()
+
+
+def _encode(value: Any) -> Any:
+    if isinstance(value, SecretStr):
+        return value.get_secret_value()
+    return _ANY.dump_python(value, mode="json", fallback=repr)

@@ -1,0 +1,209 @@
+"""The scheduler, which runs the passes of the ``[[sync]]`` entries.
+
+A worker leases a due sync in the database and runs its pass in a child process, so that a slow source delays nothing
+else (ADR 0033). That process only plans, commits and waits. The destination's writer applies the plans.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import pickle
+import signal
+import sys
+import time
+import uuid
+from collections.abc import Callable, Coroutine
+from contextlib import suppress
+from enum import IntEnum
+from functools import partial
+from typing import cast
+
+import structlog
+
+from ledger.app.context import Context
+from ledger.app.runs.execution import WaitOptions
+from ledger.app.settings import Settings, SyncSettings
+from ledger.app.sync.passes import Pass
+from ledger.app.sync.retention import remove_expired_runs
+from ledger.app.sync.schedules import declare_sync, describe_error, get_sync, record_failure, record_sync_error
+from ledger.core.cancellation import wait_unless_stopped
+from ledger.core.errors import ApplyLedgerError, ConflictError
+from ledger.core.telemetry import configure_logging, export_spans
+from ledger.events.commit import Policy
+from ledger.store.syncs import SyncTarget
+from producers.errors import SyncBusyError
+from producers.planner.request import PlanOptions
+
+_log = structlog.get_logger(__name__)
+
+MAX_LEASE_TTL = 30.0
+POLL_INTERVAL = 1.0
+RETENTION_INTERVAL = 3600.0
+
+_RENEWALS_PER_LEASE = 6
+_USABLE_SHARE_OF_LEASE = 0.9
+
+
+class PassEnd(IntEnum):
+    """How a pass has ended. The value is the exit status of its process.
+
+    Attributes:
+        FINISHED: Its result or its error is recorded. The next pass starts on schedule.
+        REPEAT: It found its source busy or paused, lost its lease or was shut down. The sync is still due.
+    """
+
+    FINISHED = os.EX_OK
+    REPEAT = os.EX_TEMPFAIL
+
+
+class Scheduler:
+    """Runs the ``[[sync]]`` entries of one worker."""
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._ttl = min(context.settings.writer.lease_ttl, MAX_LEASE_TTL)  # Seconds for which a pass is leased.
+
+    def build_tasks(self) -> dict[str, Callable[[asyncio.Event], Coroutine[None, None, None]]]:
+        """Return the scheduler's tasks by name. Each runs until the event that it receives is set."""
+        syncs = {f"sync {entry.name}": partial(self._serve, entry) for entry in self._context.settings.sync}
+        return {**syncs, "retention": self._enforce_retention}
+
+    async def _serve(self, entry: SyncSettings, stop: asyncio.Event) -> None:
+        ledger = await self._context.get_ledger()
+        await declare_sync(self._context, entry)
+        status = await get_sync(self._context, entry.name)
+        paused = " (paused)" if status.paused else ""
+        self._context.reporter.info(f"Scheduling {entry.name} at '{status.schedule}'{paused}")
+        await self._log_failure(entry)
+        while not stop.is_set():
+            holder = uuid.uuid4().hex
+            claimed_at = time.monotonic()  # Taken before the claim, so that the lease cannot end earlier than assumed.
+            now = await ledger.read_schedule_clock(entry.name)  # The database's clock, on which all workers agree.
+            if now is None:  # Somebody has made the ledger forget this sync.
+                await declare_sync(self._context, entry)
+            elif await ledger.claim_pass(entry.name, holder, self._ttl, entry.get_next_pass(now)):
+                end = await self._supervise_pass(entry, holder, claimed_at, stop)
+                await ledger.release_pass(entry.name, holder, repeat=end is PassEnd.REPEAT)
+                await self._log_failure(entry)
+                _log.info("pass ended", sync=entry.name, seconds=round(time.monotonic() - claimed_at, 1))
+            await wait_unless_stopped(stop, POLL_INTERVAL)
+
+    async def _log_failure(self, entry: SyncSettings) -> None:
+        ledger = await self._context.get_ledger()
+        for status in await ledger.list_syncs(entry.name):
+            if status.error:
+                _log.warning("sync is failing", sync=entry.name, error=status.error)
+
+    async def _supervise_pass(
+        self, entry: SyncSettings, holder: str, claimed_at: float, stop: asyncio.Event
+    ) -> PassEnd:
+        """Run a claimed pass. If its process cannot record its own error, record that here."""
+        try:
+            async with asyncio.timeout(entry.timeout):
+                code = await self._run_process(entry, holder, claimed_at, stop)
+        except TimeoutError:
+            status = await get_sync(self._context, entry.name)
+            if status.applying:  # A long run is no failure. The pass is repeated when it has ended.
+                return PassEnd.REPEAT
+            error = f"The pass did not end within {entry.timeout:g} s. Check the source, or raise the sync's timeout."
+        except OSError as exc:
+            error = f"The pass could not start: {exc.strerror}. Check the worker's resource limits."
+        else:
+            if code == PassEnd.FINISHED:
+                return PassEnd.FINISHED
+            if code in (PassEnd.REPEAT, -signal.SIGALRM, -signal.SIGTERM):  # SIGALRM ends a pass that lost its lease.
+                return PassEnd.REPEAT
+            error = f"The pass ended unexpectedly with status {code}. Check the worker's log and memory limit."
+        await record_sync_error(self._context, entry.name, error)
+        return PassEnd.FINISHED
+
+    async def _run_process(self, entry: SyncSettings, holder: str, renewed_at: float, stop: asyncio.Event) -> int:
+        """Renew the lease while the child process runs, and return its exit status.
+
+        The child reads its job from the first line of stdin. Each further line is a monotonic deadline, shortly before
+        the lease expires, at which it ends itself unless a later one has arrived.
+        """
+        ledger = await self._context.get_ledger()
+        job = pickle.dumps(partial(_run_job, self._context.settings, entry))
+        command = (sys.executable, "-Pm", "ledger.app.worker.pass_process", entry.name)  # The name is only for `ps`.
+        process = await asyncio.create_subprocess_exec(*command, stdin=asyncio.subprocess.PIPE, start_new_session=True)
+        pipe = cast("asyncio.StreamWriter", process.stdin)
+        exited = asyncio.create_task(process.wait())
+        stopped = asyncio.create_task(stop.wait())
+        renewal_interval = self._ttl / _RENEWALS_PER_LEASE
+        try:
+            pipe.write(f"{job.hex()}\n".encode())
+            while True:
+                deadline = renewed_at + self._ttl * _USABLE_SHARE_OF_LEASE
+                pipe.write(f"{deadline}\n".encode())
+                await asyncio.wait([exited, stopped], timeout=renewal_interval, return_when=asyncio.FIRST_COMPLETED)
+                if exited.done():
+                    return exited.result()
+                renewed_at = time.monotonic()
+                if stop.is_set() or not await ledger.renew_pass(entry.name, holder, self._ttl):
+                    return PassEnd.REPEAT
+        finally:
+            stopped.cancel()
+            with suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)  # A pass never writes to the destination.
+            pipe.close()
+            await exited
+
+    async def _enforce_retention(self, stop: asyncio.Event) -> None:
+        while not stop.is_set():
+            await remove_expired_runs(self._context)
+            await wait_unless_stopped(stop, RETENTION_INTERVAL)
+
+
+# In the child process
+
+
+def _run_job(settings: Settings, entry: SyncSettings) -> int:
+    """Run a pass with the settings that its worker started with, and return the exit status."""
+
+    async def run() -> PassEnd:
+        async with Context.open(settings) as context:
+            # This process can be killed at any time, so it must not become the writer.
+            return await run_pass(context, entry, WaitOptions(may_write=False))
+
+    configure_logging(settings.log_level)
+    structlog.contextvars.bind_contextvars(sync=entry.name)
+    with export_spans():
+        return asyncio.run(run())
+
+
+async def run_pass(context: Context, entry: SyncSettings, wait: WaitOptions = WaitOptions()) -> PassEnd:
+    """Run one pass of a scheduled sync, and record its result or its error. The caller must hold the sync's lease."""
+    source = await declare_sync(context, entry)
+    if source is None:  # It cannot be loaded, and that has been recorded.
+        return PassEnd.FINISHED
+    scheduled = Pass(
+        context,
+        source,
+        PlanOptions(prune=entry.prune, continue_on_error=entry.continue_on_error),
+        reason=f"Scheduled sync '{entry.name}'",
+        policy=Policy(on_unknown="converge", deliver=entry.deliver),
+        wait=wait,
+        schedule=entry.name,
+    )
+    try:
+        await _require_own_source(context, entry.name, source.sync_target)
+        result = await scheduled.run()
+    except SyncBusyError:
+        return PassEnd.REPEAT
+    except ApplyLedgerError as error:
+        await record_failure(context, source.sync_target, describe_error(error))
+        return PassEnd.FINISHED
+    was_held_up = result.outcome == "declined"  # Nobody is asked, so the sync is paused or has a run in the queue.
+    return PassEnd.REPEAT if was_held_up else PassEnd.FINISHED
+
+
+async def _require_own_source(context: Context, name: str, target: SyncTarget) -> None:
+    """Refuse two entries for one source, which would prune each other's objects."""
+    ledger = await context.get_ledger()
+    for other in await ledger.list_schedule_names(target):
+        if other != name and context.settings.find_sync(other) is not None:
+            raise ConflictError(
+                f"Sync '{name}' has the same source as '{other}'.", next_action="rename one configuration"
+            )

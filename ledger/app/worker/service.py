@@ -1,0 +1,178 @@
+"""The worker process: its components, and how they are put together."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from functools import partial
+
+from consumers.intake import Intake
+from consumers.relay import Relay
+from consumers.writer.settings import WriterHooks
+from consumers.writer.worker import Worker
+from ledger.app.context import Context
+from ledger.app.runs.branches import watch_branches
+from ledger.app.runs.local_writer import create_writer
+from ledger.app.worker.monitoring import Component, Monitor, Task, run_components
+from ledger.app.worker.notifications import Notifier
+from ledger.app.worker.scheduler import Scheduler
+from ledger.audit.checkpoint import CheckpointScheduler
+from ledger.audit.keys import KeyFolder
+from ledger.core.errors import ConfigurationError, UnavailableError
+from ledger.core.http_server import get_listener_url, open_listener, serve_until
+from ledger.store.ledger import Ledger
+
+
+@dataclass(frozen=True, slots=True)
+class ServiceOptions:
+    """What a worker runs.
+
+    Attributes:
+        writers: Apply committed plans.
+        intake: Consume commits from Kafka, if it is configured.
+        relay: Publish events to Kafka, if it is configured.
+        schedules: Run the scheduled syncs, and remove old runs.
+        metrics_port: Serve metrics and health checks on this port. 0 picks a free one.
+        metrics_host: The address for ``metrics_port``.
+        dashboard: The task that serves the dashboard in the same process.
+    """
+
+    writers: bool = True
+    intake: bool = True
+    relay: bool = True
+    schedules: bool = True
+    metrics_port: int | None = None
+    metrics_host: str = "127.0.0.1"
+    dashboard: Task | None = None
+
+
+async def run_service(context: Context, options: ServiceOptions, stop: asyncio.Event) -> None:
+    """Serve every declared destination until ``stop`` is set. Unfinished runs stay open for the next writer.
+
+    Raises:
+        ApplyLedgerError: The settings are incomplete, or a component failed for a reason that a restart cannot fix.
+    """
+    settings = context.settings
+    if options.writers or options.intake:
+        settings.require_destinations()
+
+    components = []
+    if options.schedules:
+        components += [Component(name, task) for name, task in Scheduler(context).build_tasks().items()]
+    if options.dashboard is not None:
+        components.append(Component("dashboard", options.dashboard))
+    if options.writers:
+        components += await _build_writers(context)
+    if options.intake and settings.kafka.is_configured:
+        components.append(_build_intake(context))
+    if options.relay and settings.kafka.is_configured:
+        components.append(_build_relay(context))
+    if not components:
+        raise ConfigurationError(
+            "The worker has nothing to run.",
+            next_action="remove one of the --no-* options, or set APPLY_LEDGER_KAFKA__BROKERS",
+        )
+
+    components += await _build_notifiers(context)
+    if options.metrics_port is not None:
+        monitor = Monitor(context.get_ledger, tuple(components))
+        listener = open_listener(options.metrics_host, options.metrics_port)
+        context.reporter.info(f"Exposing metrics and health at {get_listener_url(listener)}")
+        serve = partial(serve_until, app=monitor.build_app(), listener=listener, shutdown_timeout=1)
+        components.append(Component("monitor", serve))
+    await run_components(components, stop)
+
+
+async def _build_writers(context: Context) -> list[Component]:
+    """Return the writers, and the publisher of checkpoints if it is enabled."""
+    dsns = await context.get_dsns()
+    writers = []
+    for destination in context.settings.destination:
+        writers.append(create_writer(context, dsns.writer, destination, WriterHooks()))
+        context.reporter.info(f"Serving {destination.binding}")
+    worker = Worker(dsns.writer, writers)
+
+    async def run_worker(stop: asyncio.Event) -> None:
+        await worker.run_until(await context.get_ledger(), stop)
+
+    def describe_problems() -> str:
+        return "; ".join(f"{binding}: {problem}" for binding, problem in worker.problems.items())
+
+    components = [
+        Component("writers", run_worker, describe_problems),
+        Component("branches", partial(watch_branches, context)),
+    ]
+    settings = context.settings
+    if settings.checkpoint_events is not None or settings.checkpoint_seconds is not None:
+        components.append(_build_checkpoints(context))
+    return components
+
+
+def _build_checkpoints(context: Context) -> Component:
+    settings = context.settings
+    keys = KeyFolder(settings.checkpoint_keys)
+    scheduler = CheckpointScheduler(
+        keys, settings.checkpoint_dir, settings.checkpoint_events, settings.checkpoint_seconds
+    )
+    context.reporter.info(f"Publishing checkpoints to {settings.checkpoint_dir}")
+
+    async def run(stop: asyncio.Event) -> None:
+        await scheduler.run(await context.get_ledger(), stop)
+
+    return Component("checkpoints", run, lambda: scheduler.problem)
+
+
+async def _build_notifiers(context: Context) -> list[Component]:
+    dsns = await context.get_dsns()
+    components = []
+    for receiver in context.settings.notification:
+        notifier = Notifier(receiver, context.settings.dashboard_url)
+        components.append(Component(f"notifications to {receiver.name}", partial(notifier.run_until, dsns.writer)))
+        context.reporter.info(f"Sending notifications to {receiver.name}")
+    return components
+
+
+def _build_intake(context: Context) -> Component:
+    kafka = context.settings.kafka
+    context.reporter.info(f"Consuming commits from topic {kafka.commits_topic} at {kafka.brokers}")
+    task = _KafkaTask(context.get_ledger, lambda ledger: Intake(kafka, ledger, context.settings.declares))
+    return Component("intake", task.run_until, lambda: task.problem)
+
+
+def _build_relay(context: Context) -> Component:
+    kafka = context.settings.kafka
+    context.reporter.info(f"Relaying events to topic {kafka.events_topic} at {kafka.brokers}")
+    task = _KafkaTask(context.get_ledger, lambda ledger: Relay(kafka, ledger))
+    return Component("relay", task.run_until, lambda: task.problem)
+
+
+class _KafkaTask:
+    """Runs the intake or the relay. Both repeat unfinished work, so stopping simply cancels them."""
+
+    def __init__(self, get_ledger: Callable[[], Awaitable[Ledger]], create: Callable[[Ledger], Intake | Relay]) -> None:
+        self._get_ledger = get_ledger
+        self._create = create
+        self.problem = "connecting to Kafka"
+
+    async def run_until(self, stop: asyncio.Event) -> None:
+        working = asyncio.create_task(self._work())
+        stopping = asyncio.create_task(stop.wait())
+        try:
+            await asyncio.wait([working, stopping], return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            working.cancel()
+            stopping.cancel()
+            await asyncio.wait([working])
+        if not working.cancelled():
+            working.result()
+
+    async def _work(self) -> None:
+        try:
+            await self._create(await self._get_ledger()).run(on_ready=self._clear_problem)
+        except UnavailableError as error:
+            self.problem = error.message  # It stays until the next attempt has succeeded.
+            raise
+
+    def _clear_problem(self) -> None:
+        self.problem = ""

@@ -1,0 +1,73 @@
+"""A stored event with its parsed body, and the plan lines that it refers to."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Any
+
+from ledger.core.errors import TamperingError
+from ledger.events.catalog import EVENT_KINDS, SCHEMA_VERSION, Body, EventKind, StoredEvent, parse_kind
+
+
+@dataclass(frozen=True, slots=True)
+class PlanLines:
+    """What the stored plan says about the operation of an outcome event.
+
+    Attributes:
+        source: The source of the run.
+        plan_checksum: The checksum of the plan, in hex.
+        object_key: The SHA-256 of the object's kind and identity.
+        operation: The decoded line of the operation.
+        coverage: Its decoded coverage line. A step has none, and neither has a plan from another tool.
+    """
+
+    source: str
+    plan_checksum: str
+    object_key: bytes
+    operation: dict[str, Any]
+    coverage: dict[str, Any] | None
+
+    @property
+    def planned_node_id(self) -> str | None:
+        """The node that the plan addresses, if any. That of a recorded delete is only in the coverage line."""
+        return self.operation.get("destination_id") or (self.coverage or {}).get("destination_id")
+
+
+@dataclass(frozen=True, slots=True)
+class LoadedEvent:
+    """An event with everything that a fold needs to know about it.
+
+    Attributes:
+        event: The stored event.
+        body: Its parsed body, or None if it is an invalid commit or from a newer version of apply-ledger.
+        lines: For ``operation.*``, the lines of its operation. None if the plan was removed, which ``verify`` reports.
+        manifest: For ``run.started``, the decoded manifest of the plan.
+    """
+
+    event: StoredEvent
+    body: Body | None
+    lines: PlanLines | None = None
+    manifest: dict[str, Any] | None = None
+
+
+def parse_body(event: StoredEvent) -> Body | None:
+    """Return the body of an event, or None if this version cannot read it. Raise ``TamperingError`` if edited."""
+    kind = parse_kind(event.kind)
+    if kind is None or event.schema_version > SCHEMA_VERSION:
+        return None
+    try:
+        return EVENT_KINDS[kind].body.model_validate_json(event.body)
+    except ValueError as exc:
+        if (
+            event.kind == EventKind.PLAN_COMMITTED
+        ):  # The writer refuses an invalid commit, which must block nobody (G10).
+            return None
+        raise build_malformed_error(event, "body") from exc
+
+
+def build_malformed_error(event: StoredEvent, part: str) -> TamperingError:
+    """Return the error for an event whose ``part``, its body or its plan, cannot be parsed."""
+    return TamperingError(
+        f"Event {event.position} of {event.url} [{event.branch}] has an invalid {event.kind} {part}.",
+        next_action="run `apply-ledger verify`",
+    )

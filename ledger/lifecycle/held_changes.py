@@ -1,0 +1,177 @@
+"""The changes that wait for a decision or were rejected, and how a later plan is found to repeat one (ADR 0032).
+
+Suppose that a person rejects a new serial for device sw1. The next plan has another checksum if any row differs, so it
+is compared with the request change by change. A *fingerprint* recognises the identical change, and :class:`HeldChange`
+also recognises one that overlaps it, such as the same serial along with a new description.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Container, Mapping, Sequence, Set
+from dataclasses import dataclass
+
+from ledger.events.catalog import ApprovalRequested
+from ledger.events.commit import Policy
+from ledger.lifecycle.approval_rules import list_forced_fields, writes_or_forces
+from ledger.lifecycle.approvals import Approval
+from ledger.plan.canonical import canonical_json_bytes, same_bytes
+from ledger.plan.changes import Change
+from ledger.plan.holds import Hold
+from ledger.plan.ids import TargetId
+from ledger.plan.model import PlannedOperation
+from ledger.plan.read import PlanArtifact
+
+
+def fingerprint_plan(artifact: PlanArtifact) -> str:
+    """Return the SHA-256 hex digest of a verified plan's writes, observed values and forced conflicts."""
+    fingerprints = sorted(change.fingerprint for change in artifact.content.writes)
+    forced = list_forced_fields(artifact.content.changes)
+    return hashlib.sha256(canonical_json_bytes([fingerprints, forced])).hexdigest()
+
+
+@dataclass(frozen=True, slots=True)
+class HeldChange:
+    """A write that waits for a decision, or was rejected. Its methods take a ``later`` change to the same object.
+
+    Attributes:
+        approval: The request that it belongs to.
+        hold: Why it was held. None if it has no hold of its own, and only needs another held change.
+        forced: The nodes and fields that it takes from their owners. A link can be owned at its far end, so a change
+            of links has all those of its request.
+    """
+
+    change: Change
+    approval: Approval
+    hold: Hold | None
+    forced: Set[tuple[TargetId, str]]
+
+    @property
+    def target(self) -> TargetId:
+        """The key by which plans and decisions name the change."""
+        return self.change.target
+
+    @property
+    def operation(self) -> PlannedOperation:
+        """The main operation, merged with its steps."""
+        return self.change.merge_operations()
+
+    @property
+    def row_ids(self) -> Mapping[str, str]:
+        """The ids of the object's rows by endpoint, if the request changes the claim on it."""
+        record = self.change.claim
+        return record.claim.rows if record and record.claim else {}
+
+    @property
+    def is_rejected(self) -> bool:
+        """Whether a person has rejected the change. Otherwise it waits."""
+        return self.approval.rejection is not None
+
+    @property
+    def is_doubted_rename(self) -> bool:
+        """Whether the change was held because its row id seems to have been reassigned."""
+        return self.change.action == "update" and self.hold is not None and self.hold.cause == "reassigned_ids"
+
+    def overlaps(self, later: Change) -> bool:
+        """Return whether both create the object, both delete it, or both give some field the same new value."""
+        if later.action != self.change.action:
+            return False
+        if later.action != "update":
+            return True
+        return bool(self.find_repeated_fields(later.merge_operations(), later.observed))
+
+    def forbids(self, later: Change) -> bool:
+        """Return whether the rejection of this change covers the later one."""
+        if self.change.action == "create":  # Other values may be the correction that the approver asked for.
+            return self.overlaps(later) and self.is_contained_in(later)
+        return self.overlaps(later)
+
+    def is_contained_in(self, later: Change) -> bool:
+        """Return whether a later change that overlaps this one does all that this one does."""
+        if self.change.action == "create":
+            return same_bytes(later.merge_operations().field_values, self.operation.field_values)
+        if self.change.action == "update":
+            return len(self.find_repeated_fields(later.merge_operations(), later.observed)) == len(self.change.observed)
+        return {item.id for item in self.change.cascade} <= {item.id for item in later.cascade}
+
+    def find_repeated_fields(self, update: PlannedOperation, changed_fields: Container[str]) -> list[str]:
+        """Return the fields that this change and a later update both change, and to the same value."""
+        values, later_values = self.operation.field_values, update.field_values
+        changed_by_both = [name for name in self.change.observed if name in changed_fields]
+        return [name for name in changed_by_both if same_bytes(values.get(name), later_values.get(name))]
+
+
+def list_held_changes(approval: Approval, artifact: PlanArtifact) -> list[HeldChange]:
+    """Return all writes of a request's plan."""
+    holds_by_cause = {hold.cause: hold for hold in reversed(approval.request.holds)}  # The first of a cause wins.
+    all_forced = {(change.target, name) for change in artifact.content.changes for name in change.forced}
+    held_changes = []
+    for change in artifact.content.writes:
+        # A plan without holds of its own waits as a whole, because of a rule.
+        cause = change.hold_cause if artifact.manifest.holds else "approval_rule"
+        hold = holds_by_cause.get(cause) if cause else None
+        changes_links = any(link.field in change.observed for link in change.merge_operations().relationships or ())
+        forced = all_forced if changes_links else {(change.target, name) for name in change.forced}
+        held_changes.append(HeldChange(change, approval, hold, forced))
+    return held_changes
+
+
+def split_rejections(rejected: Sequence[HeldChange]) -> tuple[list[HeldChange], list[HeldChange]]:
+    """Return the rejected changes that later plans must not repeat, and the doubted renames, which forbid nothing.
+
+    To reject a doubted rename is to say that its row must be matched by key. The writes that waited only for such a
+    rename may then well be right, so they are listed with it. A rejected delete is always forbidden.
+    """
+    runs_with_doubted_renames = {change.approval.run_id for change in rejected if change.is_doubted_rename}
+    forbidden, doubted_renames = [], []
+    for change in rejected:
+        may_have_waited_for_rename = change.hold is None and change.approval.run_id in runs_with_doubted_renames
+        if change.is_doubted_rename or (may_have_waited_for_rename and change.operation.action != "delete"):
+            doubted_renames.append(change)
+        else:
+            forbidden.append(change)
+    return forbidden, doubted_renames
+
+
+@dataclass(frozen=True, slots=True)
+class HeldClaim:
+    """A claim that waits for a decision in its own right, although nothing is written to its object."""
+
+    change: Change
+    approval: Approval
+
+    @property
+    def target(self) -> TargetId:
+        """The key by which plans name the change."""
+        return self.change.target
+
+
+def list_standalone_claims(changes: Sequence[Change]) -> list[Change]:
+    """Return the claims of a held plan that need a decision of their own.
+
+    These are the forced claims on objects that it does not write. If it neither writes nor forces, they are all claims.
+    """
+    if not writes_or_forces(changes):
+        return list(changes)
+    return [change for change in changes if change.forced and change.operation is None]
+
+
+def list_held_claims(approval: Approval, artifact: PlanArtifact) -> list[HeldClaim]:
+    """Return the claims of a request's plan that need a decision of their own."""
+    return [HeldClaim(change, approval) for change in list_standalone_claims(artifact.content.changes)]
+
+
+def describe_as_request(artifact: PlanArtifact, source: str, policy: Policy) -> ApprovalRequested:
+    """Describe a proposed plan as a request. Any committer may lift its rejection, which only leads to a new one."""
+    manifest = artifact.manifest
+    return ApprovalRequested(
+        plan_checksum=manifest.plan_checksum,
+        source=source,
+        holds=[],
+        needs_approver=False,
+        fingerprint=fingerprint_plan(artifact),
+        policy=policy,
+        created_at=manifest.created_at,
+        reverts=manifest.reverts,
+        narrows=manifest.narrows,
+    )

@@ -1,0 +1,489 @@
+"""The model of a run, which the CLI, the HTTP API, the dashboard and the writer share.
+
+:mod:`ledger.lifecycle.run_fold` computes it from events. It is also the row of the table ``ledger.run``.
+"""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from typing import Annotated, Any, Literal, Self
+
+from pydantic import Field, PlainSerializer, computed_field
+
+from ledger.core.binding import DestinationBinding
+from ledger.core.errors import Finding, Remedy
+from ledger.core.exit_codes import ExitCode
+from ledger.core.models import Position, View
+from ledger.core.text import format_count, shorten_text
+from ledger.events.catalog import START_KINDS, EventKind, Freshness, Truncation
+from ledger.events.commit import PlanCommit, Policy, format_utc
+from ledger.events.run_state import RUN_STATES, RunState
+from ledger.lifecycle.approvals import Approval
+from ledger.lifecycle.proposals import Proposal
+from ledger.plan.errors import get_refusal_exit_code
+
+RunStatus = RunState | Literal["running", "stalled", "deferred", "merged", "withdrawn"]
+OutcomeName = Literal["applied", "skipped", "failed", "unknown", "not_attempted"]
+Timestamp = Annotated[
+    datetime, PlainSerializer(lambda value: format_utc(value.astimezone(UTC)), return_type=str, when_used="json")
+]
+
+
+class Attempt(View):
+    """The outcome of one attempt at an operation."""
+
+    attempt: int
+    outcome: OutcomeName
+    position: Position
+    error: str | None = None
+    rejected: bool = Field(default=False, description="Whether Infrahub turned the write down. It stays `unknown`.")
+
+
+class OperationAttempts(View):
+    """An operation of a run and its attempts, oldest first."""
+
+    operation_id: str
+    ordinal: int
+    attempts: list[Attempt]
+
+    @computed_field  # type: ignore[prop-decorator]
+    @property
+    def outcome(self) -> OutcomeName:
+        """The outcome over all attempts. A later failure does not resolve an unknown attempt (G5)."""
+        outcomes = {attempt.outcome for attempt in self.attempts}
+        decisive_first: tuple[OutcomeName, ...] = ("applied", "skipped", "unknown", "failed")
+        return next((outcome for outcome in decisive_first if outcome in outcomes), "not_attempted")
+
+
+class Failure(View):
+    """The error that stopped a run. A token with the reader role receives only `error` and `remedy`."""
+
+    error: str
+    message: str | None = None
+    next_action: str | None = None
+    remedy: Remedy = Remedy.RETRY
+    http_status: int | None = None
+    server_code: str | None = Field(default=None, description="The destination's own error code.")
+    sent: bool | None = Field(default=None, description="Whether the request was sent.")
+
+    @property
+    def is_about_write(self) -> bool:
+        """Whether the write itself cannot succeed, as opposed to an outage that would stop the other writes too."""
+        return self.remedy is Remedy.REPLAN or self.server_code == "PERMISSION_DENIED" or self.http_status == 403
+
+
+class RunStep(View):
+    """An event of a run that is not about an operation, such as its commit, start or end."""
+
+    position: Position
+    kind: str
+    name: str
+    at: Timestamp
+    actor: str | None = None
+    reason: str | None = None
+    policy: str | None = None
+    detail: str | None = None
+    writer_epoch: int | None = None
+
+
+class Ending(View):
+    """The latest terminal event of a run."""
+
+    position: Position
+    kind: str
+    recorded_at: Timestamp
+    body: dict[str, Any]
+
+
+class OpenCommand(View):
+    """A command that is queued or being executed."""
+
+    kind: Literal["commit", "resume", "stop", "narrow"]
+    actor: str | None
+    reason: str | None
+    received_at: Timestamp
+
+    def describe(self) -> str:
+        """Return the time, actor and reason of the command on one line."""
+        return describe_command(self.received_at, self.actor, self.reason)
+
+
+class ActiveWriter(View):
+    """The process that holds the lease of a run's destination."""
+
+    host: str | None
+    since: Timestamp | None
+    epoch: int
+
+
+class InFlightView(View):
+    """The operation whose request may have been sent."""
+
+    run_id: str
+    ordinal: int
+    attempt: int
+
+
+class Progress(View):
+    """The rate since the last start and an estimate of the remaining time."""
+
+    operations_per_second: float
+    remaining_seconds: int
+
+
+class RunSummary(View):
+    """The summary of a run, as stored in its `run.json`."""
+
+    applied_operations: list[str] = Field(description="Operation IDs, in the order in which they were applied.")
+    skipped_delete_operations: list[str]
+    skipped_delete_count: int
+    failed_operation: str | None
+    failed_operation_wrote: Literal[False] | None
+    may_have_partially_written: bool
+
+
+class Run(View):
+    """A committed plan and the result of applying it.
+
+    `applied`, `skipped`, `failed`, `unknown` and `not_attempted` add up to `planned`. Times are the database's.
+    """
+
+    # What was committed
+
+    run_id: str
+    binding_id: int = 0
+    url: str = ""
+    branch: str = ""
+    commit: PlanCommit | None = Field(default=None, description="Null if it is invalid. The writer then refuses it.")
+    source: str = ""
+    actor: str = ""
+    reason: str = ""
+    plan_checksum: str = ""
+    planned: int = 0
+    reverts: str | None = Field(default=None, description="The ID of the run that this one undoes.")
+    committed_at: Timestamp = datetime.fromtimestamp(0, UTC)
+    committed_position: Position = 0
+
+    # What has happened since
+
+    state: RunState = RunState.OPEN
+    running: bool = Field(default=False, description="Whether the run has started or resumed and not ended since.")
+    applied: int = 0
+    skipped: int = 0
+    created: int = Field(default=0, description="The number of objects that the run has created.")
+    updated: int = 0
+    deleted: int = Field(default=0, description="The number of objects that it has deleted, cascades included.")
+    started_at: Timestamp | None = None
+    started_position: Position | None = None
+    resumed_from: int = Field(default=0, description="The ordinal at which the latest start or resumption began.")
+    last_outcome_at: Timestamp | None = None
+    ending: Ending | None = None
+    freshness: Freshness | None = Field(default=None, description="The mode and result of the latest freshness check.")
+    approval: Approval | None = None
+    proposal: Proposal | None = Field(default=None, description="Set if its writes go to a branch of its own.")
+    failure: Failure | None = None
+    attempts: list[OperationAttempts] = Field(default=[], description="The operations whose first attempt failed.")
+    timeline: list[RunStep] = Field(default=[], description="The lifecycle events, oldest first.")
+    position: Position = Field(default=0, description="The position of the run's latest event.")
+    events: int = Field(default=0, description="The number of events that belong to the run.")
+    unrecognised_events: int = 0
+
+    # What is not in the log, or too large to store. These fields are filled in when the run is read.
+
+    command_state: Literal["open", "done", "refused"] = Field(default="open", description="Of the commit command.")
+    open_commands: list[OpenCommand] = Field(default=[], description="Queued or being executed.")
+    writer: ActiveWriter | None = None
+    in_flight: InFlightView | None = None
+    served: bool = Field(default=False, description="Whether a worker serves the destination.")
+    branch_binding_id: int | None = Field(
+        default=None, description="The binding of its proposal's branch. The counts and attempts are from there."
+    )
+    plan_stored: bool = Field(default=False, description="Whether a writer has verified and stored the plan.")
+    applied_operations: list[str] | None = Field(default=None, description="Their IDs, in order. Null in a list.")
+    skipped_delete_operations: list[str] | None = None
+    review_url: str | None = Field(default=None, description="The review that the run waits for. Null over HTTP.")
+    already_finished: bool = Field(default=False, exclude=True)
+    """Whether the run had ended before the call that waited for it."""
+
+    # Names
+
+    @computed_field  # type: ignore[prop-decorator]
+    @property
+    def title(self) -> str:
+        """What the run did, such as "netbox: 73 created, 27 updated"."""
+        counts = {
+            "created": self.created,
+            "updated": self.updated,
+            "deleted": self.deleted,
+            "failed": self.failed,
+            "rejected": self.rejected,
+            "unknown": self.unknown - self.rejected,
+        }
+        parts = [f"{count:,} {name}" for name, count in counts.items() if count]
+        if not parts and self.not_attempted:
+            parts = [f"{format_count(self.planned, 'operation')} planned"]
+        subject = f"{self.source} (revert)" if self.reverts else self.source
+        return f"{subject or 'invalid commit'}: {', '.join(parts) or 'no changes'}"
+
+    @computed_field  # type: ignore[prop-decorator]
+    @property
+    def run(self) -> str:
+        """The name to pass to a command. Equal to `run_id`."""
+        return self.run_id
+
+    @computed_field  # type: ignore[prop-decorator]
+    @property
+    def destination(self) -> str:
+        """The URL and branch as one name."""
+        return str(DestinationBinding.model_construct(url=self.url, branch=self.branch))
+
+    # The state
+
+    @computed_field  # type: ignore[prop-decorator]
+    @property
+    def status(self) -> RunStatus:
+        """The status to display. It refines `state` while the run is in progress, and around its proposal."""
+        if self.running:
+            return "running" if self.writer else "stalled"
+        if self.state is RunState.REFUSED and self.approval is not None and self.approval.is_deferred:
+            return "deferred"
+        if self.proposal is not None and self.proposal.state == "merged":  # Even if it had been closed before.
+            return "merged"
+        if self.state is RunState.PROPOSED and self.proposal is not None and self.proposal.state == "withdrawn":
+            return "withdrawn"
+        return self.state
+
+    @property
+    def policy(self) -> Policy:
+        """The policy of the commit."""
+        return self.commit.policy if self.commit else Policy()
+
+    @property
+    def outcome_binding_id(self) -> int:
+        """The binding whose log has the outcomes: that of the proposal's branch, or else the run's own."""
+        return self.branch_binding_id or self.binding_id
+
+    @property
+    def queued_commands(self) -> list[OpenCommand]:
+        """The open commands that no writer has started."""
+        return [command for command in self.open_commands if command.kind == "stop" or not self.running]
+
+    @property
+    def is_pending(self) -> bool:
+        """Whether a writer will start or continue the run without a further command."""
+        has_work = any(command.kind != "stop" for command in self.open_commands)
+        is_over = self.state.is_complete or self.state is RunState.SUPERSEDED  # A rejected run can still be narrowed.
+        return self.running or (has_work and not is_over)
+
+    @property
+    def is_resumable(self) -> bool:
+        """Whether the run has ended early. Resuming a refused run checks its plan again."""
+        return self.state.is_resumable
+
+    @property
+    def was_refused_midway(self) -> bool:
+        """Whether the last attempt had started when the rest of the plan was refused."""
+        kinds = [step.kind for step in self.timeline[-2:]]
+        return kinds[1:] == [EventKind.PLAN_REFUSED] and kinds[0] in START_KINDS
+
+    @property
+    def last_start(self) -> RunStep | None:
+        """The latest start or resumption."""
+        return next((step for step in reversed(self.timeline) if step.kind in START_KINDS), None)
+
+    @property
+    def exit_code(self) -> ExitCode:
+        """The exit status of ``apply`` for this run."""
+        if self.is_pending:
+            return ExitCode.INTERRUPTED
+        if self.duplicate_of or self.status == "deferred":
+            return ExitCode.APPROVAL_MISSING
+        if self.state is RunState.REFUSED:
+            return get_refusal_exit_code(self.findings)
+        return RUN_STATES[self.state].exit_code
+
+    @computed_field  # type: ignore[prop-decorator]
+    @property
+    def received_at(self) -> Timestamp:
+        """Equal to `committed_at`."""
+        return self.committed_at
+
+    @computed_field  # type: ignore[prop-decorator]
+    @property
+    def ended_at(self) -> Timestamp | None:
+        """The time of `ending`."""
+        return self.ending.recorded_at if self.ending else None
+
+    @computed_field  # type: ignore[prop-decorator]
+    @property
+    def ended_position(self) -> int | None:
+        """The position of `ending`."""
+        return self.ending.position if self.ending else None
+
+    # Approval
+
+    @computed_field  # type: ignore[prop-decorator]
+    @property
+    def approved_by(self) -> str | None:
+        """The name of the approver's token."""
+        return self.approval.grant.actor if self.approval and self.approval.grant else None
+
+    @computed_field  # type: ignore[prop-decorator]
+    @property
+    def approved_at(self) -> Timestamp | None:
+        """The time of the approval."""
+        return self.approval.grant.at if self.approval and self.approval.grant else None
+
+    @computed_field  # type: ignore[prop-decorator]
+    @property
+    def duplicate_of(self) -> str | None:
+        """The run that had already requested the same changes."""
+        return self.ending.body["superseded_by"] if self.ending and self.ending.body.get("duplicate") else None
+
+    # Counts. Each operation counts once, by its outcome over all attempts (G3).
+
+    @computed_field  # type: ignore[prop-decorator]
+    @property
+    def unsettled(self) -> list[OperationAttempts]:
+        """The operations that were attempted but have not succeeded. The last one stopped the run."""
+        return [operation for operation in self.attempts if operation.outcome in ("failed", "unknown")]
+
+    @computed_field  # type: ignore[prop-decorator]
+    @property
+    def failed(self) -> int:
+        """The number of operations that are proven to have written nothing."""
+        return sum(operation.outcome == "failed" for operation in self.attempts)
+
+    @computed_field  # type: ignore[prop-decorator]
+    @property
+    def unknown(self) -> int:
+        """The number of operations that may have written."""
+        return sum(operation.outcome == "unknown" for operation in self.attempts)
+
+    @computed_field  # type: ignore[prop-decorator]
+    @property
+    def rejected(self) -> int:
+        """The part of `unknown` whose latest attempt Infrahub turned down."""
+        return sum(operation.attempts[-1].rejected for operation in self.unsettled)
+
+    @computed_field  # type: ignore[prop-decorator]
+    @property
+    def not_attempted(self) -> int:
+        """The number of operations without an outcome."""
+        return max(0, self.planned - self.applied - self.skipped - len(self.unsettled))
+
+    @computed_field  # type: ignore[prop-decorator]
+    @property
+    def skipped_delete_count(self) -> int:
+        """Equal to `skipped`. Only a recorded delete is ever skipped."""
+        return self.skipped
+
+    # Problems
+
+    @computed_field  # type: ignore[prop-decorator]
+    @property
+    def failed_operation(self) -> str | None:
+        """The operation that stopped the run, unless it was applied since."""
+        return self.unsettled[-1].operation_id if self.unsettled else None
+
+    @computed_field  # type: ignore[prop-decorator]
+    @property
+    def failed_operation_wrote(self) -> Literal[False] | None:
+        """False if it is proven to have written nothing. Null if that is unknown or nothing failed."""
+        return False if self.unsettled and self.unsettled[-1].outcome == "failed" else None
+
+    @computed_field  # type: ignore[prop-decorator]
+    @property
+    def may_have_partially_written(self) -> bool:
+        """Whether the operation that stopped the run may have written."""
+        return self.failed_operation is not None and self.failed_operation_wrote is not False
+
+    @computed_field  # type: ignore[prop-decorator]
+    @property
+    def findings(self) -> list[Finding]:
+        """The reasons why the plan was refused."""
+        records = self.ending.body.get("findings", ()) if self.ending else ()
+        return [Finding.model_validate(record) for record in records]
+
+    @property
+    def truncation(self) -> Truncation | None:
+        """The total number of findings and the digest of their full list, if ``findings`` has only the first."""
+        record = self.ending.body.get("truncation") if self.ending else None
+        return Truncation.model_validate(record) if record else None
+
+    @computed_field  # type: ignore[prop-decorator]
+    @property
+    def error(self) -> str | None:
+        """The code of the first finding, or else of the failure."""
+        if self.findings:
+            return self.findings[0].code
+        return self.failure.error if self.failure else None
+
+    @computed_field  # type: ignore[prop-decorator]
+    @property
+    def message(self) -> str | None:
+        """The message that belongs to `error`."""
+        if self.findings:
+            return self.findings[0].message
+        return self.failure.message if self.failure else None
+
+    @property
+    def needs_new_plan(self) -> bool:
+        """Whether the run has ended with a problem that resuming it does not solve."""
+        if self.is_pending:
+            return False
+        remedies = [finding.remedy for finding in self.findings]
+        if self.failure is not None:
+            remedies.append(self.failure.remedy)
+        return Remedy.REPLAN in remedies
+
+    def redact(self) -> Self:
+        """Return a copy without the text of the failure, which may quote the destination."""
+        redacted: dict[str, Any] = {}
+        if self.failure is not None:
+            redacted["failure"] = Failure(error=self.failure.error, remedy=self.failure.remedy)
+        if self.ending is not None and self.ending.kind == EventKind.DELIVERY_FAILED:  # Its body repeats the failure.
+            body = dict.fromkeys(self.ending.body) | {name: self.ending.body[name] for name in ("error", "remedy")}
+            redacted["ending"] = self.ending.model_copy(update={"body": body})
+        return self.model_copy(update=redacted)
+
+    # Speed
+
+    @computed_field  # type: ignore[prop-decorator]
+    @property
+    def operations_per_second(self) -> float | None:
+        """The rate between the last start and the end."""
+        rate = None if self.running or self.ended_at is None else self._measure_rate(self.ended_at, min_seconds=0)
+        return rate and round(rate, 1)
+
+    @computed_field  # type: ignore[prop-decorator]
+    @property
+    def progress(self) -> Progress | None:
+        """An estimate while a writer is applying the run. It compares this host's clock with the database's."""
+        rate = self._measure_rate(datetime.now(UTC), min_seconds=1) if self.status == "running" else None
+        if rate is None:
+            return None
+        return Progress(operations_per_second=round(rate, 1), remaining_seconds=round(self.not_attempted / rate))
+
+    def _measure_rate(self, until: datetime, *, min_seconds: float) -> float | None:
+        if self.last_start is None:
+            return None
+        sent = self.applied + len(self.unsettled) - self.resumed_from  # A skipped delete sends no request.
+        seconds = (until - self.last_start.at).total_seconds()
+        return sent / seconds if sent > 0 and seconds > min_seconds else None
+
+
+def format_policy(policy: Policy) -> str:
+    """Return a policy on one line, such as "on unknown stop, on crash resume, allow deletes"."""
+    settings = {name.replace("_", " "): value for name, value in policy}
+    if policy.deliver == "direct":
+        del settings["deliver"]  # Only the exception is worth a mention.
+    choices = [f"{name} {value}" for name, value in settings.items() if isinstance(value, str)]
+    flags = [name for name, value in settings.items() if value is True]
+    return ", ".join(choices + flags)
+
+
+def describe_command(time: datetime, actor: str | None, reason: str | None) -> str:
+    """Return when, by whom and why a command was submitted, on one line."""
+    explanation = f": {reason}" if reason else ""
+    return shorten_text(f"{time.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ} by {actor}{explanation}")

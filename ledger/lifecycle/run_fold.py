@@ -1,0 +1,237 @@
+"""The rules by which events change a run.
+
+Apart from the check in ``verify``, nothing else derives a run's state.
+"""
+
+from __future__ import annotations
+
+from typing import Any, assert_never
+
+from ledger.core.text import format_count
+from ledger.events.catalog import (
+    EVENT_KINDS,
+    ApprovalRequested,
+    Body,
+    BranchRemoved,
+    DeliveryFailed,
+    DeliveryStarted,
+    EventKind,
+    EventRole,
+    OperationApplied,
+    OperationFailed,
+    OperationSkipped,
+    OperationUnknown,
+    OutcomeBody,
+    PlanCommitted,
+    PlanDecided,
+    PlanNarrowed,
+    PlanRefused,
+    PlanSuperseded,
+    ProposalEnded,
+    RejectionWithdrawn,
+    RunEnded,
+    RunResumed,
+    RunStarted,
+    RunStopped,
+    StoredEvent,
+)
+from ledger.events.loaded import LoadedEvent
+from ledger.events.run_state import RunState
+from ledger.lifecycle.approvals import advance_approval
+from ledger.lifecycle.proposals import advance_proposal
+from ledger.lifecycle.run import Attempt, Ending, Failure, OperationAttempts, Run, RunStep, format_policy
+
+Changes = dict[str, Any]
+"""New values for some fields of a run."""
+
+_MAX_PLANNED = 2**31 - 1
+"""The largest number that the column ``planned`` can hold."""
+
+
+def apply_event(run: Run, loaded: LoadedEvent) -> Run:
+    """Return a run after its next event. An event that the run already includes has no effect (G9).
+
+    Only ``created``, ``updated``, ``deleted`` and ``reverts`` need the plan.
+    """
+    event, body = loaded.event, loaded.body
+    if event.position <= run.position:
+        return run
+
+    changes: Changes = {"position": event.position, "events": run.events + 1}
+    if run.events == 0:
+        changes.update(url=event.url, branch=event.branch)
+        changes.update(committed_at=event.recorded_at, committed_position=event.position)
+    if body is None:
+        changes["unrecognised_events"] = run.unrecognised_events + 1
+    elif isinstance(body, OutcomeBody):
+        changes["last_outcome_at"] = event.recorded_at
+        changes |= _count_success(run, loaded)
+        changes |= _add_attempt(run, event, body)
+    else:
+        changes["timeline"] = [*run.timeline, _build_step(event, body)]
+        changes["approval"] = advance_approval(run.approval, event)
+        changes["proposal"] = advance_proposal(run.proposal, event, body)
+        changes |= _copy_from_event(run, loaded)
+        changes |= _change_state(run, event, body)
+    return run.model_copy(update=changes)
+
+
+# Outcomes
+
+
+def _count_success(run: Run, loaded: LoadedEvent) -> Changes:
+    if isinstance(loaded.body, OperationSkipped):
+        return {"skipped": run.skipped + 1}
+    if not isinstance(loaded.body, OperationApplied):
+        return {}
+
+    changes = {"applied": run.applied + 1}
+    # A step is a further write to an object that another operation of the run counts.
+    if loaded.lines is not None and "step" not in loaded.lines.operation:
+        match loaded.lines.operation.get("action"):
+            case "create":
+                changes["created"] = run.created + 1
+            case "update":
+                changes["updated"] = run.updated + 1
+            case "delete":
+                changes["deleted"] = run.deleted + loaded.body.removed
+    return changes
+
+
+def _add_attempt(run: Run, event: StoredEvent, body: OutcomeBody) -> Changes:
+    """Record an attempt, unless it succeeded at once. The size of a run then does not depend on that of its plan."""
+    failure = Failure.model_validate(body) if isinstance(body, OperationFailed | OperationUnknown) else None
+    if failure is None and event.attempt == 1:
+        return {}
+
+    attempt = Attempt.model_validate(
+        {
+            "attempt": event.attempt,
+            "outcome": event.kind.removeprefix("operation."),
+            "position": event.position,
+            "error": failure and failure.error,
+            "rejected": isinstance(body, OperationUnknown) and body.rejected,
+        }
+    )
+    # The operation moves to the end, because Run takes the last unsettled one for the one that stopped it.
+    operations = {operation.operation_id: operation for operation in run.attempts}
+    earlier = operations.pop(str(event.operation_id), None)
+    operation = OperationAttempts(
+        operation_id=str(event.operation_id),
+        ordinal=event.ordinal or 0,
+        attempts=[*earlier.attempts, attempt] if earlier else [attempt],
+    )
+    return {"attempts": [*operations.values(), operation], "failure": failure}
+
+
+# The lifecycle
+
+
+def _copy_from_event(run: Run, loaded: LoadedEvent) -> Changes:
+    event = loaded.event
+    match loaded.body:
+        case PlanCommitted(commit=commit):
+            return {
+                "commit": commit,
+                "source": commit.source,
+                "actor": commit.actor,
+                "reason": commit.reason,
+                "plan_checksum": commit.plan_checksum,
+                "planned": min(commit.operations_count, _MAX_PLANNED),  # Nobody has checked the number yet.
+            }
+        case RunStarted() as started:
+            return {
+                "started_at": event.recorded_at,
+                "started_position": event.position,
+                "planned": started.operations_count,
+                "reverts": (loaded.manifest or {}).get("reverts"),
+                "freshness": started.freshness or run.freshness,
+            }
+        case RunResumed() as resumed:
+            return {"resumed_from": resumed.from_ordinal, "freshness": resumed.freshness or run.freshness}
+        case PlanRefused() as refusal:
+            return {"freshness": refusal.freshness or run.freshness}
+        case ApprovalRequested() as request:
+            return {"reverts": request.reverts}
+        case DeliveryStarted() as delivery:
+            return {"failure": None, "reverts": delivery.reverts, "freshness": delivery.freshness or run.freshness}
+        case DeliveryFailed() as failure:
+            return {"failure": Failure.model_validate(failure)}
+    return {}
+
+
+def _change_state(run: Run, event: StoredEvent, body: Body) -> Changes:
+    if run.state.is_dismissed:  # This is final, so of two events that race, the first one decides.
+        return {}
+    if event.kind == EventKind.PLAN_APPROVED and run.state is RunState.WAITING:
+        return {"state": RunState.OPEN, "ending": None}
+
+    definition = EVENT_KINDS[EventKind(event.kind)]
+    match definition.role:
+        case EventRole.START:
+            return {"running": True}
+        case EventRole.ENDING:
+            fields = body.model_dump(mode="json")
+            ending = Ending(position=event.position, kind=event.kind, recorded_at=event.recorded_at, body=fields)
+            return {"state": definition.state, "running": False, "ending": ending}
+        case EventRole.STEP | EventRole.OUTCOME | EventRole.BINDING:
+            return {}
+        case _:
+            assert_never(definition.role)
+
+
+def _build_step(event: StoredEvent, body: Body) -> RunStep:
+    request = body.commit if isinstance(body, PlanCommitted) else body
+    policy = getattr(request, "policy", None)
+    return RunStep(
+        position=event.position,
+        kind=event.kind,
+        name=EVENT_KINDS[EventKind(event.kind)].state or event.kind.partition(".")[2],
+        at=event.recorded_at,
+        actor=getattr(request, "actor", None) or None,
+        reason=getattr(request, "reason", None) or None,
+        policy=format_policy(policy) if policy else None,
+        detail=_describe_decision(body) or _describe_delivery(body) or _describe_progress(body),
+        writer_epoch=event.writer_epoch,
+    )
+
+
+def _describe_decision(body: Body) -> str | None:
+    """Describe what became of the run's request for a decision."""
+    match body:
+        case ApprovalRequested():
+            return f"for approval, because {' and '.join(body.reasons)}"
+        case PlanSuperseded():
+            return f"by run {body.superseded_by}" + (", which has the same changes" if body.duplicate else "")
+        case PlanDecided() if body.targets:
+            return format_count(len(body.targets), "change")
+        case PlanNarrowed():
+            return f"the rest waits as run {body.remainder}" if body.remainder else "no other change remains"
+        case RejectionWithdrawn():
+            return f"by run {body.withdrawn_by}, with {format_count(body.remaining, 'change')} still rejected"
+    return None
+
+
+def _describe_delivery(body: Body) -> str | None:
+    match body:
+        case DeliveryStarted():
+            return f"on branch {body.branch}"
+        case ProposalEnded():
+            return f"the Proposed Change was {body.state}"
+        case BranchRemoved():
+            return f"branch {body.branch}"
+    return None
+
+
+def _describe_progress(body: Body) -> str | None:
+    """Describe the operation that the run had reached, or why it did not start."""
+    match body:
+        case PlanRefused():
+            return ", ".join(dict.fromkeys(finding.code for finding in body.findings))
+        case RunResumed():
+            return f"from operation {body.from_ordinal:,} on"
+        case RunEnded(failed_operation=str(), last_ordinal=int()):
+            return f"at operation {body.last_ordinal:,} ({body.failed_operation})"
+        case RunStopped(last_ordinal=int()):
+            return f"after operation {body.last_ordinal:,}"
+    return None

@@ -1,0 +1,373 @@
+"""Which source owns each field. The planner, the writer and the projection share these rules.
+
+A source *claims* the objects that it maps, with their values and links. Of the sources that claim a field, one *owns*
+it. A claimed value that differs from the owner's is a *conflict*. Conflicts are not stored: they follow from the claims
+and the owners. ``docs/concepts/several-sources.md`` describes the rules for users.
+
+Only an attribute, or a relationship of cardinality one, has an owner. The value of a relationship is a node id.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any, Literal
+
+from pydantic import BaseModel, Field
+
+from ledger.core.schema import DestinationSchema
+from ledger.events.catalog import Precedence
+from ledger.ownership.field_history import FieldHistory
+from ledger.plan.canonical import Identity, same_bytes
+from ledger.plan.claims import Claim, OwnedValue, Restoration, rename_keys
+
+
+@dataclass(frozen=True, slots=True)
+class Conflict:
+    """A source's value that differs from the owner's."""
+
+    field: str
+    owner: str
+    owner_value: Any
+    source: str
+    value: Any
+
+    def get_status(self, kind: str, precedence: Precedence) -> Literal["open", "overruled", "prevails"]:
+        """Return whether precedence leaves the conflict open, or decides against or for ``source``."""
+        if precedence.outranks(self.owner, self.source, kind, self.field):
+            return "overruled"
+        if precedence.outranks(self.source, self.owner, kind, self.field):
+            return "prevails"
+        return "open"
+
+
+@dataclass(frozen=True, slots=True)
+class WriteVerdict:
+    """Whether a source may write a value and, if that value is a conflict, what became of it."""
+
+    may_write: bool
+    conflict: Literal["open", "overruled", "prevails", "forced"] | None = None
+
+
+class ObjectOwnership(BaseModel):
+    """The claims on one object and the owner of each field.
+
+    Attributes:
+        claims: The current claim of each source.
+        owners: The owning source of each claimed field. The owner's claim always has a value for that field.
+        created_by: The source that created the object, or None if it was not created through this ledger.
+        orphan_of: The last source that mapped the object, if none maps it now.
+        dropped_rows: For each source that has stopped mapping the object, its last claim. It asserts nothing. A
+            row that returns finds its node by it, and tells manual edits from its own values.
+        former_identities: The identities that sources have replaced with another one.
+        former_ids: The node ids that the object had before it was deleted and a revert created it again.
+    """
+
+    kind: str
+    claims: dict[str, Claim] = Field(default_factory=dict)
+    owners: dict[str, str] = Field(default_factory=dict)
+    created_by: str | None = None
+    orphan_of: str | None = None
+    dropped_rows: dict[str, Claim] = Field(default_factory=dict)
+    former_identities: list[Identity] = Field(default_factory=list)
+    former_ids: list[str] = Field(default_factory=list)
+
+    @property
+    def claimants(self) -> list[str]:
+        """The sources that map the object. A source that only lists it as a peer does not."""
+        return sorted(source for source, claim in self.claims.items() if claim.identity is not None)
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether there is nothing to remember about the object."""
+        return not (self.claims or self.created_by or self.orphan_of or self.former_ids)
+
+    # Decisions
+
+    def decide_write(
+        self, source: str, field: str, value: Any, precedence: Precedence, *, force: bool = False
+    ) -> WriteVerdict:
+        """Decide whether ``source`` may set a field to ``value``. The planner and the writer both ask this.
+
+        ``force`` wins an open conflict, but does not go against the precedence.
+        """
+        if value is None:
+            # A null is never a conflict, but it does not clear a value that another source has too.
+            return WriteVerdict(may_write=not self.list_other_holders(source, field))
+        conflict = self._find_conflict(source, field, value)
+        if conflict is None:
+            return WriteVerdict(may_write=True)
+        status = conflict.get_status(self.kind, precedence)
+        if status == "open" and force:
+            return WriteVerdict(may_write=True, conflict="forced")
+        return WriteVerdict(may_write=status == "prevails", conflict=status)
+
+    def get_value(self, field: str) -> Any:
+        """Return the owner's value of an owned field."""
+        return self.claims[self.owners[field]].get(field)
+
+    def get_owned_value(self, field: str) -> OwnedValue:
+        """Return the owner of an owned field together with its value, as a plan records them."""
+        return OwnedValue(owner=self.owners[field], value=self.get_value(field))
+
+    def list_other_holders(self, source: str, field: str) -> list[str]:
+        """Return the sources other than ``source`` that claim the owner's value of a field."""
+        if field not in self.owners:
+            return []
+        others = sorted(self.claims.keys() - {source})
+        return [other for other in others if same_bytes(self.claims[other].get(field), self.get_value(field))]
+
+    def iter_conflicts(self) -> Iterator[Conflict]:
+        """Yield the conflicts by field and source, including those that precedence decides."""
+        if len(self.claims) < 2:
+            return
+        for field in sorted(self.owners):
+            for source in sorted(self.claims):
+                if conflict := self._find_conflict(source, field, self.claims[source].get(field)):
+                    yield conflict
+
+    def find_contested(self, source: str, claim: Claim | None) -> dict[str, OwnedValue]:
+        """Return the fields of a new claim that another source owns with a different value."""
+        if claim is None:
+            return {}
+        contested = [field for field in self.owners if self._find_conflict(source, field, claim.get(field))]
+        return {field: self.get_owned_value(field) for field in contested}
+
+    def choose_identity(self) -> Identity | None:
+        """Return the best name for the object: the identity of the source that owns most of its fields.
+
+        An identity in which a field differs from its owner's value is never chosen.
+        """
+        lost = {(conflict.source, conflict.field) for conflict in self.iter_conflicts()}
+        ranked = []
+        for source, claim in self.claims.items():
+            if claim.identity and not any((source, field) in lost for field in claim.identity):
+                owned_parts = sum(self.owners.get(field) == source for field in claim.identity)
+                ranked.append((owned_parts, source, claim.identity))
+        if not ranked:
+            return None
+        _, _, identity = max(ranked)
+        return identity
+
+    def list_linking_sources(self, field: str, peer: str) -> list[str]:
+        """Return the sources whose link to ``peer`` is in force on this end of a relationship."""
+        if field in self.owners and self.get_value(field) != peer:
+            return []
+        return sorted(
+            source
+            for source, claim in self.claims.items()
+            if claim.links.get(field) == peer or peer in claim.peers.get(field, ())
+        )
+
+    def _find_conflict(self, source: str, field: str, value: Any) -> Conflict | None:
+        owner = self.owners.get(field)
+        if owner is None or owner == source or value is None or same_bytes(value, self.get_value(field)):
+            return None
+        return Conflict(field, owner, self.get_value(field), source, value)
+
+    # Changes
+
+    def set_claim(
+        self,
+        source: str,
+        claim: Claim | None,
+        precedence: Precedence,
+        forced: Collection[str] = (),
+        *,
+        protected: Collection[str] = (),
+    ) -> None:
+        """Replace the claim of a source, or release the object if ``claim`` is None.
+
+        The source becomes the owner of each claimed field that has none, is ``forced``, or is its own by precedence.
+        It takes none of the ``protected`` fields from their owners.
+        """
+        previous = self.claims.pop(source, Claim())
+        claimed_fields = []
+        if claim is not None:
+            self.claims[source] = claim
+            claimed_fields = claim.fields
+            self._remember_rename(previous, claim)
+        if source in self.claimants:
+            self.dropped_rows.pop(source, None)
+        elif previous.identity is not None:
+            self.dropped_rows[source] = previous
+
+        for field in claimed_fields:
+            owner = self.owners.get(field)
+            may_take = owner is None or field in forced or precedence.outranks(source, owner, self.kind, field)
+            if may_take and field not in protected:
+                self.owners[field] = source
+        for field in previous.fields:
+            # A field has no owner if only a null was claimed, which a plan from elsewhere can do.
+            if field not in claimed_fields and self.owners.get(field) == source:
+                self._release(field, previous, precedence)
+
+        if self.claimants:
+            self.orphan_of = None
+        elif previous.identity is not None:
+            self.orphan_of = source
+
+    def claim_write(self, source: str, written: Claim, fields: Collection[str], precedence: Precedence) -> None:
+        """Add a write to the claim of its source, for a plan that has no claims of its own.
+
+        ``fields`` are all that the operation wrote. Those that ``written`` lacks are no longer claimed.
+        """
+        previous = self.claims.get(source, Claim())
+        claim = Claim(
+            identity=written.identity,
+            rows=previous.rows,
+            issuer=previous.issuer,
+            values=_omit(previous.values, fields) | written.values,
+            links=_omit(previous.links, fields) | written.links,
+            peers=_omit(previous.peers, fields) | written.peers,
+            unwritten=[name for name in previous.unwritten if name not in fields],
+        )
+        # The destination has the new value, so the source owns each field that it overwrote.
+        overwritten = [
+            field
+            for field in self.owners
+            if field in fields and not same_bytes(self.get_value(field), claim.get(field))
+        ]
+        # Precedence alone takes over no field here, because the destination still has the value of its owner.
+        self.set_claim(source, claim, precedence, overwritten, protected=self.owners.keys() - set(fields))
+
+    def restore(self, source: str, earlier: Restoration, *, is_new: bool) -> None:
+        """Return fields of ``source`` to their earlier owners, after :meth:`set_claim` has applied its revert.
+
+        A field that the revert takes back from another source is a forced conflict, which ``set_claim`` handles.
+        ``is_new`` says that the revert has created a deleted object again.
+        """
+        for field, owner in earlier.owners.items():
+            is_still_claimed = self.claims.get(owner, Claim()).get(field) is not None
+            if self.owners.get(field) == source and is_still_claimed:
+                self.owners[field] = owner
+        if not self.claimants:
+            self.orphan_of = earlier.orphan_of
+        if is_new:
+            self.created_by, self.former_ids = earlier.created_by, earlier.former_ids
+
+    def unlink(self, removed: Collection[str], precedence: Precedence) -> None:
+        """Drop every claim on a link to one of the deleted nodes."""
+        self.claims = {source: _remove_peers(claim, removed) for source, claim in self.claims.items()}
+        for field, owner in list(self.owners.items()):
+            if self.claims[owner].get(field) is None:
+                self._release(field, self.claims[owner], precedence)
+        self.claims = {source: claim for source, claim in self.claims.items() if claim != Claim()}
+
+    def transfer(self, source: str, to: str, *, issuers: Collection[str] = ()) -> None:
+        """Pass everything of a source to another one. Where both claim a field, the value of ``to`` is kept.
+
+        ``issuers`` are the systems from which ``to`` already has row ids (see ``Claim.issuer``). If there are any, row
+        ids from other systems are forgotten, because ``to`` may use the same ids for other objects.
+        """
+        if source in self.claims:
+            old = self.claims.pop(source)
+            if issuers and old.issuer not in issuers:
+                old = old.model_copy(update={"rows": {}, "issuer": None})
+            self.claims[to] = _merge_claims(old, self.claims.get(to, old))
+        dropped = self.dropped_rows.pop(source, None)
+        if dropped is not None and (not issuers or dropped.issuer in issuers):
+            self.dropped_rows.setdefault(to, dropped)
+        if to in self.claimants:
+            self.dropped_rows.pop(to, None)
+        self.owners = {field: to if owner == source else owner for field, owner in self.owners.items()}
+        if self.created_by == source:
+            self.created_by = to
+        if self.orphan_of == source:
+            self.orphan_of = to
+
+    def rename_fields(self, names: Mapping[str, str]) -> None:
+        """Follow a change of the schema. ``names`` has the new name of each renamed field, by its old name."""
+        self.claims = {source: claim.rename_fields(names) for source, claim in self.claims.items()}
+        self.dropped_rows = {source: claim.rename_fields(names) for source, claim in self.dropped_rows.items()}
+        self.owners = rename_keys(self.owners, names)
+        self.former_identities = [rename_keys(identity, names) for identity in self.former_identities]
+
+    def _remember_rename(self, previous: Claim, claim: Claim) -> None:
+        if not previous.identity or not claim.identity:
+            return
+        if previous.identity != claim.identity and previous.identity not in self.former_identities:
+            self.former_identities.append(previous.identity)
+
+    def _release(self, field: str, former: Claim, precedence: Precedence) -> None:
+        """Pass a field to another source that claims it: by precedence, then to one that agrees with ``former``.
+
+        ``former`` is the claim of the owner that lets go.
+        """
+        value = former.get(field)
+
+        def rank(source: str) -> tuple[Any, ...]:
+            disagrees = not same_bytes(self.claims[source].get(field), value)
+            return precedence.rank(source, self.kind, field), disagrees, source
+
+        candidates = [source for source, claim in self.claims.items() if claim.get(field) is not None]
+        if not candidates:
+            del self.owners[field]
+            return
+        heir = min(candidates, key=rank)
+        self.owners[field] = heir
+        # If the destination lacks the heir's value, note that. The difference would otherwise look like a manual edit.
+        claim = self.claims[heir]
+        if field in former.unwritten or not same_bytes(claim.get(field), value):
+            self.claims[heir] = claim.model_copy(update={"unwritten": sorted({*claim.unwritten, field})})
+
+
+def _remove_peers(claim: Claim, removed: Collection[str]) -> Claim:
+    links = {field: peer for field, peer in claim.links.items() if peer not in removed}
+    peers = {}
+    for field, node_ids in claim.peers.items():
+        remaining = [node_id for node_id in node_ids if node_id not in removed]
+        if remaining:
+            peers[field] = remaining
+    return claim.model_copy(update={"links": links, "peers": peers})
+
+
+def _omit(values: Mapping[str, Any], fields: Collection[str]) -> dict[str, Any]:
+    return {field: value for field, value in values.items() if field not in fields}
+
+
+def _merge_claims(old: Claim, new: Claim) -> Claim:
+    mapped = old if new.identity is None else new  # A claim without an identity has only links.
+    peers = dict(old.peers)
+    for name, ids in new.peers.items():
+        peers[name] = sorted({*ids, *old.peers.get(name, ())})
+    return Claim(
+        identity=mapped.identity,
+        rows=mapped.rows,
+        issuer=mapped.issuer,
+        values=old.values | new.values,
+        links=old.links | new.links,
+        peers=peers,
+        unwritten=sorted({*old.unwritten, *new.unwritten}),
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class Ownership:
+    """The ownership of a destination's objects, by node id, at a position of its log.
+
+    Attributes:
+        inherited: On a branch, the nodes whose ownership is that of the default branch. It may not have them all.
+    """
+
+    objects: Mapping[str, ObjectOwnership]
+    precedence: Precedence
+    position: int
+    field_history: FieldHistory = dataclasses.field(default_factory=FieldHistory)
+    inherited: Collection[str] = ()
+
+    def follow_renames(self, schema: DestinationSchema) -> Ownership:
+        """Return this ownership with the field names of a schema that may be newer than the log's last record."""
+        renames = {}
+        for change in self.field_history.find_changes(schema):
+            if change.renamed:
+                renames.update(dict.fromkeys(self.field_history.list_kind_names(change.kind_id), change.renamed))
+        if not renames:
+            return self
+        # A shallow copy is enough, because ``rename_fields`` replaces the attributes instead of changing them.
+        objects = {node_id: owned.model_copy() for node_id, owned in self.objects.items()}
+        for owned in objects.values():
+            owned.rename_fields(renames.get(owned.kind, {}))
+        # The result has no field history, so a second call cannot rename the fields again.
+        return Ownership(objects, self.precedence, self.position, inherited=self.inherited)

@@ -1,0 +1,130 @@
+"""The fold that writes the tables ``run`` and ``operation``, by the rules in :mod:`ledger.lifecycle.run_fold`."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Iterable
+from datetime import datetime
+from typing import NamedTuple
+
+from pydantic import ValidationError
+
+from ledger.core.errors import TamperingError
+from ledger.database.connections import Session
+from ledger.events.catalog import (
+    OperationApplied,
+    OperationFailed,
+    OperationUnknown,
+)
+from ledger.events.loaded import LoadedEvent, PlanLines
+from ledger.lifecycle.run import Run
+from ledger.lifecycle.run_fold import apply_event
+from ledger.plan.describe import format_name
+from ledger.projections.page import Page, Transaction
+
+# fmt: off
+_COLUMNS = {
+    "binding_id", "run_id", "url", "branch", "source", "actor", "reason", "plan_checksum", "reverts",
+    "state", "running", "approved_by", "approved_at", "error", "message",
+    "planned", "applied", "skipped", "failed", "unknown", "rejected", "created", "updated", "deleted",
+    "committed_at", "started_at", "last_outcome_at", "ended_at",
+    "committed_position", "started_position", "ended_position", "position",
+}
+_DETAILS = {
+    "commit", "approval", "proposal", "freshness", "ending", "failure", "attempts", "timeline",
+    "resumed_from", "events", "unrecognised_events",
+}
+"""The fields of a run that are stored together, in the column ``details``."""
+# fmt: on
+
+
+class _OperationRow(NamedTuple):
+    binding_id: int
+    position: int
+    run_id: str | None
+    ordinal: int | None
+    attempt: int | None
+    operation_id: str | None
+    source: str
+    recorded_at: datetime
+    action: str
+    is_step: bool
+    kind: str
+    name: str
+    object_key: bytes
+    node_id: str | None
+    outcome: str
+    rejected: bool
+    error: str | None
+    message: str | None
+
+
+async def fold_runs(tx: Transaction, page: Page) -> None:
+    """Update the tables with the next page of events."""
+    runs: dict[str, Run] = {}
+    await advance_runs(tx.session, tx.binding_id, runs, page)
+    if runs:
+        await tx.session.fetch_all("save_runs", tx.binding_id, list(runs), encode_runs(runs.values()))
+    await tx.insert("operation", await asyncio.to_thread(_build_operation_rows, tx.binding_id, page))
+
+
+async def advance_runs(session: Session, binding_id: int, runs: dict[str, Run], page: Page) -> None:
+    """Apply a page of events to ``runs``, by ID. A run that is not among them yet starts from its stored row."""
+    missing = {loaded.event.run_id for loaded in page if loaded.event.run_id} - runs.keys()
+    if missing:
+        runs.update({run_id: Run(binding_id=binding_id, run_id=run_id) for run_id in missing})
+        for row in await session.fetch_all("stored_runs", binding_id, list(missing)):
+            runs[row["run_id"]] = decode_run(row["run"])
+    for loaded in page:
+        if loaded.event.run_id:
+            runs[loaded.event.run_id] = apply_event(runs[loaded.event.run_id], loaded)
+
+
+def encode_runs(runs: Iterable[Run]) -> str:
+    """Return a JSON array with a row of ``ledger.run`` for each run."""
+    rows = []
+    for run in runs:
+        columns = run.model_dump(mode="json", include=_COLUMNS)
+        rows.append(columns | {"details": run.model_dump(mode="json", include=_DETAILS)})
+    return json.dumps(rows)
+
+
+def decode_run(document: str) -> Run:
+    """Parse the JSON of a row, merged with its ``details``. Raise ``TamperingError`` if it is malformed."""
+    try:
+        return Run.model_validate_json(document)
+    except ValidationError:
+        raise TamperingError(
+            "A row of the table ledger.run is malformed.",
+            next_action="find out who changed it, then run `apply-ledger rebuild`",
+        ) from None  # The validation error would quote stored values.
+
+
+def _build_operation_rows(binding_id: int, page: Page) -> list[_OperationRow]:
+    return [_build_operation_row(binding_id, loaded, loaded.lines) for loaded in page if loaded.body and loaded.lines]
+
+
+def _build_operation_row(binding_id: int, loaded: LoadedEvent, lines: PlanLines) -> _OperationRow:
+    event, body, operation = loaded.event, loaded.body, lines.operation
+    failure = body if isinstance(body, OperationFailed | OperationUnknown) else None
+    return _OperationRow(
+        binding_id=binding_id,
+        position=event.position,
+        run_id=event.run_id,
+        ordinal=event.ordinal,
+        attempt=event.attempt,
+        operation_id=event.operation_id,
+        source=lines.source,
+        recorded_at=event.recorded_at,
+        action=operation.get("action", ""),
+        is_step="step" in operation,
+        kind=operation.get("kind", ""),
+        name=format_name(operation.get("identity", {})),
+        object_key=lines.object_key,
+        node_id=body.node_id if isinstance(body, OperationApplied) else lines.planned_node_id,
+        outcome=event.kind.removeprefix("operation."),
+        rejected=isinstance(body, OperationUnknown) and body.rejected,
+        error=failure.error if failure else None,
+        message=failure.message if failure else None,
+    )
