@@ -42,7 +42,7 @@ class AmbiguousNameError(NotFoundError):
 
 
 @dataclass(frozen=True, slots=True)
-class Selector:
+class ObjectSelector:
     """How a user has named one object.
 
     Attributes:
@@ -60,7 +60,7 @@ class Selector:
         return escape_name(self.name) if self.name else format_name(self.identity, kind=self.kind or "")
 
 
-def parse_selector(terms: Sequence[str | Identity]) -> Selector:
+def parse_selector(terms: Sequence[str | Identity]) -> ObjectSelector:
     """Parse an optional kind, followed by a name, a node id, an identity or ``FIELD=VALUE`` pairs.
 
     An identity is a mapping, or the text of a JSON object.
@@ -75,23 +75,23 @@ def parse_selector(terms: Sequence[str | Identity]) -> Selector:
         kind, terms = terms[0], terms[1:]
     first = terms[0]
     if len(terms) > 1:
-        return Selector(kind, identity=_parse_pairs([str(term) for term in terms]))
+        return ObjectSelector(kind, identity=_parse_pairs([str(term) for term in terms]))
     if not isinstance(first, str):
         return select_identity(kind, first)
     if first.lstrip().startswith("{"):
         return select_identity(kind, _parse_json(first))
     # A name can contain "=" too, so keep both readings.
-    return Selector(kind, first, _parse_pairs([first]) if "=" in first[1:] else {})
+    return ObjectSelector(kind, first, _parse_pairs([first]) if "=" in first[1:] else {})
 
 
-def select_identity(kind: str | None, identity: Any) -> Selector:
+def select_identity(kind: str | None, identity: Any) -> ObjectSelector:
     """Return the selector for a decoded identity, or raise ``UsageError``. ``{"id": ...}`` gives a node id."""
     if not isinstance(identity, Mapping) or not identity:
         raise _build_usage_error("The identity is not a JSON object with at least one field.")
     _require_storable(identity)
     if list(identity) == ["id"]:
-        return Selector(kind, name=str(identity["id"]))
-    return Selector(kind, identity=identity)
+        return ObjectSelector(kind, name=str(identity["id"]))
+    return ObjectSelector(kind, identity=identity)
 
 
 def _parse_pairs(pairs: Sequence[str]) -> dict[str, Any]:
@@ -156,7 +156,7 @@ async def get_node(ledger: Ledger, binding_id: int, key: str) -> Node:
     return matches[0].node
 
 
-async def find_nodes(ledger: Ledger, binding_ids: Sequence[int], selector: Selector) -> list[Node]:
+async def find_nodes(ledger: Ledger, binding_ids: Sequence[int], selector: ObjectSelector) -> list[Node]:
     """Return every object that has had the selected name. The one that has it now comes first.
 
     There are several if the name exists on several bindings, or has passed from one object to another.
@@ -313,7 +313,7 @@ def _keep_first_per_node(matches: Sequence[NameMatch]) -> list[NameMatch]:
     return list(first.values())
 
 
-async def _explain_miss(ledger: Ledger, binding_ids: Sequence[int], selector: Selector) -> NotFoundError:
+async def _explain_miss(ledger: Ledger, binding_ids: Sequence[int], selector: ObjectSelector) -> NotFoundError:
     await require_known_kind(ledger, binding_ids, selector.kind)
     text = format_name(selector.identity, kind=selector.kind or "") if selector.identity else selector.name
     similar = await _find_similar(ledger, binding_ids, selector.kind, text)

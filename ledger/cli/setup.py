@@ -32,7 +32,7 @@ from ledger.cli.plan import SourceOptions, SourceSelection, parse_source_setting
 from ledger.core.binding import DEFAULT_BRANCH
 from ledger.core.exit_codes import ExitCode
 from ledger.core.text import format_count
-from producers.scaffold.report import Report
+from producers.scaffold.report import MappingReport
 
 _LABELS = {"ok": ("ok    ", "green"), "warning": ("warn  ", "yellow"), "failed": ("FAIL  ", "bold red")}
 
@@ -75,7 +75,7 @@ def init(
     _print_next_steps(result, options)
 
 
-def _print_report(report: Report) -> None:
+def _print_report(report: MappingReport) -> None:
     print_line(report.summary, "bold")
     for sentence in report.list_omissions():
         print_line(f"  {sentence}")

@@ -36,7 +36,7 @@ from ledger.infrahub.mutations import Mutation, Peers
 from ledger.infrahub.nodes import FieldSelection, NodeReader
 from ledger.infrahub.peers import InfrahubPeerResolver
 from ledger.infrahub.reader import InfrahubReader
-from ledger.infrahub.responses import REJECTIONS, Cause, Exchange, classify
+from ledger.infrahub.responses import REJECTIONS, Exchange, ResponseCause, classify
 from ledger.infrahub.server import SchemaCache, fetch_schema
 from ledger.infrahub.settings import InfrahubSettings
 from ledger.plan.describe import SecretFields, format_object
@@ -150,11 +150,11 @@ class InfrahubWriteSurface(PlannedWriteDestination):
             await self._gateway.transport.reconnect()  # See gateway.LARGE_REQUEST.
 
         cause = classify(exchange, mutation.expected)
-        if cause is Cause.CONFIRMED:
+        if cause is ResponseCause.CONFIRMED:
             return str(exchange.body.data[mutation.expected.field_name]["object"]["id"])
-        if cause in (Cause.STALE_ID, Cause.ID_OF_OTHER_KIND):
+        if cause in (ResponseCause.STALE_ID, ResponseCause.ID_OF_OTHER_KIND):
             raise self._build_stale_id_error(operation, exchange, cause)
-        if cause is Cause.CLIENT_ID_IN_USE:
+        if cause is ResponseCause.CLIENT_ID_IN_USE:
             return await self._confirm_earlier_create(operation, exchange)
         raise self._build_unknown_error(operation, exchange, cause)
 
@@ -168,11 +168,13 @@ class InfrahubWriteSurface(PlannedWriteDestination):
                 count = mutations.count_objects_with_id(client_id, data, operation.kind)
         except DestinationReadError as error:
             reason = f"its id is in use, but reading it back failed. {error.message}"
-            raise self._build_unknown_error(operation, exchange, Cause.UNCONFIRMED, reason) from None
+            raise self._build_unknown_error(operation, exchange, ResponseCause.UNCONFIRMED, reason) from None
         if count == 0:
-            raise self._build_unknown_error(operation, exchange, Cause.CLIENT_ID_IN_USE)
+            raise self._build_unknown_error(operation, exchange, ResponseCause.CLIENT_ID_IN_USE)
         if count > 1:
-            raise self._build_unknown_error(operation, exchange, Cause.DUPLICATE_ID, f"{count} objects have its id")
+            raise self._build_unknown_error(
+                operation, exchange, ResponseCause.DUPLICATE_ID, f"{count} objects have its id"
+            )
         return client_id
 
     async def _delete(self, operation: PlannedOperation, kind: Kind, cascade: Sequence[RemovedObject]) -> None:
@@ -180,9 +182,9 @@ class InfrahubWriteSurface(PlannedWriteDestination):
         mutation = mutations.build_delete(kind, operation.target)
         exchange = await self._gateway.write(mutation.query, mutation.variables)
         cause = classify(exchange, mutation.expected)
-        if cause is Cause.ID_OF_OTHER_KIND:
+        if cause is ResponseCause.ID_OF_OTHER_KIND:
             raise self._build_stale_id_error(operation, exchange, cause)
-        may_be_gone = cause in (Cause.CONFIRMED, Cause.STALE_ID)
+        may_be_gone = cause in (ResponseCause.CONFIRMED, ResponseCause.STALE_ID)
         if not may_be_gone:
             raise self._build_unknown_error(operation, exchange, cause)
 
@@ -190,10 +192,10 @@ class InfrahubWriteSurface(PlannedWriteDestination):
             survivor = await self._find_survivor(cascade)
         except DestinationReadError as error:
             reason = f"it was answered, but reading the objects back failed. {error.message}"
-            raise self._build_unknown_error(operation, exchange, Cause.UNCONFIRMED, reason) from None
+            raise self._build_unknown_error(operation, exchange, ResponseCause.UNCONFIRMED, reason) from None
         if survivor is not None:
             reason = f"{self._format(survivor)} still exists"
-            raise self._build_unknown_error(operation, exchange, Cause.UNCONFIRMED, reason)
+            raise self._build_unknown_error(operation, exchange, ResponseCause.UNCONFIRMED, reason)
 
     async def _find_survivor(self, cascade: Sequence[RemovedObject]) -> RemovedObject | None:
         reader = InfrahubReader(self._gateway, schema=self._schema)
@@ -205,14 +207,14 @@ class InfrahubWriteSurface(PlannedWriteDestination):
         return None
 
     def _build_stale_id_error(
-        self, operation: PlannedOperation, exchange: Exchange, cause: Cause
+        self, operation: PlannedOperation, exchange: Exchange, cause: ResponseCause
     ) -> StaleDestinationIdError:
         problem = f"Could not {operation.action} {self._format(operation)} because it no longer exists"
         message = format_sentence(f"{problem}: {self._gateway.describe(exchange)}")
         return StaleDestinationIdError(message, next_action=cause.next_action)
 
     def _build_unknown_error(
-        self, operation: PlannedOperation, exchange: Exchange, cause: Cause, reason: str | None = None
+        self, operation: PlannedOperation, exchange: Exchange, cause: ResponseCause, reason: str | None = None
     ) -> OutcomeUnknownError:
         """Build the error for an unconfirmed write. ``reason`` must be redacted, and defaults to the response."""
         problem = "Infrahub did not confirm" if exchange.sent else "Could not send"

@@ -207,7 +207,7 @@ class Expectation:
     data: Mapping[str, Any] = field(default_factory=dict)
 
 
-class Cause(Enum):
+class ResponseCause(Enum):
     """The meaning of a response.
 
     Attributes:
@@ -278,44 +278,44 @@ class Cause(Enum):
 
 REJECTIONS = frozenset(
     {
-        Cause.CLIENT_ID_IN_USE,
-        Cause.TOKEN_REJECTED,
-        Cause.PERMISSION_DENIED,
-        Cause.BRANCH_UNAVAILABLE,
-        Cause.INVALID_REQUEST,
-        Cause.KEY_ELSEWHERE,
-        Cause.NOT_UNIQUE,
-        Cause.REJECTED,
+        ResponseCause.CLIENT_ID_IN_USE,
+        ResponseCause.TOKEN_REJECTED,
+        ResponseCause.PERMISSION_DENIED,
+        ResponseCause.BRANCH_UNAVAILABLE,
+        ResponseCause.INVALID_REQUEST,
+        ResponseCause.KEY_ELSEWHERE,
+        ResponseCause.NOT_UNIQUE,
+        ResponseCause.REJECTED,
     }
 )
 """The causes with which Infrahub turns a write down, as opposed to an outage. The outcome is still unknown (G5)."""
 
 _BY_ENDING = {
-    **dict.fromkeys(NEVER_SENT, Cause.UNREACHABLE),
-    RequestEnd.TIMED_OUT: Cause.RESPONSE_LOST,
-    RequestEnd.CONNECTION_LOST: Cause.RESPONSE_LOST,
-    RequestEnd.UNDECODABLE: Cause.NOT_INFRAHUB,
-    RequestEnd.TOO_LARGE: Cause.TOO_LARGE,
+    **dict.fromkeys(NEVER_SENT, ResponseCause.UNREACHABLE),
+    RequestEnd.TIMED_OUT: ResponseCause.RESPONSE_LOST,
+    RequestEnd.CONNECTION_LOST: ResponseCause.RESPONSE_LOST,
+    RequestEnd.UNDECODABLE: ResponseCause.NOT_INFRAHUB,
+    RequestEnd.TOO_LARGE: ResponseCause.TOO_LARGE,
 }
 _BY_STATUS = {
-    401: Cause.TOKEN_REJECTED,
-    403: Cause.PERMISSION_DENIED,
-    404: Cause.BRANCH_UNAVAILABLE,
-    429: Cause.BUSY,
+    401: ResponseCause.TOKEN_REJECTED,
+    403: ResponseCause.PERMISSION_DENIED,
+    404: ResponseCause.BRANCH_UNAVAILABLE,
+    429: ResponseCause.BUSY,
 }
-_BY_ERROR_CODE: Mapping[str | None, Cause] = {
-    "AUTHENTICATION_REQUIRED": Cause.TOKEN_REJECTED,
-    "TOKEN_EXPIRED": Cause.TOKEN_REJECTED,
-    "PERMISSION_DENIED": Cause.PERMISSION_DENIED,
-    "BRANCH_NOT_FOUND": Cause.BRANCH_UNAVAILABLE,
-    "BRANCH_NEEDS_REBASE": Cause.BRANCH_UNAVAILABLE,
-    "BRANCH_ALREADY_MERGED": Cause.BRANCH_UNAVAILABLE,
-    "MERGE_IN_PROGRESS": Cause.BUSY,
-    "MERGE_RECOVERY_REQUIRED": Cause.BUSY,
+_BY_ERROR_CODE: Mapping[str | None, ResponseCause] = {
+    "AUTHENTICATION_REQUIRED": ResponseCause.TOKEN_REJECTED,
+    "TOKEN_EXPIRED": ResponseCause.TOKEN_REJECTED,
+    "PERMISSION_DENIED": ResponseCause.PERMISSION_DENIED,
+    "BRANCH_NOT_FOUND": ResponseCause.BRANCH_UNAVAILABLE,
+    "BRANCH_NEEDS_REBASE": ResponseCause.BRANCH_UNAVAILABLE,
+    "BRANCH_ALREADY_MERGED": ResponseCause.BRANCH_UNAVAILABLE,
+    "MERGE_IN_PROGRESS": ResponseCause.BUSY,
+    "MERGE_RECOVERY_REQUIRED": ResponseCause.BUSY,
 }
 
 
-def classify(exchange: Exchange, expected: Expectation | None = None) -> Cause:
+def classify(exchange: Exchange, expected: Expectation | None = None) -> ResponseCause:
     """Return the meaning of a response. ``expected`` is the mutation that was sent, or None for a failed read."""
     if exchange.ending is not RequestEnd.RESPONDED:
         return _BY_ENDING[exchange.ending]
@@ -324,12 +324,12 @@ def classify(exchange: Exchange, expected: Expectation | None = None) -> Cause:
 
     body = exchange.body
     if body.shape in (Shape.NOT_JSON, Shape.NOT_GRAPHQL):
-        return Cause.NOT_INFRAHUB
+        return ResponseCause.NOT_INFRAHUB
     if body.shape is Shape.ERRORS:
         return _classify_errors(body.errors) if expected is None else _classify_failed_mutation(body, expected)
     if body.shape is Shape.DATA and expected is not None and _confirms(body.data, expected):
-        return Cause.CONFIRMED
-    return Cause.UNCONFIRMED
+        return ResponseCause.CONFIRMED
+    return ResponseCause.UNCONFIRMED
 
 
 def _confirms(data: Mapping[str, Any], expected: Expectation) -> bool:
@@ -347,43 +347,43 @@ def _confirms(data: Mapping[str, Any], expected: Expectation) -> bool:
     return expected.node_id in (None, node["id"])
 
 
-def _classify_status(status: int) -> Cause:
+def _classify_status(status: int) -> ResponseCause:
     if status in _BY_STATUS:
         return _BY_STATUS[status]
     if 400 <= status < 500:
-        return Cause.REJECTED
+        return ResponseCause.REJECTED
     if 500 <= status < 600:
-        return Cause.SERVER_FAULT
-    return Cause.NOT_INFRAHUB
+        return ResponseCause.SERVER_FAULT
+    return ResponseCause.NOT_INFRAHUB
 
 
-def _classify_failed_mutation(body: ResponseBody, expected: Expectation) -> Cause:
+def _classify_failed_mutation(body: ResponseBody, expected: Expectation) -> ResponseCause:
     if _has_result(body.data):
-        return Cause.UNCONFIRMED
+        return ResponseCause.UNCONFIRMED
 
     # An error is conclusive only if it is the only one and belongs to the mutation.
     error = body.errors[0]
     if len(body.errors) == 1 and error.path[:1] == (expected.field_name,):
         not_found = error.code == "NODE_NOT_FOUND" and error.http_status == 404
         if not_found and _is_about_recorded_id(error, expected):
-            return Cause.ID_OF_OTHER_KIND if "exists, but it is a" in error.message else Cause.STALE_ID
+            return ResponseCause.ID_OF_OTHER_KIND if "exists, but it is a" in error.message else ResponseCause.STALE_ID
         if not_found and _is_about_hidden_object(error, expected):
-            return Cause.KEY_ELSEWHERE
+            return ResponseCause.KEY_ELSEWHERE
         if _is_client_id_conflict(error, expected):
-            return Cause.CLIENT_ID_IN_USE
+            return ResponseCause.CLIENT_ID_IN_USE
     return _classify_errors(body.errors)
 
 
-def _classify_errors(errors: Sequence[ServerError]) -> Cause:
+def _classify_errors(errors: Sequence[ServerError]) -> ResponseCause:
     if any(error.http_status == 503 for error in errors):
-        return Cause.DATABASE_UNAVAILABLE
+        return ResponseCause.DATABASE_UNAVAILABLE
     if any((error.http_status or 0) >= 500 for error in errors):
         # Unknown fields and invalid variables are also reported as 500, but without a path.
-        return Cause.SERVER_FAULT if any(error.path for error in errors) else Cause.INVALID_REQUEST
+        return ResponseCause.SERVER_FAULT if any(error.path for error in errors) else ResponseCause.INVALID_REQUEST
     # Infrahub has a code for this only from version 1.12.
     if any(error.code == "UNIQUENESS_VIOLATION" or "uniqueness constraint" in error.message for error in errors):
-        return Cause.NOT_UNIQUE
-    return _BY_ERROR_CODE.get(errors[0].code, Cause.REJECTED)
+        return ResponseCause.NOT_UNIQUE
+    return _BY_ERROR_CODE.get(errors[0].code, ResponseCause.REJECTED)
 
 
 def _has_result(data: object) -> bool:

@@ -30,7 +30,7 @@ MAX_SESSIONS_PER_TOKEN = 20
 
 
 @dataclass(frozen=True, slots=True)
-class Session:
+class DashboardSession:
     """A login to the dashboard.
 
     Attributes:
@@ -51,7 +51,7 @@ class Sessions:
 
     def __init__(self, lifetime: float) -> None:
         self.lifetime = lifetime
-        self._by_digest: dict[bytes, Session] = {}
+        self._by_digest: dict[bytes, DashboardSession] = {}
 
     def begin(self, caller: Caller) -> str:
         """Start a session and return its cookie value. A token with too many sessions loses its oldest one."""
@@ -62,10 +62,10 @@ class Sessions:
             del self._by_digest[own_keys[0]]
 
         cookie = secrets.token_urlsafe(32)
-        self._by_digest[_hash_cookie(cookie)] = Session(caller.token_id, now + self.lifetime, caller.secret)
+        self._by_digest[_hash_cookie(cookie)] = DashboardSession(caller.token_id, now + self.lifetime, caller.secret)
         return cookie
 
-    def find(self, cookie: str) -> Session | None:
+    def find(self, cookie: str) -> DashboardSession | None:
         """Return the session of a cookie, or None if it is unknown or has expired."""
         session = self._by_digest.get(_hash_cookie(cookie))
         if session is None or session.expires_at <= time.monotonic():
@@ -108,7 +108,7 @@ class Authenticator:
         self._tokens = tokens
         self._behind_tls_proxy = settings.secure_cookies
         self._throttle = LoginThrottle()
-        self._local_session = Session(token_id=None, expires_at=float("inf"))
+        self._local_session = DashboardSession(token_id=None, expires_at=float("inf"))
 
     def is_secure(self, request: Request) -> bool:
         """Return whether the client is connected over TLS."""
@@ -135,7 +135,7 @@ class Authenticator:
             raise _build_authentication_error()
         return caller
 
-    async def find_login(self, request: Request) -> tuple[Caller, Session] | None:
+    async def find_login(self, request: Request) -> tuple[Caller, DashboardSession] | None:
         """Return the user and session of the request's cookie, or None if nobody is logged in."""
         if self._tokens is None:
             return LOCAL_CALLER, self._local_session
@@ -235,7 +235,7 @@ async def reject_cross_site_writes(request: Request) -> None:
 
 
 async def _check_csrf_token(request: Request, csrf_token: Annotated[str, Form()] = "") -> None:
-    session: Session = request.state.session
+    session: DashboardSession = request.state.session
     if not hmac.compare_digest(session.csrf_token.encode(), csrf_token.encode(errors="replace")):
         raise ForbiddenError(
             "This form has expired or belongs to a different session.",

@@ -16,14 +16,14 @@ from ledger.core.schema import TEMPLATE_FIELD, DestinationSchema
 from producers.documents.copies import TemplateCopies
 from producers.documents.graph import Fields, Graph
 from producers.documents.matching import UnmatchedEntry, find_match, is_matched_by_value, list_matched_fields
-from producers.documents.model import Entry, Operation, Reference
+from producers.documents.model import DocumentOperation, Entry, Reference
 from producers.documents.resolver import CompileError, Resolver, UndeclaredEntryError, require_unambiguous
 from producers.documents.scopes import ScopedDeletes, has_missing_peer, resolve_scope
 from producers.planner.declared import DeclaredObject
 from producers.planner.extract.mapping import NAMESPACE_FIELD, has_namespace
 
 
-def select_fields(operations: Sequence[Operation], schema: DestinationSchema) -> dict[str, set[str]]:
+def select_fields(operations: Sequence[DocumentOperation], schema: DestinationSchema) -> dict[str, set[str]]:
     """Return the fields that the operations set or compare, by node kind. The graph must have these."""
     fields: dict[str, set[str]] = defaultdict(set)
     for operation in operations:
@@ -40,7 +40,9 @@ def select_fields(operations: Sequence[Operation], schema: DestinationSchema) ->
 # Destroys
 
 
-def compile_destroys(graph: Graph, operations: Sequence[Operation]) -> tuple[ScopedDeletes, list[str], list[Finding]]:
+def compile_destroys(
+    graph: Graph, operations: Sequence[DocumentOperation]
+) -> tuple[ScopedDeletes, list[str], list[Finding]]:
     """Return the nodes that some destroys select, their warnings and their errors. The graph does not change."""
     resolver = Resolver(graph, TemplateCopies(graph))
     deletes = ScopedDeletes(graph)
@@ -58,7 +60,7 @@ def compile_destroys(graph: Graph, operations: Sequence[Operation]) -> tuple[Sco
     return deletes, warnings, findings
 
 
-def _select_destroyed(resolver: Resolver, operation: Operation) -> tuple[Fields, list[str]]:
+def _select_destroyed(resolver: Resolver, operation: DocumentOperation) -> tuple[Fields, list[str]]:
     """Return the filter of a destroy with peers as ids, and the nodes that it selects."""
     if has_missing_peer(resolver, operation):  # This is no error, because an earlier run may have removed the peer.
         return {}, []
@@ -80,7 +82,7 @@ class _DeferredLink(NamedTuple):
     If the entry found its object by value, it did so without this relationship, which ``must_be_unchanged``.
     """
 
-    operation: Operation
+    operation: DocumentOperation
     entry: Entry
     must_be_unchanged: bool
 
@@ -105,7 +107,7 @@ class WriteCompiler:
         self._resolver = Resolver(graph, self.copies)
         self._deferred: dict[tuple[str, str], _DeferredLink] = {}  # By object id and relationship.
 
-    def compile(self, operations: Sequence[Operation]) -> list[DeclaredObject]:
+    def compile(self, operations: Sequence[DocumentOperation]) -> list[DeclaredObject]:
         """Return the objects to plan. A first pass applies the operations, and a second the deferred relationships."""
         for operation in operations:
             try:
@@ -120,7 +122,7 @@ class WriteCompiler:
                 self.graph.declared[object_id].invalid_fields |= {name}  # Do not report it as missing too.
         return self.copies.list_needed()
 
-    def _report(self, error: CompileError, operation: Operation, entry: Entry | None = None) -> None:
+    def _report(self, error: CompileError, operation: DocumentOperation, entry: Entry | None = None) -> None:
         # A reference to an entry that has failed would only repeat that error.
         may_be_consequence = isinstance(error, UndeclaredEntryError) and bool(self.findings)
         if not may_be_consequence:
@@ -128,7 +130,7 @@ class WriteCompiler:
 
     # The first pass
 
-    def _apply_operation(self, operation: Operation) -> None:
+    def _apply_operation(self, operation: DocumentOperation) -> None:
         scope = resolve_scope(self._resolver, operation)
         applied: dict[str, Entry] = {}  # By the id of their object.
         for entry in _order_entries(operation, self.graph.schema):
@@ -150,7 +152,7 @@ class WriteCompiler:
         if operation.action == "reconcile" and len(applied) == len(operation.entries):
             self.deletes.add_candidates(operation, scope, self.graph.find(operation.selector.kinds, scope))
 
-    def _declare(self, operation: Operation, entry: Entry, object_id: str, *, is_new: bool) -> Fields:
+    def _declare(self, operation: DocumentOperation, entry: Entry, object_id: str, *, is_new: bool) -> Fields:
         """Record that an entry describes an object, and return the entry's writable attributes."""
         kind = self.graph.schema.kinds[entry.kind] if is_new else self.graph.get_kind(object_id)
         # The parser has checked the fields, but an update may name a generic instead of its object's kind.
@@ -172,7 +174,9 @@ class WriteCompiler:
         self.copies.implicit.pop(object_id, None)  # A copy with an entry is planned and claimed like any other object.
         return writable
 
-    def _resolve_or_defer_links(self, operation: Operation, entry: Entry, object_id: str, *, is_new: bool) -> Fields:
+    def _resolve_or_defer_links(
+        self, operation: DocumentOperation, entry: Entry, object_id: str, *, is_new: bool
+    ) -> Fields:
         """Return the peer ids of the entry's relationships that resolve now, and leave the rest to the second pass."""
         kind = self.graph.get_kind(object_id)
         resolved = {}
@@ -221,7 +225,7 @@ class WriteCompiler:
         self._set_fields(object_id, {name: peers}, overrides_peers=False)
 
 
-def _order_entries(operation: Operation, schema: DestinationSchema) -> Sequence[Entry]:
+def _order_entries(operation: DocumentOperation, schema: DestinationSchema) -> Sequence[Entry]:
     """Return the entries in the order in which they are matched."""
     if all(operation.get_match_key(schema.kinds[kind]) for kind in operation.selector.kinds):
         return operation.entries

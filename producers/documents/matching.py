@@ -13,12 +13,12 @@ from typing import NamedTuple
 
 from ledger.core.schema import Kind
 from producers.documents.graph import Fields, Graph, to_comparable
-from producers.documents.model import Entry, Operation
+from producers.documents.model import DocumentOperation, Entry
 from producers.documents.resolver import CompileError, Resolver, require_unambiguous
 from producers.planner.extract.mapping import NAMESPACE_FIELD, has_namespace
 
 
-def list_matched_fields(operation: Operation, kind: Kind) -> tuple[str, ...]:
+def list_matched_fields(operation: DocumentOperation, kind: Kind) -> tuple[str, ...]:
     """Return the fields that an upsert or a reconcile compares, even if an entry omits them."""
     if key := operation.get_match_key(kind):
         return key
@@ -26,13 +26,13 @@ def list_matched_fields(operation: Operation, kind: Kind) -> tuple[str, ...]:
     return tuple(item.name for item in writable if not item.traits.is_structured)
 
 
-def is_matched_by_value(operation: Operation, kind: Kind) -> bool:
+def is_matched_by_value(operation: DocumentOperation, kind: Kind) -> bool:
     """Return whether an operation finds the objects of a kind by their values."""
     return operation.action in ("upsert", "reconcile") and not operation.get_match_key(kind)
 
 
 def find_match(
-    resolver: Resolver, operation: Operation, entry: Entry, scope: Fields, siblings: Mapping[str, Entry]
+    resolver: Resolver, operation: DocumentOperation, entry: Entry, scope: Fields, siblings: Mapping[str, Entry]
 ) -> str | None:
     """Return the id of the object that an entry describes, or None if the object is new.
 
@@ -67,7 +67,7 @@ def find_match(
     return match
 
 
-def _resolve_required_fields(resolver: Resolver, operation: Operation, entry: Entry, scope: Fields) -> Fields:
+def _resolve_required_fields(resolver: Resolver, operation: DocumentOperation, entry: Entry, scope: Fields) -> Fields:
     """Return what a match must have, however it is found: the scope and, for an address, the entry's namespace."""
     for name in operation.selector.peers:
         if set(resolver.resolve_field(entry, name)) != set(scope[name]):
@@ -104,7 +104,7 @@ def _find_by_value(resolver: Resolver, entry: Entry, attributes: Sequence[str], 
 class UnmatchedEntry(NamedTuple):
     """An entry for which a new object is planned, with its operation and that operation's scope."""
 
-    operation: Operation
+    operation: DocumentOperation
     entry: Entry
     scope: Fields
 

@@ -155,7 +155,7 @@ class Selector:
 
 
 @dataclass(slots=True)
-class Operation:
+class DocumentOperation:
     """One operation of a document.
 
     A client id in ``selector``, ``target`` or a match key belongs to an earlier operation. Any other may belong to any
@@ -197,6 +197,6 @@ class Operation:
 class Document:
     """The operations of all files in order. ``digest`` is the hexadecimal SHA-256 of the files' contents."""
 
-    operations: list[Operation]
+    operations: list[DocumentOperation]
     digest: str = ""
     warnings: list[str] = field(default_factory=list)

@@ -14,10 +14,10 @@ from producers.documents.model import (
     Action,
     ClientId,
     Document,
+    DocumentOperation,
     DocumentRefusedError,
     Entry,
     Location,
-    Operation,
     ParseError,
     Reference,
     Report,
@@ -96,7 +96,7 @@ class _ClientIds:
 
     def use(
         self,
-        operation: Operation,
+        operation: DocumentOperation,
         location: Location,
         peers: Iterable[Reference],
         *,
@@ -139,7 +139,7 @@ class _Parser:
     def __init__(self, schema: DestinationSchema, report: Report) -> None:
         self.schema = schema
         self.report = report
-        self.operations: list[Operation] = []
+        self.operations: list[DocumentOperation] = []
         self.client_ids = _ClientIds(schema, report)
         self._number = 0  # Of the current operation. Invalid ones count too.
         # These depend only on the schema, and are needed for every entry.
@@ -165,7 +165,7 @@ class _Parser:
         if operation.action != "destroy":
             self._parse_entries(operation, table)
 
-    def _parse_header(self, table: LocatedTable) -> Operation | None:
+    def _parse_header(self, table: LocatedTable) -> DocumentOperation | None:
         """Return an operation without selector and entries, or None if its type or its kind is invalid."""
         action = kind = ""
         with self.report.catch(table.locate("@type")):
@@ -181,7 +181,7 @@ class _Parser:
             return None
 
         selector = Selector(self._list_kinds(kind))
-        operation = Operation(table.location, self._number, cast("Action", action), kind, selector)
+        operation = DocumentOperation(table.location, self._number, cast("Action", action), kind, selector)
         if "matchOn" in table:
             operation.match_on = "*"  # This also stands in for an invalid key, so that the entries are still checked.
             if table["matchOn"] != "*":
@@ -197,13 +197,13 @@ class _Parser:
         known = self._get_fields(kinds)
         return tuple(dict.fromkeys(require_name(name, known, "field in matchOn") for name in names))
 
-    def _parse_target(self, operation: Operation, table: LocatedTable) -> None:
+    def _parse_target(self, operation: DocumentOperation, table: LocatedTable) -> None:
         location = table.locate("id")
         with self.report.catch(location):
             operation.target = parse_reference(self.schema, operation.kind, "id", table.get("id"))
             self.client_ids.use(operation, location, [operation.target], kind=operation.kind)
 
-    def _parse_selector(self, operation: Operation, table: Any) -> None:
+    def _parse_selector(self, operation: DocumentOperation, table: Any) -> None:
         """Parse the scope of an upsert or a reconcile, or the filter of a destroy."""
         noun = _name_selector(operation)
         is_scope = operation.action != "destroy"
@@ -221,7 +221,7 @@ class _Parser:
                 with self.report.catch(table.locate(name)):
                     operation.selector = self._narrow_selector(operation, table, name)
 
-    def _narrow_selector(self, operation: Operation, table: LocatedTable, name: str) -> Selector:
+    def _narrow_selector(self, operation: DocumentOperation, table: LocatedTable, name: str) -> Selector:
         """Return the operation's selector with one more field, and only the kinds in which its value is valid."""
         selector = operation.selector
         require_name(name, self._get_fields(selector.kinds), f"field in the {_name_selector(operation)}")
@@ -249,7 +249,7 @@ class _Parser:
         self.client_ids.use(operation, table.locate(name), value, kind=peer_kind)
         return Selector(kinds, selector.values, {**selector.peers, name: value})
 
-    def _parse_entries(self, operation: Operation, table: LocatedTable) -> None:
+    def _parse_entries(self, operation: DocumentOperation, table: LocatedTable) -> None:
         value = table.get("value")
         if not isinstance(value, LocatedTable) or (not value and operation.action != "reconcile"):
             raise ParseError("The value is missing, empty or not a mapping", "add a mapping; only reconcile accepts {}")
@@ -264,7 +264,7 @@ class _Parser:
             self._check_kinds_have_keys(operation, has_entries=bool(value))
             self._check_entry_keys(operation, value, table.get("scope"))
 
-    def _add_entry(self, operation: Operation, location: Location, client_id: str | None, body: Any) -> None:
+    def _add_entry(self, operation: DocumentOperation, location: Location, client_id: str | None, body: Any) -> None:
         has_invalid_id = client_id is not None and (client_id == "" or client_id.startswith("#"))
         if has_invalid_id or not isinstance(body, LocatedTable):
             raise ParseError("An entry must map a client id, without #, to fields", 'write "sw1": {"name": "sw1"}')
@@ -281,7 +281,7 @@ class _Parser:
             except ParseError as exc:
                 self.report.add(body.locate(name), exc.problem, exc.advice, client_id)
 
-    def _choose_kind(self, operation: Operation, body: LocatedTable) -> str:
+    def _choose_kind(self, operation: DocumentOperation, body: LocatedTable) -> str:
         """Return the kind of an entry, which needs ``@type`` if the operation allows several."""
         allowed = operation.selector.kinds
         if isinstance(operation.target, ClientId):
@@ -296,7 +296,7 @@ class _Parser:
             raise ParseError(f"A {kind} is outside the scope", "move the entry to an operation of its own")
         return kind
 
-    def _add_field(self, operation: Operation, entry: Entry, body: LocatedTable, name: str) -> None:
+    def _add_field(self, operation: DocumentOperation, entry: Entry, body: LocatedTable, name: str) -> None:
         kind = self.schema.kinds[entry.kind]
         value = parse_field(self.schema, kind, name, body[name])
         if _contradicts(operation.selector, name, value):
@@ -314,7 +314,7 @@ class _Parser:
             for_matching=operation.action in ("upsert", "reconcile") and name in self._get_key(operation, entry.kind),
         )
 
-    def _check_kinds_have_keys(self, operation: Operation, *, has_entries: bool) -> None:
+    def _check_kinds_have_keys(self, operation: DocumentOperation, *, has_entries: bool) -> None:
         """Report the kinds that have no key to match on. A reconcile deletes, so it must ask for a match by value."""
         if operation.match_on is not None:
             return
@@ -327,7 +327,7 @@ class _Parser:
             elif has_entries or len(keyless) == len(kinds):  # Without entries, one kind with a key is enough.
                 self.report.add(operation.location, f"{kind} has no key to reconcile on", 'set matchOn, or use "*"')
 
-    def _check_entry_keys(self, operation: Operation, bodies: LocatedTable, scope: Any) -> None:
+    def _check_entry_keys(self, operation: DocumentOperation, bodies: LocatedTable, scope: Any) -> None:
         """Report each entry that lacks a field of its match key, or has the same key as another."""
         scope_fields = set(scope) if isinstance(scope, LocatedTable) else set()
         first_by_key: dict[str, Entry] = {}
@@ -348,7 +348,7 @@ class _Parser:
                     problem = f"The entry is a duplicate of {first.label}"
                     self.report.add(entry.location, problem, "merge them, or add a field to matchOn", entry.client_id)
 
-    def _get_key(self, operation: Operation, kind: str) -> tuple[str, ...]:
+    def _get_key(self, operation: DocumentOperation, kind: str) -> tuple[str, ...]:
         """Return what ``operation.get_match_key`` does, but take a default key from the cache."""
         if operation.match_on is None:
             return self._get_default_key(kind)
@@ -362,11 +362,11 @@ class _Parser:
         return dict.fromkeys(names)
 
 
-def _name_selector(operation: Operation) -> str:
+def _name_selector(operation: DocumentOperation) -> str:
     return "filter" if operation.action == "destroy" else "scope"
 
 
-def _require_selectable(operation: Operation, kind: Kind, name: str, value: Any) -> None:
+def _require_selectable(operation: DocumentOperation, kind: Kind, name: str, value: Any) -> None:
     # A null could be the result of a template that failed. It must never widen what is deleted.
     if value is None or (name in kind.relationships and value in ([], {})):
         problem = f"Field {name!r} of the {_name_selector(operation)} is null or empty"
@@ -376,7 +376,7 @@ def _require_selectable(operation: Operation, kind: Kind, name: str, value: Any)
         raise ParseError(f"Field {name!r} of the scope is read-only", "scope on a field that entries can set")
 
 
-def _may_omit(operation: Operation, kind: Kind, name: str) -> bool:
+def _may_omit(operation: DocumentOperation, kind: Kind, name: str) -> bool:
     """Return whether an entry may omit a field of its match key. Every field of an explicit ``matchOn`` is needed."""
     if operation.match_on is not None:
         return False

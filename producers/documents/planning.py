@@ -17,7 +17,7 @@ from producers.documents.compiler import WriteCompiler, compile_destroys, select
 from producers.documents.copies import add_template_fields
 from producers.documents.graph import Graph
 from producers.documents.matching import explain_taken_key
-from producers.documents.model import Document, DocumentRefusedError, Operation
+from producers.documents.model import Document, DocumentOperation, DocumentRefusedError
 from producers.documents.tenants import check_tenants, find_tenant_links
 from producers.errors import InvalidRowError
 from producers.planner.declared import DeclaredObject
@@ -29,7 +29,7 @@ from producers.planner.declared_planner import (
     observe_destination,
     read_deletes,
 )
-from producers.planner.model import ComputedPlan, Context
+from producers.planner.model import ComputedPlan, PlanningContext
 from producers.planner.order.graph import Ordering
 from producers.planner.order.template_order import find_circular_creates
 from producers.planner.request import PlanRequest
@@ -91,8 +91,8 @@ async def _plan(run: PlanningRun, document: Document, tenant_relationship: str |
 
 
 def _finish_plan(
-    context: Context,
-    writes: Sequence[Operation],
+    context: PlanningContext,
+    writes: Sequence[DocumentOperation],
     compiler: WriteCompiler,
     earlier: Sequence[Finding],
     plan: DeclaredPlan,
@@ -117,7 +117,7 @@ def _finish_plan(
 
 
 async def _read_destroys(
-    run: PlanningRun, observed: Context, destroys: Sequence[Operation]
+    run: PlanningRun, observed: PlanningContext, destroys: Sequence[DocumentOperation]
 ) -> tuple[WantedDeletes, list[Finding]]:
     """Return what the destroys delete, and their errors. Their warnings go to the run."""
     graph = await run.reporter.run_in_thread(Graph, observed.mapping, observed.destination)
@@ -144,7 +144,7 @@ def _locate_findings(plan: DeclaredPlan, compiler: WriteCompiler) -> list[Findin
     return [located.get(finding, finding) for finding in plan.computed.findings]
 
 
-def _list_circular_creates(context: Context, computed: ComputedPlan) -> list[Finding]:
+def _list_circular_creates(context: PlanningContext, computed: ComputedPlan) -> list[Finding]:
     ordering = Ordering(computed.operations, computed.needs)
     errors = find_circular_creates(context, computed.matches, computed.drafts, ordering)
     return [error.findings[0] for error in errors.values()]

@@ -12,7 +12,15 @@ from typing import Any
 from ledger.core.errors import Finding
 from producers.documents.copies import TemplateCopies
 from producers.documents.graph import Graph
-from producers.documents.model import ClientId, Entry, FriendlyId, InvalidDocumentError, Operation, Reference, ServerId
+from producers.documents.model import (
+    ClientId,
+    DocumentOperation,
+    Entry,
+    FriendlyId,
+    InvalidDocumentError,
+    Reference,
+    ServerId,
+)
 from producers.errors import InvalidRowError, PlanningError, UnresolvedReferenceError
 from producers.planner.extract.mapping import NAMESPACE_FIELD, has_namespace
 from producers.planner.match.duplicates import MAX_LISTED_ROWS
@@ -27,7 +35,7 @@ class CompileError(Exception):
         self.next_action = next_action
         self.error_class = error_class
 
-    def to_findings(self, operation: Operation, entry: Entry | None = None) -> Sequence[Finding]:
+    def to_findings(self, operation: DocumentOperation, entry: Entry | None = None) -> Sequence[Finding]:
         """Return the error with the place of the operation or the entry that caused it."""
         name = (entry or operation).kind
         if entry and entry.client_id:

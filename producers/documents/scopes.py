@@ -13,11 +13,11 @@ from collections.abc import Iterable
 from ledger.core.schema import PROFILES_FIELD, Kind, find_default_key
 from ledger.plan.model import RemovedObject
 from producers.documents.graph import Fields, Graph, to_comparable
-from producers.documents.model import Operation
+from producers.documents.model import DocumentOperation
 from producers.documents.resolver import Resolver
 
 
-def has_missing_peer(resolver: Resolver, operation: Operation) -> bool:
+def has_missing_peer(resolver: Resolver, operation: DocumentOperation) -> bool:
     """Return whether the scope of an operation refers to an object that does not exist."""
     for name, references in operation.selector.peers.items():
         kinds = _list_peer_kinds(resolver.graph, operation, name)
@@ -26,7 +26,7 @@ def has_missing_peer(resolver: Resolver, operation: Operation) -> bool:
     return False
 
 
-def resolve_scope(resolver: Resolver, operation: Operation) -> Fields:
+def resolve_scope(resolver: Resolver, operation: DocumentOperation) -> Fields:
     """Return the fields of an operation's scope with peers as ids, or raise ``CompileError``."""
     scope = dict(operation.selector.values)
     for name, references in operation.selector.peers.items():
@@ -35,7 +35,7 @@ def resolve_scope(resolver: Resolver, operation: Operation) -> Fields:
     return scope
 
 
-def _list_peer_kinds(graph: Graph, operation: Operation, name: str) -> set[str]:
+def _list_peer_kinds(graph: Graph, operation: DocumentOperation, name: str) -> set[str]:
     return {peer for kind in operation.selector.kinds for peer in graph.list_peer_kinds(kind, name)}
 
 
@@ -44,9 +44,9 @@ class ScopedDeletes:
 
     def __init__(self, graph: Graph) -> None:
         self._graph = graph
-        self._roots: dict[str, tuple[Operation, Fields]] = {}
+        self._roots: dict[str, tuple[DocumentOperation, Fields]] = {}
 
-    def add_candidates(self, operation: Operation, scope: Fields, object_ids: Iterable[str]) -> None:
+    def add_candidates(self, operation: DocumentOperation, scope: Fields, object_ids: Iterable[str]) -> None:
         """Record the objects in the scope of an operation, including those that entries describe."""
         for object_id in object_ids:
             self._roots.setdefault(object_id, (operation, scope))
@@ -82,7 +82,7 @@ class ScopedDeletes:
         return None
 
 
-def _applies_to_members(operation: Operation, name: str, root_kind: Kind, kind: Kind) -> bool:
+def _applies_to_members(operation: DocumentOperation, name: str, root_kind: Kind, kind: Kind) -> bool:
     """Return whether a field of a scope means the same for the members of a kind as for their root."""
     if name in root_kind.relationships:
         return name in kind.relationships and kind.relationships[name].peer == root_kind.relationships[name].peer

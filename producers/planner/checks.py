@@ -14,12 +14,12 @@ from ledger.plan.collisions import CollisionIndex, Origin
 from ledger.plan.model import NODE_ID
 from ledger.plan.validate import validate_operation
 from producers.planner.extract.mapping import CompiledMapping
-from producers.planner.extract.records import Node, SourceRecord
-from producers.planner.model import Context, DesiredObject, Draft, Matches, Row
+from producers.planner.extract.records import NodeRecord, SourceRecord
+from producers.planner.model import DesiredObject, Draft, Matches, PlanningContext, Row
 from producers.planner.problems import Problems
 
 
-def check_drafts(context: Context, drafts: Sequence[Draft], problems: Problems) -> None:
+def check_drafts(context: PlanningContext, drafts: Sequence[Draft], problems: Problems) -> None:
     """Validate every create and update against the schema, as the writer will before its first write."""
     context.progress("checking operations", 0, len(drafts))
     for draft in drafts:
@@ -29,7 +29,7 @@ def check_drafts(context: Context, drafts: Sequence[Draft], problems: Problems) 
 
 
 def check_collisions(
-    context: Context, matches: Matches, drafts: Sequence[Draft], removed: Container[str], problems: Problems
+    context: PlanningContext, matches: Matches, drafts: Sequence[Draft], removed: Container[str], problems: Problems
 ) -> CollisionIndex:
     """Skip the creates whose key another object has after the plan, and return the index of all keys.
 
@@ -67,7 +67,7 @@ def _report_collisions(index: CollisionIndex, creates: Mapping[bytes, SourceReco
                 problems.add_error(record, collision, "same key")
 
 
-def _add_final_state(index: CollisionIndex, matches: Matches, node: Node, update: Draft | None) -> None:
+def _add_final_state(index: CollisionIndex, matches: Matches, node: NodeRecord, update: Draft | None) -> None:
     """Add a node to the index with the values that it has after the plan."""
     attributes = node.values
     peers: dict[str, Mapping[str, Any] | None] = {}
@@ -126,7 +126,7 @@ def warn_about_kind_order(mapping: CompiledMapping) -> list[str]:
     return warnings
 
 
-def warn_about_untracked_renames(context: Context, matches: Matches, drafts: Sequence[Draft]) -> list[str]:
+def warn_about_untracked_renames(context: PlanningContext, matches: Matches, drafts: Sequence[Draft]) -> list[str]:
     """Return a warning for each kind in which a create looks like the rename of an object that the source dropped."""
     if context.sync.track_renames:
         return []
@@ -139,7 +139,9 @@ def warn_about_untracked_renames(context: Context, matches: Matches, drafts: Seq
     return warnings
 
 
-def _find_untracked_rename(created: Sequence[Row], nodes: Iterable[Node], dropped: Container[Node]) -> str | None:
+def _find_untracked_rename(
+    created: Sequence[Row], nodes: Iterable[NodeRecord], dropped: Container[NodeRecord]
+) -> str | None:
     """Look for a text, such as a serial number, that only one new row and one dropped node have."""
     if not created:
         return None

@@ -23,7 +23,7 @@ from ledger.plan.canonical import Identity
 from ledger.plan.claims import Claim, ClaimChange
 from producers.planner.extract.destination import DestinationSide
 from producers.planner.extract.mapping import CompiledMapping
-from producers.planner.extract.records import Node, ObjectRef
+from producers.planner.extract.records import NodeRecord, ObjectRef
 
 _CACHED_OBJECTS = 1_024
 
@@ -113,7 +113,7 @@ class ClaimIndex:
         node_ids = self._by_row_id.get((kind, endpoint, row_id), ())
         return [node_id for node_id in node_ids if node_id not in self.dropped] or node_ids
 
-    def has_own_link(self, node: Node, name: str, peer: PeerPointer) -> bool:
+    def has_own_link(self, node: NodeRecord, name: str, peer: PeerPointer) -> bool:
         """Return whether this source claims the link from a field of a node to a peer, on either of its ends."""
         if _lists_peer(self.get_own_claim(node.id), name, peer.id):
             return True

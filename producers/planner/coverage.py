@@ -23,9 +23,9 @@ from ledger.plan.ids import NodeId
 from ledger.plan.model import DECODED, PlannedOperation
 from producers.planner.diff import Diff, is_ignored
 from producers.planner.extract.mapping import CompiledMapping, EntryMapping
-from producers.planner.extract.records import Node, SourceRecord
+from producers.planner.extract.records import NodeRecord, SourceRecord
 from producers.planner.extract.references import encode_reference
-from producers.planner.model import Context, DesiredObject, Draft, Matches
+from producers.planner.model import DesiredObject, Draft, Matches, PlanningContext
 from producers.planner.order.changes import OrderedChanges
 from producers.planner.order.deletes import DeletePlan
 from producers.planner.order.tiers import Edge, assign_tiers
@@ -38,7 +38,7 @@ DESTINATION_ID = "_destination_id"
 
 
 def build_coverage(
-    context: Context, diff: Diff, ordered: OrderedChanges, undone: UndoneEdits, problems: Problems
+    context: PlanningContext, diff: Diff, ordered: OrderedChanges, undone: UndoneEdits, problems: Problems
 ) -> tuple[list[CoverageLine], list[UnchangedLine]]:
     """Return ``coverage`` and ``unchanged`` of a ``ComputedPlan``, in no particular order."""
     builder = _LineBuilder(context, problems)
@@ -101,7 +101,7 @@ def cover_blocked_deletes(plan: DeletePlan, providers: Providers) -> list[Covera
 class _LineBuilder:
     """Builds the lines that belong to a mapping entry, which are all but those of executed and blocked deletes."""
 
-    def __init__(self, context: Context, problems: Problems) -> None:
+    def __init__(self, context: PlanningContext, problems: Problems) -> None:
         self._context = context
         self._problems = problems
         self._kind_tiers = _compute_kind_tiers(context.mapping)
@@ -159,7 +159,7 @@ class _LineBuilder:
             **update_fields,
         )
 
-    def _describe_update(self, draft: Draft, node: Node) -> dict[str, Any]:
+    def _describe_update(self, draft: Draft, node: NodeRecord) -> dict[str, Any]:
         observed = self._context.destination.describe_fields(node, draft.changed)
         desired = draft.operation.field_values
         peer_ids = {}  # By these, the freshness check knows the replaced peers even after a rename.
@@ -214,7 +214,7 @@ class _LineBuilder:
         self,
         record: SourceRecord,
         identity: dict[str, Any],
-        node: Node | None = None,
+        node: NodeRecord | None = None,
         conflicts: Sequence[FieldConflict] = (),
     ) -> CoverageLine:
         cause = self._problems.find_root_cause(record)
@@ -239,7 +239,7 @@ class _LineBuilder:
 
     # Nodes without a row
 
-    def cover_recorded_delete(self, node: Node, operation: PlannedOperation) -> CoverageLine:
+    def cover_recorded_delete(self, node: NodeRecord, operation: PlannedOperation) -> CoverageLine:
         """Return the line of a recorded delete, with the node's current values."""
         mapped = self._context.mapping.kinds[node.kind]
         observed = self._context.destination.describe_fields(node, mapped.fields)
@@ -271,7 +271,7 @@ class _LineBuilder:
                 reason = f"in use as a peer of {referrer}"
                 yield self._build_line(entry, identity=node.ref.identity, destination_id=node.id, reason=reason)
 
-    def _cover_unmatchable(self, node: Node, reason: str) -> CoverageLine:
+    def _cover_unmatchable(self, node: NodeRecord, reason: str) -> CoverageLine:
         mapped = self._context.mapping.kinds[node.kind]
         identity = {DESTINATION_ID: node.id} | self._context.destination.describe_fields(node, mapped.identifiers)
         return self._build_line(

@@ -26,8 +26,8 @@ from producers.planner.extract.mapping import (
     KindMapping,
     has_namespace,
 )
-from producers.planner.extract.records import Node, ObjectRef, SourceRecord
-from producers.planner.model import Context, Matches, Row
+from producers.planner.extract.records import NodeRecord, ObjectRef, SourceRecord
+from producers.planner.model import Matches, PlanningContext, Row
 
 _MAX_KEY_DEPTH = 16
 """The longest chain of parents that a key may contain. An object with a longer one is named by its id."""
@@ -62,7 +62,7 @@ class Declaration:
     """
 
     objects: Sequence[DeclaredObject]
-    deleted_first: Sequence[Node] = ()
+    deleted_first: Sequence[NodeRecord] = ()
 
 
 # The mapping
@@ -118,7 +118,7 @@ def _map_kind(schema: DestinationSchema, index: int, name: str, names: set[str])
 # The matches
 
 
-def match_declared_objects(context: Context, declaration: Declaration) -> Matches:
+def match_declared_objects(context: PlanningContext, declaration: Declaration) -> Matches:
     """Return one row for each declared object, in the same order, matched with the node that has its id."""
     nodes = context.destination.nodes
     names = _Names(context, declaration.objects)
@@ -134,7 +134,7 @@ def match_declared_objects(context: Context, declaration: Declaration) -> Matche
     )
 
 
-def _build_row(context: Context, item: DeclaredObject, number: int, names: _Names) -> Row:
+def _build_row(context: PlanningContext, item: DeclaredObject, number: int, names: _Names) -> Row:
     ref = names.refs[item.id]
     values = dict(item.values)
     for name, part in ref.identity.items():
@@ -146,7 +146,7 @@ def _build_row(context: Context, item: DeclaredObject, number: int, names: _Name
     return Row(record, ref=ref, source_ref=ref, peers=peers, invalid_fields=item.invalid_fields)
 
 
-def _build_peer_row(context: Context, ref: ObjectRef) -> Row:
+def _build_peer_row(context: PlanningContext, ref: ObjectRef) -> Row:
     """Return a row that is never planned. It only makes all stages know a peer by the name ``ref``."""
     record = SourceRecord(context.mapping.kinds[ref.kind].entries[0], 0, values={}, origin="")
     return Row(record, ref=ref, source_ref=ref, peers={}, invalid_fields=frozenset())
@@ -163,7 +163,7 @@ class _Names:
         peers_named_by_id: The nodes that are not declared, and cannot be named by their key.
     """
 
-    def __init__(self, context: Context, objects: Sequence[DeclaredObject]) -> None:
+    def __init__(self, context: PlanningContext, objects: Sequence[DeclaredObject]) -> None:
         self.refs: dict[str, ObjectRef] = {}
         self.taken: set[ObjectRef] = set()
         self.peers_named_by_id: list[str] = []

@@ -31,10 +31,10 @@ from producers.errors import PlanningError
 from producers.planner.coverage import cover_blocked_deletes, cover_delete
 from producers.planner.declared import Declaration, DeclaredObject, build_mapping
 from producers.planner.extract.loading import read_destination
-from producers.planner.extract.records import Node
+from producers.planner.extract.records import NodeRecord
 from producers.planner.extract.snapshots import SnapshotSet
 from producers.planner.match.missing_nodes import add_default_branch
-from producers.planner.model import ComputedPlan, Context, Draft, Row, shift_tiers
+from producers.planner.model import ComputedPlan, Draft, PlanningContext, Row, shift_tiers
 from producers.planner.order.deletes import DeletePlan, plan_deletes
 from producers.planner.order.needs import list_referrer_needs
 from producers.planner.pipeline import DecidedPlan, decide_plan
@@ -57,7 +57,7 @@ class WantedDeletes:
     graph: DeleteGraph
     kept_reasons: Mapping[str, str]
     removed_ids: Set[str]
-    observed_nodes: Sequence[Node]
+    observed_nodes: Sequence[NodeRecord]
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,7 +81,9 @@ class DeclaredPlan:
         return self.computed.problems.get_errors(self.rows[object_id].record)
 
 
-async def observe_destination(run: PlanningRun, fields: Mapping[str, Collection[str]], *, provider: str) -> Context:
+async def observe_destination(
+    run: PlanningRun, fields: Mapping[str, Collection[str]], *, provider: str
+) -> PlanningContext:
     """Read all objects of some kinds, with the given fields by kind, and the keys of their peers."""
     mapping = build_mapping(await run.request.reader.schema(), fields)
     progress = run.reporter.bind_phase("reading destination")
@@ -95,7 +97,7 @@ async def observe_destination(run: PlanningRun, fields: Mapping[str, Collection[
 
 async def read_deletes(
     run: PlanningRun,
-    context: Context,
+    context: PlanningContext,
     origins: Mapping[str, str],
     explain_kept: Callable[[str, RemovedObject], str | None],
 ) -> WantedDeletes:
@@ -126,7 +128,7 @@ async def read_deletes(
     return WantedDeletes(origins, graph, kept_reasons, removed_ids, observed_nodes)
 
 
-async def assume_deleted(run: PlanningRun, observed: Context, first: WantedDeletes) -> Context:
+async def assume_deleted(run: PlanningRun, observed: PlanningContext, first: WantedDeletes) -> PlanningContext:
     """Return the context for the writes: its destination lacks all that the first deletes remove."""
     if not first.removed_ids:
         return observed
@@ -137,7 +139,7 @@ async def assume_deleted(run: PlanningRun, observed: Context, first: WantedDelet
 
 async def decide_declared_plan(
     run: PlanningRun,
-    remaining: Context,
+    remaining: PlanningContext,
     first: WantedDeletes,
     objects: Sequence[DeclaredObject],
     last: WantedDeletes,
@@ -170,7 +172,7 @@ async def decide_declared_plan(
 
 
 def _join_parts(
-    remaining: Context,
+    remaining: PlanningContext,
     first: WantedDeletes,
     objects: Sequence[DeclaredObject],
     writes: ComputedPlan,
@@ -194,7 +196,11 @@ def _join_parts(
 
 
 def _plan_last_deletes(
-    context: Context, last: WantedDeletes, labels: Mapping[str, str], drafts: Sequence[Draft], deleted_first: Set[str]
+    context: PlanningContext,
+    last: WantedDeletes,
+    labels: Mapping[str, str],
+    drafts: Sequence[Draft],
+    deleted_first: Set[str],
 ) -> DeletePlan:
     """Plan the last deletes on what the first deletes and the writes leave. ``labels`` names the declared objects."""
     graph = _copy_with_labels(last.graph, labels)
@@ -206,7 +212,7 @@ def _plan_last_deletes(
 
 
 def _plan_first_deletes(
-    context: Context,
+    context: PlanningContext,
     first: WantedDeletes,
     labels: Mapping[str, str],
     drafts: Sequence[Draft],
@@ -231,7 +237,7 @@ def _count_tiers(operations: Sequence[PlannedOperation]) -> int:
 
 
 def _add_deletes(
-    context: Context, computed: ComputedPlan, wanted: WantedDeletes, plan: DeletePlan, first_tier: int
+    context: PlanningContext, computed: ComputedPlan, wanted: WantedDeletes, plan: DeletePlan, first_tier: int
 ) -> ComputedPlan:
     """Return a plan with some deletes from ``first_tier`` on, and with a finding for each that is blocked."""
     operations = [item.model_copy(update={"tier": first_tier + item.tier}) for item in plan.operations]

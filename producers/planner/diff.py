@@ -22,13 +22,13 @@ from ledger.core.schema import TEMPLATE_FIELD
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.model import PlannedOperation
 from producers.errors import PlanningError
-from producers.planner.extract.records import Node, SourceRecord
+from producers.planner.extract.records import NodeRecord, SourceRecord
 from producers.planner.model import (
-    Context,
     DesiredObject,
     Draft,
     Matches,
     ObjectId,
+    PlanningContext,
     encode_node_field,
     encode_peer_ids,
 )
@@ -46,7 +46,7 @@ _EncodedObjects = dict[ObjectId, dict[str, str]]
 class RecordedDelete(NamedTuple):
     """The note in a plan that a node has no row. The writer never executes it."""
 
-    node: Node
+    node: NodeRecord
     operation: PlannedOperation
 
 
@@ -72,7 +72,7 @@ class Diff:
         return [draft for draft in self.drafts if not problems.is_skipped(draft.record)]
 
 
-def compute_diff(context: Context, resolution: Resolution, problems: Problems) -> Diff:
+def compute_diff(context: PlanningContext, resolution: Resolution, problems: Problems) -> Diff:
     """Sort the desired objects into drafts and unchanged ones, and record a delete for each node without a row."""
     matches, objects = resolution.matches, resolution.written
     # An id only in ``desired`` is a create, and one only in ``observed`` is a delete. Neither needs its fields.
@@ -103,7 +103,7 @@ def compute_diff(context: Context, resolution: Resolution, problems: Problems) -
     return Diff(matches, objects, drafts, unchanged, deletes)
 
 
-def _build_draft(context: Context, matches: Matches, item: DesiredObject, changed: Sequence[str]) -> Draft:
+def _build_draft(context: PlanningContext, matches: Matches, item: DesiredObject, changed: Sequence[str]) -> Draft:
     operation = build_operation(item, changed, context.schema)
     links = {}
     for reference in operation.relationships or ():
@@ -127,7 +127,7 @@ def _encode_desired(item: DesiredObject, matches: Matches) -> dict[str, str]:
     return fields
 
 
-def _encode_observed(item: DesiredObject, node: Node) -> dict[str, str]:
+def _encode_observed(item: DesiredObject, node: NodeRecord) -> dict[str, str]:
     fields = {name: encode_node_field(node, name) for name in (*item.values, *item.peers)}
     for name in node.inherited:
         if name in item.values and item.values[name] is None:  # A default or a profile's value satisfies a null.
@@ -138,7 +138,7 @@ def _encode_observed(item: DesiredObject, node: Node) -> dict[str, str]:
 # Objects that are new
 
 
-def _select_new_objects(context: Context, resolution: Resolution, problems: Problems) -> list[DesiredObject]:
+def _select_new_objects(context: PlanningContext, resolution: Resolution, problems: Problems) -> list[DesiredObject]:
     """Return the objects without a node that may be created, and report the others."""
     unmatched = set(resolution.matches.unmatched)
     selected = []
@@ -155,7 +155,9 @@ def _select_new_objects(context: Context, resolution: Resolution, problems: Prob
     return selected
 
 
-def _find_namesake(context: Context, matches: Matches, unmatched: Set[Node], item: DesiredObject) -> Node | None:
+def _find_namesake(
+    context: PlanningContext, matches: Matches, unmatched: Set[NodeRecord], item: DesiredObject
+) -> NodeRecord | None:
     """Return the node because of which a row without a node must not be created, if there is one."""
     # A create is an upsert, so it would overwrite a node that has the row's name and keeps it. Matching leaves such a
     # node without a row when it cannot choose between namesakes, of the object itself or of a parent.
@@ -169,7 +171,9 @@ def _find_namesake(context: Context, matches: Matches, unmatched: Set[Node], ite
     return None
 
 
-def _report_namesake(item: DesiredObject, namesake: Node, parent: SourceRecord | None, problems: Problems) -> None:
+def _report_namesake(
+    item: DesiredObject, namesake: NodeRecord, parent: SourceRecord | None, problems: Problems
+) -> None:
     if problems.is_skipped(item.record):  # An earlier stage has found the cause.
         return
     if parent is not None and problems.is_skipped(parent):
@@ -211,7 +215,7 @@ def _list_created_fields(item: DesiredObject) -> list[str]:
 # Nodes that have no row
 
 
-def _list_dropped_nodes(context: Context, matches: Matches) -> list[Node]:
+def _list_dropped_nodes(context: PlanningContext, matches: Matches) -> list[NodeRecord]:
     dropped = []
     for node in matches.unmatched:
         # A recorded delete has only a name to go by, so there is none if that name now means another object.
@@ -220,13 +224,13 @@ def _list_dropped_nodes(context: Context, matches: Matches) -> list[Node]:
     return dropped
 
 
-def is_removable(context: Context, matches: Matches, node: Node) -> bool:
+def is_removable(context: PlanningContext, matches: Matches, node: NodeRecord) -> bool:
     """Return whether a node without a row can be a delete: it has a name of its own, and no row refers to it."""
     has_unique_name = node.ref is not None and len(context.destination.find(node.ref)) == 1
     return has_unique_name and context.is_in_scope(node) and node.id not in matches.referenced
 
 
-def is_ignored(context: Context, node: Node) -> bool:
+def is_ignored(context: PlanningContext, node: NodeRecord) -> bool:
     """Return whether a node without a row is no concern of this source."""
     if context.claims.is_used_by_others(node.id):
         return True
@@ -261,7 +265,7 @@ class _Side(Adapter):
     top_level = ["compared_object"]  # noqa: RUF012
 
 
-def _compare(context: Context, desired: _EncodedObjects, observed: _EncodedObjects) -> Iterator[DiffElement]:
+def _compare(context: PlanningContext, desired: _EncodedObjects, observed: _EncodedObjects) -> Iterator[DiffElement]:
     ids = list({**desired, **observed})
     for start in range(0, len(ids), _BATCH_SIZE):
         batch = ids[start : start + _BATCH_SIZE]

@@ -7,8 +7,8 @@ One object takes these forms on its way into a plan:
 3. :class:`DesiredObject`: the fields that its node should have.
 4. :class:`Draft`: the create or update that gives it those fields.
 
-A ``Node`` is an object at the destination. An ``ObjectRef``, also called a *name*, is a kind with an identity. The
-docstring of this package defines the other terms.
+A ``NodeRecord`` is an object at the destination. An ``ObjectRef``, also called a *name*, is a kind with an identity.
+The docstring of this package defines the other terms.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from producers.config.model import DriftPolicy
 from producers.planner.claim_index import ClaimIndex
 from producers.planner.extract.destination import DestinationSide
 from producers.planner.extract.mapping import CompiledMapping
-from producers.planner.extract.records import ExcludedRows, Node, ObjectRef, SourceRecord
+from producers.planner.extract.records import ExcludedRows, NodeRecord, ObjectRef, SourceRecord
 from producers.planner.problems import Problems
 from producers.planner.request import LedgerState, PlanOptions
 
@@ -81,7 +81,7 @@ class SyncContext:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Context:
+class PlanningContext:
     """What every stage can read, and none changes.
 
     Attributes:
@@ -118,7 +118,7 @@ class Context:
         """Whether the plan accounts for the nodes that have no row."""
         return not self.sync.flags & DiffSyncFlags.SKIP_UNMATCHED_DST
 
-    def is_in_scope(self, node: Node) -> bool:
+    def is_in_scope(self, node: NodeRecord) -> bool:
         """Return False for an address or prefix in another namespace, if the mapping only knows the default one."""
         mapped = self.mapping.kinds.get(node.kind)
         return mapped is None or not mapped.default_namespace_only or self.destination.is_in_default_namespace(node)
@@ -228,17 +228,17 @@ class Matches:
     destination: DestinationSide
     rows: Sequence[Row]
     refs: Set[ObjectRef]
-    nodes_by_ref: dict[ObjectRef, Node]
+    nodes_by_ref: dict[ObjectRef, NodeRecord]
     rows_by_node: dict[str, Row]
     unidentified: Sequence[SourceRecord] = ()
-    unmatched: Sequence[Node] = ()
+    unmatched: Sequence[NodeRecord] = ()
     displaced: Set[str] = frozenset()
     referenced: Mapping[str, str] = field(default_factory=dict)
     holds: StageHolds = field(default_factory=StageHolds)
     warnings: Sequence[str] = ()
     needs_second_pass: bool = False
 
-    def get_node(self, row: Row) -> Node | None:
+    def get_node(self, row: Row) -> NodeRecord | None:
         """Return the node of a row, or None if the row has no match."""
         return self.nodes_by_ref.get(row.ref)
 
@@ -279,7 +279,7 @@ class Matches:
             return node.ref
         return ObjectRef.build(peer.kind, {NODE_ID: peer.id})
 
-    def _has_stable_name(self, node: Node) -> bool:
+    def _has_stable_name(self, node: NodeRecord) -> bool:
         """Return whether the writer finds exactly this node by its identity, at any point of the plan."""
         ref, nodes = node.ref, self.destination.nodes
         if ref is None or not all(is_usable(part) and not isinstance(part, list) for part in ref.identity.values()):
@@ -308,7 +308,7 @@ class DesiredObject:
     row: Row
     kind: Kind
     id: ObjectId
-    node: Node | None
+    node: NodeRecord | None
     values: Mapping[str, Any]
     peers: Mapping[str, tuple[ObjectRef, ...]]
     unwritable: tuple[str, ...] = ()
@@ -370,7 +370,7 @@ class Draft:
         return self.desired.row.record
 
     @property
-    def node(self) -> Node | None:
+    def node(self) -> NodeRecord | None:
         """The node to update, or None for a create."""
         return self.desired.node
 
@@ -439,7 +439,7 @@ def encode_peer_ids(ids: Iterable[ObjectId]) -> str:
     return "\n".join(sorted(ids))
 
 
-def encode_node_field(node: Node, name: str) -> str:
+def encode_node_field(node: NodeRecord, name: str) -> str:
     """Return the text by which a node's field is compared: canonical JSON, or the ids of its peers."""
     if name in node.values:
         return canonical_json_text(node.values[name])

@@ -13,7 +13,7 @@ from typing import Any
 from ledger.core.schema import DestinationSchema
 from ledger.plan.canonical import canonical_operation_id
 from ledger.plan.model import DECODED, PlannedOperation, RelationshipReference
-from producers.planner.extract.records import Node
+from producers.planner.extract.records import NodeRecord
 from producers.planner.model import DesiredObject
 
 
@@ -74,7 +74,7 @@ def _get_declared_peer_kind(item: DesiredObject, name: str, schema: DestinationS
     return next((kind for kind in mapped_kinds if kind in allowed_kinds), mapped_kinds[0])
 
 
-def build_recorded_delete(node: Node) -> PlannedOperation:
+def build_recorded_delete(node: NodeRecord) -> PlannedOperation:
     """Return the note that a node has no row. It has no cascade, so the writer never executes it."""
     identity = node.identity or {}
     operation_id = canonical_operation_id("delete", node.kind, identity)

@@ -31,7 +31,7 @@ from producers.planner.match.matcher import match_rows
 from producers.planner.match.missing_nodes import block_default_only_rows, block_renames_to_taken_keys
 from producers.planner.match.references import resolve_references
 from producers.planner.match.row_ids import update_ids_of_skipped_rows
-from producers.planner.model import ComputedPlan, Context, Matches
+from producers.planner.model import ComputedPlan, Matches, PlanningContext
 from producers.planner.order.changes import order_changes
 from producers.planner.order.needs import list_first_delete_needs, record_needs
 from producers.planner.order.template_order import order_after_templates
@@ -80,7 +80,7 @@ class DecidedPlan:
 
 
 async def decide_plan(
-    context: Context,
+    context: PlanningContext,
     extracted: Extracted,
     request: PlanRequest,
     reporter: ProgressReporter,
@@ -153,7 +153,7 @@ async def decide_plan(
     )
 
 
-def compute_plan(context: Context, extracted: Extracted) -> ComputedPlan:
+def compute_plan(context: PlanningContext, extracted: Extracted) -> ComputedPlan:
     """Return the plan that takes the destination to what a source wants. This blocks, so call it in a thread.
 
     Objects that cannot be planned are left out, with everything that needs them. Check the plan's ``findings``.
@@ -220,7 +220,7 @@ def compute_plan(context: Context, extracted: Extracted) -> ComputedPlan:
     )
 
 
-def _find_differences(context: Context, matches: Matches, problems: Problems) -> tuple[Resolution, Diff]:
+def _find_differences(context: PlanningContext, matches: Matches, problems: Problems) -> tuple[Resolution, Diff]:
     allowed = resolve_ownership(context, matches, problems)  # Which values of a row may this source write?
     diff = compute_diff(context, allowed, problems)  # Which of those differ from the destination?
 
@@ -233,7 +233,7 @@ def _find_differences(context: Context, matches: Matches, problems: Problems) ->
     return resolution, compute_diff(context, resolution, problems)
 
 
-def _match(context: Context, extracted: Extracted, problems: Problems) -> Matches:
+def _match(context: PlanningContext, extracted: Extracted, problems: Problems) -> Matches:
     if isinstance(extracted, Declaration):
         return match_declared_objects(context, extracted)
     source = resolve_references(context, extracted, problems)

@@ -31,7 +31,7 @@ from producers.planner.claim_index import ClaimIndex
 from producers.planner.extract.cache import CachingReader
 from producers.planner.extract.destination import DestinationSide
 from producers.planner.extract.mapping import CompiledMapping, compute_schema_hash
-from producers.planner.model import Context
+from producers.planner.model import PlanningContext
 from producers.planner.pipeline import DecidedPlan
 from producers.planner.request import PlanRequest, ProgressReporter
 from producers.planner.result import Plan
@@ -148,9 +148,11 @@ class PlanningRun:
         """Whether the source was read in full."""
         return self.source_cache.mode if self.source_cache else "full"
 
-    def build_context(self, mapping: CompiledMapping, destination: DestinationSide, providers: Providers) -> Context:
+    def build_context(
+        self, mapping: CompiledMapping, destination: DestinationSide, providers: Providers
+    ) -> PlanningContext:
         """Return the input of the pipeline. This blocks while it indexes the claims, so call it in a thread."""
-        return Context(
+        return PlanningContext(
             source=self.name,
             mapping=mapping,
             destination=destination,
@@ -161,7 +163,7 @@ class PlanningRun:
             progress=self.reporter.report,
         )
 
-    async def save(self, context: Context, decided: DecidedPlan, **header: Any) -> Plan:
+    async def save(self, context: PlanningContext, decided: DecidedPlan, **header: Any) -> Plan:
         """Write the parts of a plan as they are. ``header`` has the fields of ``PlanHeader`` that only callers know.
 
         Raises:

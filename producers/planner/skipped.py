@@ -14,7 +14,7 @@ from typing import Any
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.keys import is_usable
 from producers.planner.extract.records import ObjectRef, SourceRecord
-from producers.planner.model import Context, Matches, Row
+from producers.planner.model import Matches, PlanningContext, Row
 from producers.planner.problems import Problems
 
 _Fields = tuple[str, ...]
@@ -24,7 +24,7 @@ _Fields = tuple[str, ...]
 
 
 def find_reserved_nodes(
-    context: Context, rows: Iterable[Row], unidentified: Iterable[SourceRecord], problems: Problems
+    context: PlanningContext, rows: Iterable[Row], unidentified: Iterable[SourceRecord], problems: Problems
 ) -> dict[str, SourceRecord]:
     """Return the nodes that the ids of the rows skipped by now stand for, each with its row. No other may take them."""
     skipped = [row.record for row in rows if problems.is_skipped(row.record)]
@@ -34,7 +34,7 @@ def find_reserved_nodes(
     return reserved
 
 
-def find_skipped_nodes(context: Context, matches: Matches, problems: Problems) -> set[str]:
+def find_skipped_nodes(context: PlanningContext, matches: Matches, problems: Problems) -> set[str]:
     """Return the nodes that the rows which are skipped by now may describe. They are neither released nor deleted.
 
     A row without a match may describe any unmatched node that has its row id, or whose claimed identity agrees with
@@ -65,7 +65,7 @@ class _PartialIdentities:
     An interface ``eth0`` whose device cannot be resolved fits every claimed interface that is named ``eth0``.
     """
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: PlanningContext) -> None:
         self._context = context
         # By kind and by the identifiers that are valid: the encoded values of those identifiers.
         self._encoded_parts: dict[str, dict[_Fields, set[str]]] = {}
@@ -109,7 +109,7 @@ def explain_unreachable(matches: Matches, name: str, skipped: Row) -> str:
     return f"{name} refers to {skipped.label}, {missing}"
 
 
-def drop_unreachable_peers(context: Context, matches: Matches, problems: Problems) -> Matches | None:
+def drop_unreachable_peers(context: PlanningContext, matches: Matches, problems: Problems) -> Matches | None:
     """Return the matches without the optional links to unreachable rows, or None if there are no such links."""
     unreachable = {
         row.ref: row for row in matches.rows if problems.is_skipped(row.record) and is_unreachable(matches, row)
@@ -129,7 +129,7 @@ def drop_unreachable_peers(context: Context, matches: Matches, problems: Problem
 
 
 def _drop_links(
-    context: Context, matches: Matches, row: Row, unreachable: dict[ObjectRef, Row], problems: Problems
+    context: PlanningContext, matches: Matches, row: Row, unreachable: dict[ObjectRef, Row], problems: Problems
 ) -> dict[str, tuple[ObjectRef, ...]]:
     """Return a row's peers without its optional links to ``unreachable`` rows, and record why those are left out."""
     peers = dict(row.peers)

@@ -26,7 +26,7 @@ from producers.planner.extract.snapshots import SnapshotSet
 from producers.planner.extract.source import SourceSide
 from producers.planner.lineage import resolve_lineage
 from producers.planner.match.missing_nodes import add_default_branch
-from producers.planner.model import Context, SyncContext
+from producers.planner.model import PlanningContext, SyncContext
 from producers.planner.pipeline import decide_plan
 from producers.planner.request import LedgerState, PlanRequest, make_blocking
 from producers.planner.result import Plan
@@ -143,7 +143,7 @@ async def _build_context(
     extracted: SourceSide,
     destination: DestinationSide,
     fingerprints: Mapping[str, str],
-) -> Context:
+) -> PlanningContext:
     providers = Providers(source=config.source.name, destination=config.destination.name)
     context = await run.reporter.run_in_thread(run.build_context, mapping, destination, providers)
     context = await add_default_branch(context, run.request)

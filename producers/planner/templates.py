@@ -20,7 +20,7 @@ from ledger.core.schema import TEMPLATE_FIELD, Kind
 from ledger.plan.describe import format_object
 from ledger.plan.ids import OperationId
 from ledger.plan.split import find_reachable
-from producers.planner.model import ComputedPlan, Context, Draft, Matches, ObjectId, Row
+from producers.planner.model import ComputedPlan, Draft, Matches, ObjectId, PlanningContext, Row
 from producers.planner.problems import Problems
 
 
@@ -42,7 +42,7 @@ def list_parent_fields(kind: Kind) -> list[str]:
 class TemplateTree:
     """Tells which templates a component template belongs to, before or after the plan."""
 
-    def __init__(self, context: Context, matches: Matches) -> None:
+    def __init__(self, context: PlanningContext, matches: Matches) -> None:
         schema = context.schema
         self.rows_by_id = {matches.get_id(row.ref): row for row in matches.rows if schema.is_template(row.kind)}
         self._parents: dict[ObjectId, list[ObjectId]] = defaultdict(list)
@@ -59,7 +59,9 @@ class TemplateTree:
         return find_reachable(self._parents, object_ids)
 
 
-def check_templated_creates(context: Context, matches: Matches, drafts: Sequence[Draft], problems: Problems) -> bool:
+def check_templated_creates(
+    context: PlanningContext, matches: Matches, drafts: Sequence[Draft], problems: Problems
+) -> bool:
     """Skip the creates that would copy an incomplete template or repeat a copy. Return whether a second pass is due."""
     for draft, row in find_incomplete_copies(context, matches, drafts, problems).items():
         problems.skip(draft.record, explain_incomplete_copy(row), because=row.record)
@@ -74,7 +76,7 @@ def check_templated_creates(context: Context, matches: Matches, drafts: Sequence
 
 
 def find_incomplete_copies(
-    context: Context, matches: Matches, drafts: Sequence[Draft], problems: Problems
+    context: PlanningContext, matches: Matches, drafts: Sequence[Draft], problems: Problems
 ) -> dict[Draft, Row]:
     """Return the creates whose template, or a component of it, has a skipped row, each with that row."""
     creates = list_templated_creates(drafts)
@@ -115,7 +117,7 @@ def _has_null_peer(draft: Draft) -> bool:
     return any(not peers and relationships[name].cardinality == "one" for name, peers in draft.desired.peers.items())
 
 
-def may_copy_unlisted(context: Context, drafts: Sequence[Draft], kinds: Iterable[str]) -> bool:
+def may_copy_unlisted(context: PlanningContext, drafts: Sequence[Draft], kinds: Iterable[str]) -> bool:
     """Return whether Infrahub may copy components that the source does not list, which takes a second pass.
 
     ``kinds`` are those whose objects the source lists completely, so that the next pass finds such a copy unwanted.
@@ -124,7 +126,7 @@ def may_copy_unlisted(context: Context, drafts: Sequence[Draft], kinds: Iterable
     return not context.schema.find_component_kinds(templated_kinds).isdisjoint(kinds)
 
 
-def note_copied_components(context: Context, computed: ComputedPlan) -> ComputedPlan:
+def note_copied_components(context: PlanningContext, computed: ComputedPlan) -> ComputedPlan:
     """Return a plan whose review names the components that Infrahub creates although no operation does."""
     notes: dict[OperationId | None, str] = {}
     for draft in list_templated_creates(computed.drafts):

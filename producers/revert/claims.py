@@ -20,7 +20,7 @@ from ledger.plan.ids import TargetId
 from ledger.plan.model import NODE_ID
 from producers.planner.claim_index import ClaimIndex
 from producers.planner.declared_planner import DeclaredPlan
-from producers.revert.model import Conflict, RevertContext
+from producers.revert.model import RevertConflict, RevertContext
 from producers.revert.ownership import OwnershipHistory
 
 _CreateIds = Mapping[str, str | None]
@@ -124,7 +124,7 @@ def _build_change(
     )
 
 
-def list_forced_fields(changes: Sequence[ClaimChange], claims: ClaimIndex) -> list[Conflict]:
+def list_forced_fields(changes: Sequence[ClaimChange], claims: ClaimIndex) -> list[RevertConflict]:
     """Return each field that the revert takes back from another source, so that the reviewer sees it."""
     conflicts = []
     for change in changes:
@@ -136,5 +136,5 @@ def list_forced_fields(changes: Sequence[ClaimChange], claims: ClaimIndex) -> li
                 value, owner_value = claims.describe_node(value), claims.describe_node(owner_value)
             detail = FieldConflict(field=name, value=value, owner=held.owner, owner_value=owner_value, status="forced")
             # Only an object that still exists can have another owner, so ``change.node`` is a node id.
-            conflicts.append(Conflict(PeerPointer(change.kind, change.node), detail))
+            conflicts.append(RevertConflict(PeerPointer(change.kind, change.node), detail))
     return conflicts

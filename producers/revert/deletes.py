@@ -17,7 +17,7 @@ from producers.planner.claim_index import ClaimIndex
 from producers.planner.declared import DeclaredObject
 from producers.planner.extract.mapping import NAMESPACE_FIELD
 from producers.planner.order.deletes import schedule_deletes
-from producers.revert.model import Conflict, RevertContext, build_conflict, list_ends
+from producers.revert.model import RevertConflict, RevertContext, build_conflict, list_ends
 
 _NOT_CREATED = "was not created by the run"
 
@@ -35,7 +35,7 @@ class CreatedObjects:
 
     nodes: Mapping[str, PeerPointer]
     graph: DeleteGraph
-    edits: Sequence[Conflict]
+    edits: Sequence[RevertConflict]
     kept_reasons: Mapping[str, str]
 
     def explain_kept(self, node_id: str) -> str | None:
@@ -122,7 +122,9 @@ def _list_rewritten_references(graph: DeleteGraph, deletable: Set[str], writes: 
 # Telling an edit from what the run wrote and what Infrahub filled in. ``templates`` are those of the object's kind.
 
 
-def _find_edits(context: RevertContext, item: RemovedObject, templates: Sequence[RemovedObject]) -> list[Conflict]:
+def _find_edits(
+    context: RevertContext, item: RemovedObject, templates: Sequence[RemovedObject]
+) -> list[RevertConflict]:
     """Return the fields of an object that differ from how the run created it, in order of name."""
     node = PeerPointer(item.kind, item.id)
     edited = {name: item.values[name] for name in _list_added_values(context, item, templates)}  # With present values.

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from ledger.infrahub.cascades import Link
 from ledger.infrahub.nodes import PeerPointer, is_readable
 from producers.planner.declared import DeclaredObject
-from producers.revert.model import ChangedRelationship, Conflict, Note, RevertContext, build_conflict, list_ends
+from producers.revert.model import ChangedRelationship, Note, RevertConflict, RevertContext, build_conflict, list_ends
 
 
 @dataclass(slots=True)
@@ -22,7 +22,7 @@ class Inverse:
     """The objects that a revert writes, and what it leaves out. An object that it creates again has its old id."""
 
     objects: dict[PeerPointer, DeclaredObject] = field(default_factory=dict)
-    conflicts: list[Conflict] = field(default_factory=list)
+    conflicts: list[RevertConflict] = field(default_factory=list)
     notes: list[Note] = field(default_factory=list)
 
     def declare(self, node: PeerPointer) -> DeclaredObject:
@@ -206,7 +206,9 @@ def _undo(context: RevertContext, relationship: ChangedRelationship, links: set[
     return untouched | {link.peer for link in links & relationship.dropped}
 
 
-def _build_link_conflict(context: RevertContext, relationship: ChangedRelationship, claimant: str | None) -> Conflict:
+def _build_link_conflict(
+    context: RevertContext, relationship: ChangedRelationship, claimant: str | None
+) -> RevertConflict:
     holder, name = relationship.holder, relationship.field
     peers = relationship.previous_peers if relationship.is_single else _undo(context, relationship, relationship.links)
     wanted = context.describe_peers(holder, name, peers)

@@ -23,7 +23,7 @@ from ledger.plan.manifest import PlanManifest
 from ledger.plan.model import NODE_ID, RemovedObject
 from ledger.plan.values import normal_form
 from ledger.store.ledger import Ledger
-from producers.planner.extract.records import Node
+from producers.planner.extract.records import NodeRecord
 from producers.revert.ownership import OwnershipHistory
 
 
@@ -52,17 +52,19 @@ class Note(NamedTuple):
     text: str
 
 
-class Conflict(NamedTuple):
+class RevertConflict(NamedTuple):
     """A field of a node that has changed since the run, or that another source claims."""
 
     node: PeerPointer
     detail: FieldConflict
 
 
-def build_conflict(node: PeerPointer, name: str, wanted: Any, current: Any, claimant: str | None = None) -> Conflict:
+def build_conflict(
+    node: PeerPointer, name: str, wanted: Any, current: Any, claimant: str | None = None
+) -> RevertConflict:
     """Return that a field keeps its ``current`` value. ``claimant`` is the other source, if that is the reason."""
     detail = FieldConflict(field=name, value=wanted, owner=claimant or "", owner_value=current, status="changed")
-    return Conflict(node, detail)
+    return RevertConflict(node, detail)
 
 
 # What the run did
@@ -192,7 +194,7 @@ class RevertContext:
     changes: RunChanges
     links: ChangedLinks
     history: OwnershipHistory
-    nodes: Mapping[str, Node]
+    nodes: Mapping[str, NodeRecord]
 
     def get_identity(self, node: PeerPointer) -> dict[str, Any]:
         """Return the key that a node has or had, or else its id."""

@@ -24,7 +24,7 @@ from producers.planner.declared_planner import (
     observe_destination,
     read_deletes,
 )
-from producers.planner.model import ComputedPlan, Context
+from producers.planner.model import ComputedPlan, PlanningContext
 from producers.planner.order.deletes import find_outer_causes
 from producers.planner.result import Plan
 from producers.planner.run import PlanningRun
@@ -111,8 +111,12 @@ def _select_fields(
 
 
 async def _divide_deletes(
-    run: PlanningRun, observed: Context, created: CreatedObjects, deletable: Set[str], objects: Sequence[DeclaredObject]
-) -> tuple[WantedDeletes, Context, WantedDeletes]:
+    run: PlanningRun,
+    observed: PlanningContext,
+    created: CreatedObjects,
+    deletable: Set[str],
+    objects: Sequence[DeclaredObject],
+) -> tuple[WantedDeletes, PlanningContext, WantedDeletes]:
     """Return the first deletes, the planner's context after them, and the last deletes."""
 
     def explain_kept(_root: str, member: RemovedObject) -> str | None:

@@ -18,9 +18,9 @@ from ledger.plan.errors import DestinationIdentityCollisionError
 from ledger.plan.ids import NodeId
 from ledger.plan.model import collect_removed
 from producers.planner.declared_planner import DeclaredPlan
-from producers.planner.model import ComputedPlan, Context
+from producers.planner.model import ComputedPlan, PlanningContext
 from producers.planner.problems import RootCause
-from producers.revert.model import Conflict, Note, RevertContext
+from producers.revert.model import Note, RevertConflict, RevertContext
 
 
 def explain_skipped_creates(context: RevertContext, plan: DeclaredPlan) -> list[Note]:
@@ -44,9 +44,9 @@ def explain_skipped_creates(context: RevertContext, plan: DeclaredPlan) -> list[
 
 def add_omissions(
     context: RevertContext,
-    observed: Context,
+    observed: PlanningContext,
     plan: DeclaredPlan,
-    conflicts: Iterable[Conflict],
+    conflicts: Iterable[RevertConflict],
     notes: Iterable[Note],
     blocked: Mapping[PeerPointer, str],
     outer_causes: Mapping[str, RootCause],
@@ -91,7 +91,7 @@ def add_omissions(
     return replace(computed, coverage=list(lines.values()), warnings=warnings)
 
 
-def _build_line(context: RevertContext, observed: Context, node: PeerPointer, number: int) -> CoverageLine:
+def _build_line(context: RevertContext, observed: PlanningContext, node: PeerPointer, number: int) -> CoverageLine:
     """Return the line of an object that the plan does not write.
 
     The lines of one mapping entry must differ in identity, but a deleted object and the one that has taken its key do

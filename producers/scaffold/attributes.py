@@ -15,7 +15,7 @@ from ledger.core.schema import Attribute
 from ledger.plan.values import check_value
 from producers.scaffold.catalog import Column, find_synonyms, stem
 from producers.scaffold.conversions import Candidate, build_field, find_sample_peer
-from producers.scaffold.draft import Constant, Entry, Expression, Field, UnmappableError
+from producers.scaffold.draft import Constant, DraftEntry, Expression, Field, UnmappableError
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.schema import Schema, is_built_in
 
@@ -30,13 +30,13 @@ class AttributeMapper:
     schema: Schema
     can_extend: bool
 
-    def map_attributes(self, entry: Entry) -> None:
+    def map_attributes(self, entry: DraftEntry) -> None:
         """Add a field for each attribute that a column can fill, and a comment for each column that cannot."""
         for attribute in entry.kind.attributes.values():
             if not attribute.read_only and not attribute.is_secret:
                 self._map_attribute(entry, attribute)
 
-    def _map_attribute(self, entry: Entry, attribute: Attribute) -> None:
+    def _map_attribute(self, entry: DraftEntry, attribute: Attribute) -> None:
         can_add_choices = self._can_add_choices(entry, attribute)
         for column in self._find_columns(entry, attribute):
             candidate = Candidate(self.inventory, self.schema, entry, column, attribute, can_add_choices)
@@ -49,12 +49,12 @@ class AttributeMapper:
                 reason = "its values cannot be converted"
             entry.comments.append(f"{column.name} is not mapped to {attribute.name}: {reason}.")
 
-    def _can_add_choices(self, entry: Entry, attribute: Attribute) -> bool:
+    def _can_add_choices(self, entry: DraftEntry, attribute: Attribute) -> bool:
         definer = self.schema.find_definer(entry.kind, attribute.name)
         is_own = not is_built_in(entry.kind) and not definer.startswith(("Builtin", "Core"))
         return self.can_extend and attribute.traits.has_choices and is_own
 
-    def _find_columns(self, entry: Entry, attribute: Attribute) -> list[Column]:
+    def _find_columns(self, entry: DraftEntry, attribute: Attribute) -> list[Column]:
         """Return the columns that have one of an attribute's names. Its very name comes first, a custom field last."""
         names = self.schema.list_field_names(entry.kind, attribute.name)
         columns = []
@@ -70,7 +70,7 @@ class AttributeMapper:
                 columns.append(column)
         return sorted(columns, key=lambda column: (bool(column.custom_type), stem(column.name) != stem(attribute.name)))
 
-    def fill_mandatory(self, entry: Entry) -> None:
+    def fill_mandatory(self, entry: DraftEntry) -> None:
         """Give each mandatory attribute a value in every row, or leave out the rows that have none.
 
         Raises:
@@ -84,7 +84,7 @@ class AttributeMapper:
             if not attribute.optional or attribute.name in entry.key_fields or would_collide:
                 self._fill(entry, attribute)
 
-    def _fill(self, entry: Entry, attribute: Attribute) -> None:
+    def _fill(self, entry: DraftEntry, attribute: Attribute) -> None:
         if attribute.is_secret:
             raise UnmappableError(f"{entry.kind.kind} needs a password for {attribute.name}, which a plan cannot hold")
         is_key = attribute.unique or attribute.name in entry.key_fields
@@ -107,7 +107,7 @@ class AttributeMapper:
         else:
             raise UnmappableError(f"{entry.kind.kind} needs a value for {attribute.name}, and no column fits")
 
-    def _find_stand_in(self, entry: Entry, attribute: Attribute) -> Constant | None:
+    def _find_stand_in(self, entry: DraftEntry, attribute: Attribute) -> Constant | None:
         for value in _STAND_INS:
             violations = check_value(attribute, value)
             if not violations or self._can_add_choices(entry, attribute):
@@ -118,7 +118,7 @@ class AttributeMapper:
         return None
 
 
-def _copy_name(entry: Entry, attribute: Attribute) -> None:
+def _copy_name(entry: DraftEntry, attribute: Attribute) -> None:
     """Map the table's name column, if it has one, to an attribute of free text that has no column yet."""
     is_free_text = attribute.traits.is_free_text and not attribute.enum
     column = next((column for column in entry.table.columns if column.is_name), None)
@@ -128,7 +128,7 @@ def _copy_name(entry: Entry, attribute: Attribute) -> None:
     entry.fields[attribute.name] = Field(attribute.name, Expression.from_column(column), column, comments=[comment])
 
 
-def _add_stand_in(entry: Entry, attribute: Attribute, stand_in: Constant) -> None:
+def _add_stand_in(entry: DraftEntry, attribute: Attribute, stand_in: Constant) -> None:
     field = entry.fields.get(attribute.name)
     if field is None:
         field = entry.fields[attribute.name] = Field(attribute.name, stand_in)

@@ -84,7 +84,7 @@ class Column(_Data):
         return not self.list_names().isdisjoint({stem("name"), stem("slug")})
 
 
-class Selection(_Data):
+class RowSelection(_Data):
     """The rows in which ``column`` has one of the ``values``, or ``contains`` a value.
 
     With neither, it selects the rows that no other table of the endpoint takes.
@@ -110,7 +110,7 @@ class Table(_Data):
 
     name: str
     endpoint: str
-    where: Selection | None = None
+    where: RowSelection | None = None
     per_location_type: bool = False
     columns: tuple[Column, ...] = ()
     guesses: tuple[str, ...] = ()

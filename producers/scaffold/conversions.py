@@ -19,7 +19,7 @@ from ledger.plan.values import check_value, normal_form
 from producers.planner.extract.cells import convert_value
 from producers.planner.extract.mapping import FieldMapping
 from producers.scaffold.catalog import Column, load_vocabulary
-from producers.scaffold.draft import Entry, Expression, Field, Row, UnmappableError, has_data
+from producers.scaffold.draft import DraftEntry, Expression, Field, Row, UnmappableError, has_data
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.schema import Schema
 from producers.sources.object_types import is_same_type
@@ -35,7 +35,7 @@ class Candidate:
 
     inventory: Inventory
     schema: Schema
-    entry: Entry
+    entry: DraftEntry
     column: Column
     attribute: Attribute
     can_add_choices: bool
@@ -91,13 +91,13 @@ def _name_peers(candidate: Candidate) -> Expression:
     return Expression.parse(f"{link.text}.{key}" if link.is_path else f"{link} and {link}.{key}")
 
 
-def find_sample_peer(inventory: Inventory, entry: Entry, column: Column) -> Any:
+def find_sample_peer(inventory: Inventory, entry: DraftEntry, column: Column) -> Any:
     """Return a peer that a link has or can have, or an empty mapping."""
     peers = [*Expression.from_column(column).evaluate(entry.rows), *_read_choice_rows(inventory, entry, column)]
     return next(filter(None, peers), {})
 
 
-def _read_choice_rows(inventory: Inventory, entry: Entry, column: Column) -> list[Row]:
+def _read_choice_rows(inventory: Inventory, entry: DraftEntry, column: Column) -> list[Row]:
     """Return the objects that serve as a column's choices, such as roles. Nautobot says what each is for."""
     if column.choices is None or not column.peers:
         return []

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 from ledger.core.schema import Kind, Relationship
 from ledger.plan.keys import get_candidate_keys
-from producers.scaffold.draft import Constant, Entry, Expression, Field
+from producers.scaffold.draft import Constant, DraftEntry, Expression, Field
 from producers.scaffold.schema import Schema, list_writable_relationships
 
 _MAX_DEPTH = 6
@@ -25,9 +25,9 @@ _SITE_COLUMNS = ("site", "location")  # In NetBox, and in Nautobot.
 class Derived:
     """The entry of some derived objects, and their name. ``all_entries`` has the placeholders that they need too."""
 
-    entry: Entry
+    entry: DraftEntry
     name: Expression | Constant
-    all_entries: list[Entry]
+    all_entries: list[DraftEntry]
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +41,7 @@ class Deriver:
     kinds_by_url: Mapping[str, Set[str]]
 
     def derive_placeholder(
-        self, origin: Entry, relationship: Relationship, kinds: Collection[str], depth: int = 0
+        self, origin: DraftEntry, relationship: Relationship, kinds: Collection[str], depth: int = 0
     ) -> Derived | None:
         """Return a placeholder for a relationship of the origin, of the first of ``kinds`` that allows one."""
         comment = f"Guess: a placeholder, because each {origin.kind.kind} needs a peer for {relationship.name}."
@@ -53,7 +53,7 @@ class Deriver:
         return None
 
     def derive(
-        self, origin: Entry, kind: Kind, name: Expression | Constant, comment: str, depth: int = 0
+        self, origin: DraftEntry, kind: Kind, name: Expression | Constant, comment: str, depth: int = 0
     ) -> Derived | None:
         """Return objects whose key and mandatory attributes all hold ``name``, or None if the kind needs more."""
         key = next(iter(get_candidate_keys(kind)), ())
@@ -64,13 +64,13 @@ class Deriver:
             return None
 
         identifier = key[0].field
-        entry = Entry(origin.table, kind, origin.rows, list(origin.filters), comments=[comment])
+        entry = DraftEntry(origin.table, kind, origin.rows, list(origin.filters), comments=[comment])
         entry.identifiers = (identifier,)
         entry.fields[identifier] = Field(identifier, name)
         for attribute in mandatory:
             entry.fields[attribute.name] = Field(attribute.name, name)
 
-        prerequisites: list[Entry] = []
+        prerequisites: list[DraftEntry] = []
         for relationship in list_writable_relationships(kind):
             if relationship.optional:
                 continue
@@ -85,7 +85,7 @@ class Deriver:
             prerequisites += placeholder.all_entries
         return Derived(entry, name, [*prerequisites, entry])
 
-    def _name_placeholder(self, origin: Entry, kind: Kind) -> Expression | Constant:
+    def _name_placeholder(self, origin: DraftEntry, kind: Kind) -> Expression | Constant:
         """Return a name such as "unassigned-floor". Each site gets its own floor, so that racks keep their site."""
         noun = kind.kind.removeprefix(self.schema.get_namespace(kind)).lower()
         for ancestor in self._list_mandatory_ancestors(kind):
@@ -102,7 +102,7 @@ class Deriver:
             parent = self.schema.parsed.kinds[parent.peer].relationships.get("parent")
         return ancestors
 
-    def _find_site_column(self, origin: Entry, kind: str) -> str | None:
+    def _find_site_column(self, origin: DraftEntry, kind: str) -> str | None:
         """Return the column that links every row of the origin to a site, if those sites are mapped to ``kind``."""
         for column in origin.table.columns:
             if column.name in _SITE_COLUMNS and column.peers and not column.many:
@@ -112,7 +112,7 @@ class Deriver:
         return None
 
 
-def link_to_placeholder(entry: Entry, relationship: Relationship, placeholder: Derived) -> None:
+def link_to_placeholder(entry: DraftEntry, relationship: Relationship, placeholder: Derived) -> None:
     """Make a placeholder the peer of the rows that have no other."""
     kind = placeholder.entry.kind.kind
     field = entry.fields.get(relationship.name)

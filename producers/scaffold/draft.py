@@ -117,7 +117,7 @@ class Field:
 
 
 @dataclass(slots=True)
-class Entry:
+class DraftEntry:
     """A mapping entry, with the rows that its filters select."""
 
     table: Table

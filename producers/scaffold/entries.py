@@ -13,7 +13,7 @@ from ledger.plan.keys import get_candidate_keys
 from producers.config.model import FilterTable
 from producers.planner.extract.mapping import NAMESPACE_FIELD, has_namespace
 from producers.scaffold.attributes import AttributeMapper
-from producers.scaffold.draft import Entry, UnmappableError
+from producers.scaffold.draft import DraftEntry, UnmappableError
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.links import LinkMapper
 from producers.scaffold.pairing import Pair
@@ -21,20 +21,20 @@ from producers.scaffold.schema import Schema
 
 
 @dataclass(frozen=True, slots=True)
-class Draft:
+class MappingDraft:
     """The entries and, by endpoint, why tables that have a kind cannot be mapped. Tables can share an endpoint."""
 
-    entries: Sequence[Entry]
+    entries: Sequence[DraftEntry]
     reasons: dict[str, list[str]]
 
 
-def draft_entries(inventory: Inventory, pairs: Sequence[Pair], schema: Schema, *, can_extend: bool) -> Draft:
+def draft_entries(inventory: Inventory, pairs: Sequence[Pair], schema: Schema, *, can_extend: bool) -> MappingDraft:
     """Return the entries of all pairs that can be mapped, each after those of its derived peers."""
     started = [_start_entry(inventory, pair, pairs) for pair in pairs]
     attributes = AttributeMapper(inventory, schema, can_extend)
     links = LinkMapper(schema, started, by_name=not inventory.catalog.tables)
 
-    entries: list[Entry] = []
+    entries: list[DraftEntry] = []
     mappable: list[Pair] = []
     reasons: dict[str, list[str]] = {}
     for pair, entry in zip(pairs, started, strict=True):
@@ -49,17 +49,17 @@ def draft_entries(inventory: Inventory, pairs: Sequence[Pair], schema: Schema, *
             entries += [*derived, entry]
             mappable.append(pair)
     if not reasons:
-        return Draft(entries, reasons)
+        return MappingDraft(entries, reasons)
 
     # The entries may refer to the kinds that failed, so start again without those.
     retry = draft_entries(inventory, mappable, schema, can_extend=can_extend)
     for endpoint, further in retry.reasons.items():
         reasons.setdefault(endpoint, []).extend(further)
-    return Draft(retry.entries, reasons)
+    return MappingDraft(retry.entries, reasons)
 
 
-def _start_entry(inventory: Inventory, pair: Pair, pairs: Sequence[Pair]) -> Entry:
-    entry = Entry(pair.table, pair.kind, inventory.read(pair.table.endpoint))
+def _start_entry(inventory: Inventory, pair: Pair, pairs: Sequence[Pair]) -> DraftEntry:
+    entry = DraftEntry(pair.table, pair.kind, inventory.read(pair.table.endpoint))
     for condition in _build_filters(pair, pairs):
         entry.add_filter(condition)
     if pair.guess:
@@ -83,7 +83,7 @@ def _build_filters(pair: Pair, pairs: Sequence[Pair]) -> list[FilterTable]:
     return [FilterTable(field=where.column, operation="not in", value=taken)] if taken else []
 
 
-def _choose_identifiers(entry: Entry) -> tuple[str, ...]:
+def _choose_identifiers(entry: DraftEntry) -> tuple[str, ...]:
     """Return the fields of the first of the kind's keys that the entry fills."""
     keys = get_candidate_keys(entry.kind, entry.fields)
     if not keys:

@@ -11,7 +11,7 @@ from typing import Any
 from ledger.core.schema import Kind
 from producers.planner.extract.mapping import NAMESPACE_FIELD
 from producers.scaffold.catalog import MAX_NAME_LENGTH, Column, find_synonyms, load_vocabulary, stem
-from producers.scaffold.draft import Entry, Expression, has_data
+from producers.scaffold.draft import DraftEntry, Expression, has_data
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.pairing import Pair
 from producers.scaffold.schema import Schema, is_built_in
@@ -190,7 +190,7 @@ def _define_attribute(name: str, column: Column) -> dict[str, Any]:
     return definition
 
 
-def complete_extension(proposed: Extension, entries: Sequence[Entry], schema: Schema) -> Extension:
+def complete_extension(proposed: Extension, entries: Sequence[DraftEntry], schema: Schema) -> Extension:
     """Return the parts of a proposal that the entries use, and the choices that they need."""
     used = set()
     choices: dict[tuple[str, str], set[str]] = defaultdict(set)

@@ -18,7 +18,7 @@ from ledger.plan.keys import get_candidate_keys, is_unique_by
 from producers.config.model import FilterTable
 from producers.scaffold.catalog import Column, find_synonyms
 from producers.scaffold.derived import Deriver, link_to_placeholder
-from producers.scaffold.draft import Entry, Expression, Field, UnmappableError, has_data
+from producers.scaffold.draft import DraftEntry, Expression, Field, UnmappableError, has_data
 from producers.scaffold.schema import Schema, list_writable_relationships
 
 
@@ -39,7 +39,7 @@ class _Link:
 class LinkMapper:
     """Maps the relationships between some entries. With ``by_name``, a column of text can name a peer."""
 
-    def __init__(self, schema: Schema, entries: Sequence[Entry], *, by_name: bool) -> None:
+    def __init__(self, schema: Schema, entries: Sequence[DraftEntry], *, by_name: bool) -> None:
         self._schema = schema
         self._by_name = by_name
         self._mapped_kinds = {entry.kind.kind for entry in entries}
@@ -51,7 +51,7 @@ class LinkMapper:
                 self._kinds_by_url[str(row.get("url"))].add(entry.kind.kind)
         self._deriver = Deriver(schema, self._kinds_by_url)
 
-    def map_relationships(self, entry: Entry) -> list[Entry]:
+    def map_relationships(self, entry: DraftEntry) -> list[DraftEntry]:
         """Add a field for each relationship that can be filled, and return the entries of the peers that it derives.
 
         Raises:
@@ -73,7 +73,7 @@ class LinkMapper:
 
     # Finding links
 
-    def _find_links(self, entry: Entry, relationship: Relationship) -> list[_Link]:
+    def _find_links(self, entry: DraftEntry, relationship: Relationship) -> list[_Link]:
         """Return the links that fit a relationship by kind and name or, for a mandatory one, the only one by kind."""
         links = self._list_links_to(entry, relationship.peer)
         named = [link for link in links if self._schema.is_named_after(link.column, entry.kind, relationship.name)]
@@ -86,7 +86,7 @@ class LinkMapper:
         (link,) = spare
         return [replace(link, column=link.column.model_copy(update={"guess": "the only link to that kind"}))]
 
-    def _list_links_to(self, entry: Entry, peer: str) -> list[_Link]:
+    def _list_links_to(self, entry: DraftEntry, peer: str) -> list[_Link]:
         allowed = set(self._schema.parsed.concrete_kinds(peer))
         links = []
         for column in entry.table.columns:
@@ -95,7 +95,7 @@ class LinkMapper:
                 links.append(_Link(column, kinds, self._find_misfits(entry, column, allowed)))
         return links
 
-    def _find_misfits(self, entry: Entry, column: Column, allowed: set[str]) -> list[str]:
+    def _find_misfits(self, entry: DraftEntry, column: Column, allowed: set[str]) -> list[str]:
         """Return the types of which a link has peers, but none of an allowed kind."""
         if not column.peer_type:
             return []
@@ -118,7 +118,7 @@ class LinkMapper:
 
     # Peers that a file names
 
-    def _map_by_name(self, entry: Entry, relationship: Relationship) -> list[Entry]:
+    def _map_by_name(self, entry: DraftEntry, relationship: Relationship) -> list[DraftEntry]:
         """Map a column that has a relationship's name. If no table has its peers, return the entries that make them."""
         kind, columns = entry.kind, entry.table.columns
         column = next((item for item in columns if self._schema.is_named_after(item, kind, relationship.name)), None)
@@ -139,7 +139,7 @@ class LinkMapper:
             entry.fields[relationship.name] = Field(relationship.name, value, reference=relationship.peer)
         return []
 
-    def _derive_named_peers(self, entry: Entry, peer: Kind, column: Column) -> list[Entry]:
+    def _derive_named_peers(self, entry: DraftEntry, peer: Kind, column: Column) -> list[DraftEntry]:
         derived = self._deriver.derive(entry, peer, Expression.from_column(column), f"One for each {column.name}.")
         if derived is None:  # Then the names must exist in Infrahub.
             return []
@@ -148,7 +148,9 @@ class LinkMapper:
 
     # Mandatory peers
 
-    def _fill_mandatory(self, entry: Entry, relationship: Relationship, links: Sequence[_Link]) -> list[Entry]:
+    def _fill_mandatory(
+        self, entry: DraftEntry, relationship: Relationship, links: Sequence[_Link]
+    ) -> list[DraftEntry]:
         """Give the rows that have no peer a placeholder, and return its entries. Failing that, leave the rows out."""
         if links and links[0].column.placeholder:
             return self._add_catalog_placeholders(entry, relationship, links)
@@ -170,8 +172,8 @@ class LinkMapper:
         return []
 
     def _add_catalog_placeholders(
-        self, entry: Entry, relationship: Relationship, links: Sequence[_Link]
-    ) -> list[Entry]:
+        self, entry: DraftEntry, relationship: Relationship, links: Sequence[_Link]
+    ) -> list[DraftEntry]:
         """Add the placeholders that the catalog names for the first link, such as a VLAN group for each site."""
         name = Expression(links[0].column.placeholder)
         peer = self._schema.parsed.kinds[min(links[0].kinds)]  # Any will do, if it is the same each time.
@@ -185,7 +187,7 @@ class LinkMapper:
         return placeholders.all_entries
 
 
-def _map_links(entry: Entry, relationship: Relationship, links: Sequence[_Link]) -> None:
+def _map_links(entry: DraftEntry, relationship: Relationship, links: Sequence[_Link]) -> None:
     """Add the field that takes the first peer of some links. Peers that do not fit are left out, or else their rows."""
     kinds = {kind for link in links for kind in link.kinds}
     reference = kinds.pop() if len(kinds) == 1 else relationship.peer
@@ -225,7 +227,7 @@ def _select_peers(relationship: Relationship, link: _Link) -> tuple[Expression, 
     return value, comments
 
 
-def _complete_identity(entry: Entry, peer: Kind, name_column: Column) -> Expression:
+def _complete_identity(entry: DraftEntry, peer: Kind, name_column: Column) -> Expression:
     """Return the identity of a peer that a column names, as far as the row has it.
 
     If racks are identified by site and name, for example, that is ``site ~ '__' ~ rack``.
@@ -245,11 +247,11 @@ def _complete_identity(entry: Entry, peer: Kind, name_column: Column) -> Express
     return Expression(f"{identity} if {value} else none")
 
 
-def _find_column(entry: Entry, name: str) -> Column | None:
+def _find_column(entry: DraftEntry, name: str) -> Column | None:
     return next((column for column in entry.table.columns if column.list_names() & find_synonyms(name)), None)
 
 
-def _allows_placeholder(entry: Entry, relationship: Relationship, links: Sequence[_Link]) -> bool:
+def _allows_placeholder(entry: DraftEntry, relationship: Relationship, links: Sequence[_Link]) -> bool:
     """Return whether a made-up peer leaves a row what it is. An interface of a made-up device would be another one."""
     if links and links[0].column.required:
         return False

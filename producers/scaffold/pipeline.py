@@ -26,12 +26,12 @@ from ledger.plan.keys import get_candidate_keys
 from producers.config.model import SyncConfiguration
 from producers.planner.extract.mapping import compile_mapping
 from producers.scaffold.catalog import Table
-from producers.scaffold.entries import Draft, draft_entries
+from producers.scaffold.entries import MappingDraft, draft_entries
 from producers.scaffold.extension import Extension, complete_extension, propose_fields, propose_keys, propose_nodes
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.pairing import Pair, pair_tables
 from producers.scaffold.render import render_configuration, render_extension
-from producers.scaffold.report import Report, build_report, read_objects
+from producers.scaffold.report import MappingReport, build_report, read_objects
 from producers.scaffold.schema import Schema, apply_extension
 from producers.scaffold.tables import describe_columns, list_tables
 from producers.scaffold.twins import qualify_twins
@@ -46,7 +46,7 @@ class Scaffold:
 
     configuration: str
     extension: str | None
-    report: Report
+    report: MappingReport
     made_up: Mapping[str, Any]
 
 
@@ -90,7 +90,7 @@ async def build_scaffold(
     return Scaffold(text, render_extension(extension) if extension else None, report, _list_made_up(config))
 
 
-def _join_reasons(draft: Draft) -> dict[str, str]:
+def _join_reasons(draft: MappingDraft) -> dict[str, str]:
     """Return one clause for each endpoint. Two tables of one kind can fail for the same reason."""
     return {endpoint: "; ".join(dict.fromkeys(reasons)) for endpoint, reasons in draft.reasons.items()}
 
@@ -102,7 +102,9 @@ def _list_made_up(config: SyncConfiguration) -> dict[str, Any]:
     return values
 
 
-def _draft(inventory: Inventory, schema: Schema, keyable: set[str], *, can_extend: bool) -> tuple[Draft, Extension]:
+def _draft(
+    inventory: Inventory, schema: Schema, keyable: set[str], *, can_extend: bool
+) -> tuple[MappingDraft, Extension]:
     tables = list_tables(inventory)
     proposed = Extension()
     if can_extend:

@@ -11,13 +11,13 @@ from typing import Any
 import yaml
 
 from ledger.core.text import escape_text
-from producers.scaffold.draft import Constant, Entry, Expression, Field
+from producers.scaffold.draft import Constant, DraftEntry, Expression, Field
 from producers.scaffold.extension import Extension
 
 _WIDTH = 120
 
 
-def render_configuration(header: Mapping[str, Any], entries: Sequence[Entry]) -> str:
+def render_configuration(header: Mapping[str, Any], entries: Sequence[DraftEntry]) -> str:
     """Return the configuration file. ``header`` has its keys ``name``, ``source`` and ``destination``."""
     lines = [
         '# Written by `apply-ledger init`. Review it, above all the comments that start with "Guess".',
@@ -33,7 +33,7 @@ def render_configuration(header: Mapping[str, Any], entries: Sequence[Entry]) ->
     return "\n".join(lines)
 
 
-def _render_entry(entry: Entry) -> Iterator[str]:
+def _render_entry(entry: DraftEntry) -> Iterator[str]:
     yield from _render_comments(entry.comments, indent=2)
     yield f"  - name: {entry.kind.kind}"
     yield f"    mapping: {_render_scalar(entry.table.endpoint)}"
@@ -77,7 +77,7 @@ def _get_result_column(field: str) -> str:
     return f"infrahub_{field}"
 
 
-def _describe_field(field: Field, entry: Entry) -> dict[str, Any]:
+def _describe_field(field: Field, entry: DraftEntry) -> dict[str, Any]:
     description: dict[str, Any] = {"name": field.name}
     if isinstance(field.value, Constant):
         description["static"] = field.value.value

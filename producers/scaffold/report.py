@@ -27,7 +27,7 @@ from producers.planner.extract.records import SourceRecord
 from producers.planner.extract.references import format_row_id
 from producers.planner.extract.snapshots import SnapshotSet
 from producers.planner.extract.source import load_source
-from producers.planner.model import ComputedPlan, Context, SyncContext
+from producers.planner.model import ComputedPlan, PlanningContext, SyncContext
 from producers.planner.pipeline import compute_plan
 from producers.planner.problem_report import list_problems
 from producers.planner.request import PlanOptions
@@ -40,7 +40,7 @@ _RowKey = tuple[str, Hashable]
 
 
 @dataclass(frozen=True, slots=True)
-class Report:
+class MappingReport:
     """What a sync would bring to Infrahub.
 
     Attributes:
@@ -126,7 +126,7 @@ def build_report(
     inventory: Inventory,
     destination: DestinationSide,
     reasons: Mapping[str, str],
-) -> Report:
+) -> MappingReport:
     """Plan a sync, and return its report. This blocks. ``reasons`` says why endpoints have no entry, where known."""
     with _open_temporary_snapshots(mapping) as snapshots:
         records = load_source(_InventorySource(inventory), mapping, snapshots, _ignore_progress).records
@@ -157,7 +157,7 @@ def build_report(
     unmapped: dict[str, set[str]] = defaultdict(set)
     for endpoint, name in sorted(names.items()):
         unmapped[name] |= _find_unmapped_columns(config, inventory, endpoint)
-    return Report(
+    return MappingReport(
         total=total,
         arriving=selected.total() - skipped.total(),
         left_out=left_out,
@@ -175,8 +175,10 @@ def _explain_unselected(config: SyncConfiguration, inventory: Inventory, listed_
     return f"a filter on {' or '.join(columns)} excludes them" if columns else "the mapping has no entry for them"
 
 
-def _build_context(config: SyncConfiguration, mapping: CompiledMapping, destination: DestinationSide) -> Context:
-    return Context(
+def _build_context(
+    config: SyncConfiguration, mapping: CompiledMapping, destination: DestinationSide
+) -> PlanningContext:
+    return PlanningContext(
         source=config.name,
         mapping=mapping,
         destination=destination,

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from producers.scaffold.catalog import MAX_NAME_LENGTH, Column, Selection, Table
+from producers.scaffold.catalog import MAX_NAME_LENGTH, Column, RowSelection, Table
 from producers.scaffold.draft import Row, has_data
 from producers.scaffold.inventory import Inventory
 from producers.sources.object_types import is_same_type, parse_url_type
@@ -42,7 +42,7 @@ def _split_locations(inventory: Inventory, table: Table) -> Iterator[Table]:
         holds_equipment = not {"dcim.device", "dcim.rack"}.isdisjoint(row["content_types"])
         changes = {
             "name": row["name"],
-            "where": Selection(column="location_type.name", values=(row["name"],)),
+            "where": RowSelection(column="location_type.name", values=(row["name"],)),
             "guesses": table.guesses if holds_equipment else (),
             "shares_kind": True,
         }

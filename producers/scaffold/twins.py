@@ -17,8 +17,8 @@ from typing import Any, NamedTuple
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.schema import DestinationSchema
 from producers.planner.extract.destination import DestinationSide
-from producers.planner.extract.records import Node
-from producers.scaffold.draft import Entry, Expression, Row
+from producers.planner.extract.records import NodeRecord
+from producers.scaffold.draft import DraftEntry, Expression, Row
 
 _LAST_RESORT = "$name ~ ' #' ~ id"  # As in the catalog, $name stands for the name column.
 _EVIDENCE_DEPTH = 2
@@ -41,7 +41,7 @@ class _KeyValue(NamedTuple):
     scope: tuple[Hashable, ...] = ()
 
 
-def qualify_twins(entries: Sequence[Entry], schema: DestinationSchema, destination: DestinationSide) -> None:
+def qualify_twins(entries: Sequence[DraftEntry], schema: DestinationSchema, destination: DestinationSide) -> None:
     """Change the entries so that no two rows have the same key. Where kinds share a key, the earlier entry keeps it."""
     taken: dict[_Key, set[_KeyValue]] = defaultdict(set)
     for entry in entries:
@@ -53,7 +53,7 @@ def qualify_twins(entries: Sequence[Entry], schema: DestinationSchema, destinati
             taken[key].update(_evaluate_key(entry, key))
 
 
-def _list_keys(entry: Entry, schema: DestinationSchema) -> list[_Key]:
+def _list_keys(entry: DraftEntry, schema: DestinationSchema) -> list[_Key]:
     """Return the keys of a kind and its generics that the entry fills, and that include a name. The widest is first."""
     keys = set()
     owners = [schema.kinds[kind] for kind in (entry.kind.kind, *entry.kind.inherit_from) if kind in schema.kinds]
@@ -66,7 +66,7 @@ def _list_keys(entry: Entry, schema: DestinationSchema) -> list[_Key]:
     return sorted(keys, key=lambda k: (len(k.scope_fields), k.owner == entry.kind.kind, k.owner, k.name_field))
 
 
-def _find_name_column(entry: Entry, field_name: str) -> Expression | None:
+def _find_name_column(entry: DraftEntry, field_name: str) -> Expression | None:
     """Return the column that fills a field, if the field is free text and the column is a name."""
     field, attribute = entry.fields.get(field_name), entry.kind.attributes.get(field_name)
     if field is None or attribute is None or not attribute.traits.can_hold_name or attribute.enum:
@@ -74,7 +74,7 @@ def _find_name_column(entry: Entry, field_name: str) -> Expression | None:
     return Expression.from_column(field.column) if field.column and field.column.is_name else None
 
 
-def _evaluate_key(entry: Entry, key: _Key) -> list[_KeyValue]:
+def _evaluate_key(entry: DraftEntry, key: _Key) -> list[_KeyValue]:
     columns = [map(_identify, entry.evaluate(field)) for field in (key.name_field, *key.scope_fields)]
     return [_KeyValue(name, tuple(scope)) for name, *scope in zip(*columns, strict=True)]
 
@@ -87,7 +87,7 @@ def _identify(value: Any) -> Hashable:
 
 
 def _list_values_of_other_kinds(
-    entry: Entry, key: _Key, schema: DestinationSchema, destination: DestinationSide
+    entry: DraftEntry, key: _Key, schema: DestinationSchema, destination: DestinationSide
 ) -> set[_KeyValue]:
     """Return the names that Infrahub's objects of other kinds have. Their scopes cannot be compared with a row's."""
     values: set[_KeyValue] = set()
@@ -97,12 +97,12 @@ def _list_values_of_other_kinds(
     return values
 
 
-def _qualify(entry: Entry, key: _Key, reserved: Set[_KeyValue], destination: DestinationSide) -> None:
+def _qualify(entry: DraftEntry, key: _Key, reserved: Set[_KeyValue], destination: DestinationSide) -> None:
     """Make a key unique, if that is necessary and possible. Objects outside the entry have the ``reserved`` values."""
     values = _evaluate_key(entry, key)
     names = {value.name for value in values}
     twin_names = {value.name for value, uses in Counter(values).items() if uses > 1 or value in reserved}
-    existing: dict[Any, list[Node]] = {}  # The objects that Infrahub has, by name.
+    existing: dict[Any, list[NodeRecord]] = {}  # The objects that Infrahub has, by name.
     for node in destination.get_nodes(entry.kind.kind):
         existing.setdefault(node.values.get(key.name_field), []).append(node)
     if not twin_names and not existing:
@@ -139,7 +139,7 @@ def _qualify(entry: Entry, key: _Key, reserved: Set[_KeyValue], destination: Des
 
 
 def _choose_qualifier(
-    entry: Entry, key: _Key, names: Set[Any], reserved: Set[_KeyValue], *, unmatched_names: Set[Any]
+    entry: DraftEntry, key: _Key, names: Set[Any], reserved: Set[_KeyValue], *, unmatched_names: Set[Any]
 ) -> Expression | None:
     """Return an expression that makes the key unique when it is applied to some names, if there is one.
 
@@ -164,7 +164,7 @@ def _choose_qualifier(
 
 
 def _find_holders_of_plain_names(
-    rows: Mapping[_KeyValue, Sequence[Row]], nodes: Mapping[Any, Sequence[Node]], destination: DestinationSide
+    rows: Mapping[_KeyValue, Sequence[Row]], nodes: Mapping[Any, Sequence[NodeRecord]], destination: DestinationSide
 ) -> list[Any]:
     """Return the ids of the rows that most likely are some nodes, which are given by name: one row in each scope.
 
@@ -182,7 +182,7 @@ def _find_holders_of_plain_names(
     return ids
 
 
-def _list_node_texts(node: Node, destination: DestinationSide, depth: int) -> Iterator[str]:
+def _list_node_texts(node: NodeRecord, destination: DestinationSide, depth: int) -> Iterator[str]:
     yield from (value for value in node.values.values() if isinstance(value, str))
     for pointer in node.one.values():
         if pointer is not None and depth:

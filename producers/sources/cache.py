@@ -23,7 +23,7 @@ from ledger.core.text import escape_text
 from ledger.plan.files import translate_write_errors
 from producers.cache import CacheFile, CachePolicy, FullReadRequiredError, ReadMode
 from producers.sources import side_effects
-from producers.sources.change_log import Changes, Cursor
+from producers.sources.change_log import Changes, LogCursor
 from producers.sources.object_types import normalize_type
 from producers.sources.pages import Row
 from producers.sources.rest import LoggedSource
@@ -43,7 +43,7 @@ class _Cache(CacheFile):
     FILE_NAME = "source-cache.json.gz"
 
     fingerprints: dict[str, str]
-    cursor: Cursor
+    cursor: LogCursor
     rows: dict[str, dict[str, str]] = Field(default_factory=dict)
 
 
@@ -60,7 +60,7 @@ class CachingSource:
 
     def __init__(self, source: LoggedSource, policy: CachePolicy) -> None:
         self.mode: ReadMode = "full"
-        self.cursor: Cursor | None = None
+        self.cursor: LogCursor | None = None
         self.expiry: datetime | None = None
         self._source = source
         self._policy = policy

@@ -34,7 +34,7 @@ _TICK = timedelta(microseconds=1)  # The resolution of the log's times.
 _log = structlog.get_logger(__name__)
 
 
-class Cursor(BaseModel):
+class LogCursor(BaseModel):
     """A position in the log.
 
     Attributes:
@@ -114,13 +114,13 @@ class ChangeLog:
         """Return a text that changes with every new entry, even a late one. This takes one request."""
         return self._read_head().model_dump_json()
 
-    def read_cursor(self) -> Cursor:
+    def read_cursor(self) -> LogCursor:
         """Return the end of the log. Call this before reading rows, so that later changes are after the cursor."""
         cursor = self._read_head()
         cursor.recent = self._count(cursor.time - _RECENT, cursor.time)
         return cursor
 
-    def read_changes(self, start: Cursor, end: Cursor, *, limit: int) -> Changes:
+    def read_changes(self, start: LogCursor, end: LogCursor, *, limit: int) -> Changes:
         """Return what has changed between two cursors, unless there are more than ``limit`` entries."""
         if start == end:
             return {}
@@ -145,7 +145,7 @@ class ChangeLog:
                 changes[entry.changed_object_type].add(str(entry.changed_object_id))
         return dict(changes)
 
-    def _read_head(self) -> Cursor:
+    def _read_head(self) -> LogCursor:
         with _translate_errors():
             response = self._client.get(self._api.path, {**self._api.params, "limit": 1})  # The newest comes first.
             page = _Page.model_validate_json(response.content)
@@ -155,7 +155,7 @@ class ChangeLog:
             raise FullReadRequiredError("this version of the server does not log all changes")
         if not page.results:  # It would stay empty if the user's permission hid all entries.
             raise FullReadRequiredError("the change log is empty")
-        return Cursor(time=page.results[0].time, total=page.count, version=version)
+        return LogCursor(time=page.results[0].time, total=page.count, version=version)
 
     def _count(self, since: datetime, until: datetime) -> int:
         with _translate_errors():

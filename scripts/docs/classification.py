@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ledger.infrahub.responses import Cause
+from ledger.infrahub.responses import ResponseCause
 from scripts.paths import ROOT
 
 PAGE = ROOT / "docs/development/generated/classification.md"
@@ -27,18 +27,18 @@ All other [errors](../../reference/errors.md) that prove that nothing was writte
 """
 
 _OUTCOMES = {
-    Cause.CONFIRMED: "**applied**",
-    Cause.STALE_ID: "**failed**",
-    Cause.ID_OF_OTHER_KIND: "**failed**",
-    Cause.CLIENT_ID_IN_USE: "**read back**",
+    ResponseCause.CONFIRMED: "**applied**",
+    ResponseCause.STALE_ID: "**failed**",
+    ResponseCause.ID_OF_OTHER_KIND: "**failed**",
+    ResponseCause.CLIENT_ID_IN_USE: "**read back**",
 }
 
 
 def render() -> str:
     """Return the page as Markdown."""
-    return _HEAD + "".join(_format_row(cause) for cause in Cause)
+    return _HEAD + "".join(_format_row(cause) for cause in ResponseCause)
 
 
-def _format_row(cause: Cause) -> str:
-    next_action = "none" if cause is Cause.CONFIRMED else cause.next_action
+def _format_row(cause: ResponseCause) -> str:
+    next_action = "none" if cause is ResponseCause.CONFIRMED else cause.next_action
     return f"| {cause.description} | {_OUTCOMES.get(cause, 'unknown')} | {next_action} |\n"

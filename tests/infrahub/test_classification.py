@@ -10,14 +10,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ledger.infrahub.responses import Cause, Exchange, Expectation, RequestEnd, classify, parse_body
+from ledger.infrahub.responses import Exchange, Expectation, RequestEnd, ResponseCause, classify, parse_body
 
 FIELD = "LabSiteUpsert"
 UPDATE = Expectation(field_name=FIELD, action="update", node_id="id-1")
 CREATE = Expectation(field_name=FIELD, action="create")
 CREATE_WITH_ID = Expectation(field_name=FIELD, action="create", node_id="id-1")
 DELETE = Expectation(field_name=FIELD, action="delete", node_id="id-1")
-PROOFS = (Cause.CONFIRMED, Cause.STALE_ID, Cause.ID_OF_OTHER_KIND)
+PROOFS = (ResponseCause.CONFIRMED, ResponseCause.STALE_ID, ResponseCause.ID_OF_OTHER_KIND)
 
 
 def respond(body: Any, status: int = 200) -> Exchange:
@@ -45,46 +45,46 @@ KEY_ON_MAIN = error("NODE_NOT_FOUND", 404, node_kind="LabSite", identifier="main
 IN_USE = error("ATTRIBUTE_CONSTRAINT_VIOLATION", 422, field_name="id", constraint="id-1 is already in use")
 DEFUNCT = error("UNDEFINED_ERROR", 500, "Failed to read from defunct connection")
 
-SAMPLES: list[tuple[Cause, Exchange, Expectation | None]] = [
-    (Cause.CONFIRMED, result(OK), UPDATE),
-    (Cause.CONFIRMED, result(OK), CREATE),
-    (Cause.CONFIRMED, result({"ok": True}), DELETE),
-    (Cause.STALE_ID, errors(STALE, data={FIELD: None}), UPDATE),
-    (Cause.STALE_ID, errors(STALE), DELETE),
-    (Cause.ID_OF_OTHER_KIND, errors(OTHER_KIND), UPDATE),
-    (Cause.CLIENT_ID_IN_USE, errors(IN_USE), CREATE_WITH_ID),
-    (Cause.REJECTED, errors(IN_USE), CREATE),
-    (Cause.REJECTED, errors(IN_USE), replace(CREATE_WITH_ID, node_id="id-2")),
-    (Cause.KEY_ELSEWHERE, errors(KEY_ON_MAIN), CREATE),
-    (Cause.REJECTED, errors(KEY_ON_MAIN), replace(CREATE, data={"parent": {"id": "main-1"}})),
-    (Cause.REJECTED, errors(KEY_ON_MAIN), replace(CREATE, data={"children": [{"id": "main-1"}]})),
-    (Cause.REJECTED, errors(MISSING_PEER), CREATE),
-    (Cause.REJECTED, errors({}), UPDATE),
-    (Cause.REJECTED, respond({"errors": [STALE]}, 400), UPDATE),
-    (Cause.UNREACHABLE, Exchange(RequestEnd.REFUSED), UPDATE),
-    (Cause.UNREACHABLE, Exchange(RequestEnd.CONNECT_TIMEOUT), UPDATE),
-    (Cause.RESPONSE_LOST, Exchange(RequestEnd.TIMED_OUT), UPDATE),
-    (Cause.RESPONSE_LOST, Exchange(RequestEnd.CONNECTION_LOST), UPDATE),
-    (Cause.TOO_LARGE, Exchange(RequestEnd.TOO_LARGE), UPDATE),
-    (Cause.NOT_INFRAHUB, Exchange(RequestEnd.UNDECODABLE), UPDATE),
-    (Cause.NOT_INFRAHUB, respond(b"", 302), UPDATE),
-    (Cause.NOT_INFRAHUB, result(OK, 201), UPDATE),
-    (Cause.NOT_INFRAHUB, respond(b"<html>Sign in</html>"), UPDATE),
-    (Cause.NOT_INFRAHUB, respond(b"[" * 200_000), UPDATE),
-    (Cause.NOT_INFRAHUB, respond({}), UPDATE),
-    (Cause.BUSY, respond(b"slow down", 429), UPDATE),
-    (Cause.BUSY, errors(error("MERGE_IN_PROGRESS", 423)), UPDATE),
-    (Cause.SERVER_FAULT, result(OK, 500), UPDATE),
-    (Cause.SERVER_FAULT, errors(STALE, DEFUNCT), UPDATE),
-    (Cause.DATABASE_UNAVAILABLE, errors(DEFUNCT, error("UNDEFINED_ERROR", 503)), UPDATE),
-    (Cause.INVALID_REQUEST, errors({**DEFUNCT, "path": None}), UPDATE),
-    (Cause.NOT_UNIQUE, errors(error("UNDEFINED_ERROR", 422, "Violates uniqueness constraint 'name'")), CREATE),
-    (Cause.NOT_UNIQUE, errors(error("UNIQUENESS_VIOLATION", 422, "The name is taken")), CREATE),
-    (Cause.TOKEN_REJECTED, respond(b"<html>", 401), UPDATE),
-    (Cause.TOKEN_REJECTED, errors(error("TOKEN_EXPIRED", 401)), None),
-    (Cause.PERMISSION_DENIED, respond({"errors": [{"message": "no"}]}, 403), UPDATE),
-    (Cause.BRANCH_UNAVAILABLE, respond({"errors": ["Branch: nope not found."]}, 404), UPDATE),
-    (Cause.BRANCH_UNAVAILABLE, errors(error("BRANCH_ALREADY_MERGED", 400)), UPDATE),
+SAMPLES: list[tuple[ResponseCause, Exchange, Expectation | None]] = [
+    (ResponseCause.CONFIRMED, result(OK), UPDATE),
+    (ResponseCause.CONFIRMED, result(OK), CREATE),
+    (ResponseCause.CONFIRMED, result({"ok": True}), DELETE),
+    (ResponseCause.STALE_ID, errors(STALE, data={FIELD: None}), UPDATE),
+    (ResponseCause.STALE_ID, errors(STALE), DELETE),
+    (ResponseCause.ID_OF_OTHER_KIND, errors(OTHER_KIND), UPDATE),
+    (ResponseCause.CLIENT_ID_IN_USE, errors(IN_USE), CREATE_WITH_ID),
+    (ResponseCause.REJECTED, errors(IN_USE), CREATE),
+    (ResponseCause.REJECTED, errors(IN_USE), replace(CREATE_WITH_ID, node_id="id-2")),
+    (ResponseCause.KEY_ELSEWHERE, errors(KEY_ON_MAIN), CREATE),
+    (ResponseCause.REJECTED, errors(KEY_ON_MAIN), replace(CREATE, data={"parent": {"id": "main-1"}})),
+    (ResponseCause.REJECTED, errors(KEY_ON_MAIN), replace(CREATE, data={"children": [{"id": "main-1"}]})),
+    (ResponseCause.REJECTED, errors(MISSING_PEER), CREATE),
+    (ResponseCause.REJECTED, errors({}), UPDATE),
+    (ResponseCause.REJECTED, respond({"errors": [STALE]}, 400), UPDATE),
+    (ResponseCause.UNREACHABLE, Exchange(RequestEnd.REFUSED), UPDATE),
+    (ResponseCause.UNREACHABLE, Exchange(RequestEnd.CONNECT_TIMEOUT), UPDATE),
+    (ResponseCause.RESPONSE_LOST, Exchange(RequestEnd.TIMED_OUT), UPDATE),
+    (ResponseCause.RESPONSE_LOST, Exchange(RequestEnd.CONNECTION_LOST), UPDATE),
+    (ResponseCause.TOO_LARGE, Exchange(RequestEnd.TOO_LARGE), UPDATE),
+    (ResponseCause.NOT_INFRAHUB, Exchange(RequestEnd.UNDECODABLE), UPDATE),
+    (ResponseCause.NOT_INFRAHUB, respond(b"", 302), UPDATE),
+    (ResponseCause.NOT_INFRAHUB, result(OK, 201), UPDATE),
+    (ResponseCause.NOT_INFRAHUB, respond(b"<html>Sign in</html>"), UPDATE),
+    (ResponseCause.NOT_INFRAHUB, respond(b"[" * 200_000), UPDATE),
+    (ResponseCause.NOT_INFRAHUB, respond({}), UPDATE),
+    (ResponseCause.BUSY, respond(b"slow down", 429), UPDATE),
+    (ResponseCause.BUSY, errors(error("MERGE_IN_PROGRESS", 423)), UPDATE),
+    (ResponseCause.SERVER_FAULT, result(OK, 500), UPDATE),
+    (ResponseCause.SERVER_FAULT, errors(STALE, DEFUNCT), UPDATE),
+    (ResponseCause.DATABASE_UNAVAILABLE, errors(DEFUNCT, error("UNDEFINED_ERROR", 503)), UPDATE),
+    (ResponseCause.INVALID_REQUEST, errors({**DEFUNCT, "path": None}), UPDATE),
+    (ResponseCause.NOT_UNIQUE, errors(error("UNDEFINED_ERROR", 422, "Violates uniqueness constraint 'name'")), CREATE),
+    (ResponseCause.NOT_UNIQUE, errors(error("UNIQUENESS_VIOLATION", 422, "The name is taken")), CREATE),
+    (ResponseCause.TOKEN_REJECTED, respond(b"<html>", 401), UPDATE),
+    (ResponseCause.TOKEN_REJECTED, errors(error("TOKEN_EXPIRED", 401)), None),
+    (ResponseCause.PERMISSION_DENIED, respond({"errors": [{"message": "no"}]}, 403), UPDATE),
+    (ResponseCause.BRANCH_UNAVAILABLE, respond({"errors": ["Branch: nope not found."]}, 404), UPDATE),
+    (ResponseCause.BRANCH_UNAVAILABLE, errors(error("BRANCH_ALREADY_MERGED", 400)), UPDATE),
 ]
 
 UNCONFIRMED = {
@@ -116,14 +116,14 @@ INCONCLUSIVE = {
 
 @pytest.mark.rules("G5", "G6", "P128", "P130")
 @pytest.mark.parametrize(("cause", "exchange", "expected"), SAMPLES, ids=[sample[0].name for sample in SAMPLES])
-def test_response_is_classified(cause: Cause, exchange: Exchange, expected: Expectation | None) -> None:
+def test_response_is_classified(cause: ResponseCause, exchange: Exchange, expected: Expectation | None) -> None:
     assert classify(exchange, expected) is cause
 
 
 @pytest.mark.rules("G6")
 @pytest.mark.parametrize("exchange", UNCONFIRMED.values(), ids=UNCONFIRMED)
 def test_applied_needs_ok_and_the_recorded_id(exchange: Exchange) -> None:
-    assert classify(exchange, UPDATE) is Cause.UNCONFIRMED
+    assert classify(exchange, UPDATE) is ResponseCause.UNCONFIRMED
 
 
 @pytest.mark.rules("G5", "P39", "P133")
@@ -159,7 +159,7 @@ def damage(draw: st.DrawFn, document: Any) -> Any:
 @given(damage({"data": {FIELD: OK}}) | damage({"data": None, "errors": [{**STALE, "path": [FIELD]}]}))
 def test_damaged_response_is_proof_only_if_the_evidence_is_intact(document: Any) -> None:
     cause = classify(respond(document), UPDATE)
-    if cause is Cause.CONFIRMED:
+    if cause is ResponseCause.CONFIRMED:
         assert json.dumps(document) == json.dumps({"data": {FIELD: OK}})
     elif cause in PROOFS:
         extensions = document["errors"][0]["extensions"]

@@ -16,7 +16,7 @@ from producers.planner.extract.records import SourceRecord
 from producers.planner.extract.references import UniqueId
 from producers.planner.match.matcher import match_rows
 from producers.planner.match.references import resolve_references
-from producers.planner.model import Context, Matches
+from producers.planner.model import Matches, PlanningContext
 from producers.planner.order.changes import order_changes
 from producers.planner.ownership.resolution import resolve_ownership
 from producers.planner.pipeline import compute_plan, decide_plan
@@ -38,14 +38,14 @@ SCHEMA = parse_schema({"main": "stages", "nodes": [CELL], "generics": []})
 CELLS = entry("LabCell", "cells", ["name"], mapped("name"), mapped("number"), mapped("friend", reference="LabCell"))
 
 
-async def observe(folder: Path, **numbers: int) -> Context:
+async def observe(folder: Path, **numbers: int) -> PlanningContext:
     """Return the context of a destination that has cells with these names and numbers."""
     reader = FakeDestination(SCHEMA, namespaces=())
     for name, number in numbers.items():
         reader.add("LabCell", name=name, number=number)
     mapping = compile_mapping(write_config(folder, {}, [CELLS]).config, SCHEMA)
     destination = await read_objects(reader, mapping)
-    return Context(
+    return PlanningContext(
         source="cells",
         mapping=mapping,
         destination=destination,
@@ -57,18 +57,18 @@ async def observe(folder: Path, **numbers: int) -> Context:
     )
 
 
-def build_records(context: Context, numbers: dict[str, Any]) -> list[SourceRecord]:
+def build_records(context: PlanningContext, numbers: dict[str, Any]) -> list[SourceRecord]:
     return [
         SourceRecord(context.mapping.entries[0], position, values={"name": name, "number": number})
         for position, (name, number) in enumerate(numbers.items(), start=1)
     ]
 
 
-def match(context: Context, records: list[SourceRecord], problems: Problems) -> Matches:
+def match(context: PlanningContext, records: list[SourceRecord], problems: Problems) -> Matches:
     return match_rows(context, resolve_references(context, records, problems), problems)
 
 
-def order(context: Context, records: list[SourceRecord], problems: Problems) -> list[str]:
+def order(context: PlanningContext, records: list[SourceRecord], problems: Problems) -> list[str]:
     """Return the names of the written cells, by tier."""
     resolution = resolve_ownership(context, match(context, records, problems), problems)
     ordered = order_changes(context, compute_diff(context, resolution, problems), problems)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
-from producers.planner.model import Context
+from producers.planner.model import PlanningContext
 from producers.planner.order.needs import record_needs
 from producers.planner.pipeline import compute_plan
 from producers.planner.request import LedgerState, PlanOptions
@@ -16,7 +16,7 @@ from tests.support.fakes.reader import FakeDestination
 from tests.support.plans.planning import build_request
 
 
-def triage(context: Context, folder: Path, numbers: dict[str, int]) -> list[dict[str, list[str]]]:
+def triage(context: PlanningContext, folder: Path, numbers: dict[str, int]) -> list[dict[str, list[str]]]:
     """Return the changes of each plan by name, with the causes of their holds."""
     computed = compute_plan(context, build_records(context, numbers))
     selection = Selection(context, computed.matches) if context.options.only else None

@@ -41,7 +41,7 @@ class NodeField(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class LinkChange:
+class LinkEffect:
     """The peers that one end of a relationship gains and loses."""
 
     added: list[PeerPointer]
@@ -61,7 +61,7 @@ class PlanEffects:
 
     def __init__(self, artifact: PlanArtifact, schema: DestinationSchema, history: RunHistory) -> None:
         self.values: dict[NodeField, Any] = {}
-        self.links: dict[NodeField, LinkChange] = {}
+        self.links: dict[NodeField, LinkEffect] = {}
         self.existing: dict[str, str] = {}
         self.names: dict[str, NodeKey] = {}
         self.removed = collect_removed(artifact.operations)
@@ -144,7 +144,7 @@ class PlanEffects:
             new_peers = [self._find_peer(peer, lookup) for peer in list_peers(reference.value)]
             before = {peer.id: peer for peer in old_peers}
             after = {peer.id: peer for peer in new_peers}
-            self.links[NodeField(node, reference.field)] = LinkChange(
+            self.links[NodeField(node, reference.field)] = LinkEffect(
                 added=[peer for peer in after.values() if peer.id not in before],
                 removed=[peer for peer in before.values() if peer.id not in after],
             )

@@ -34,7 +34,7 @@ from producers.config.model import LoadedConfiguration
 from producers.documents.parser import parse_document
 from producers.documents.reader import read_files
 from producers.planner.extract.mapping import CompiledMapping, compile_mapping
-from producers.scaffold.report import Report
+from producers.scaffold.report import MappingReport
 from producers.sources.context import SourceContext
 
 TESTED_SERIES = (1, 11)
@@ -224,7 +224,7 @@ async def _check_endpoints(source: sources.Source, mapping: CompiledMapping) -> 
     return _ok(f"The source has {format_count(len(counts), 'mapped endpoint')}.")
 
 
-def _judge_report(report: Report) -> Iterator[CheckResult]:
+def _judge_report(report: MappingReport) -> Iterator[CheckResult]:
     yield _ok(report.summary)
     for sentence in report.list_omissions():
         yield _warn(sentence, "")

@@ -27,7 +27,7 @@ from producers.planner.extract.mapping import CompiledMapping
 from producers.scaffold.catalog import KNOWN_SOURCES, load_catalog
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.pipeline import Scaffold, build_scaffold
-from producers.scaffold.report import Report, build_report, read_objects
+from producers.scaffold.report import MappingReport, build_report, read_objects
 from producers.scaffold.schema import Schema
 from producers.sources import Source, close_source, get_location, open_source
 from producers.sources.context import SourceContext
@@ -159,7 +159,7 @@ def _build_header(options: InitOptions, source: Source, binding: DestinationBind
 
 async def report_on_mapping(
     config: SyncConfiguration, mapping: CompiledMapping, source: Source, reader: InfrahubReader
-) -> Report:
+) -> MappingReport:
     """Read both ends in full, and return what a sync would bring and leave out. Nothing is saved."""
     inventory = await asyncio.to_thread(Inventory, source, load_catalog(config.source.name))
     destination = await read_objects(reader, mapping)

@@ -14,7 +14,7 @@ from ledger.app.lookup import find_run_binding, parse_run_id, select_binding, se
 from ledger.app.runs.branches import try_noticing_endings
 from ledger.audit.bounds import Bound, resolve_lower_bound, resolve_upper_bound
 from ledger.audit.history import Blame, History, get_blame, get_history
-from ledger.audit.lookup import Identity, Selector, find_nodes, parse_selector, require_known_kind
+from ledger.audit.lookup import Identity, ObjectSelector, find_nodes, parse_selector, require_known_kind
 from ledger.audit.state import ObjectState, StateChange, get_state, list_state_changes, list_states
 from ledger.database.log import BindingRow
 from ledger.events.catalog import StoredEvent
@@ -37,7 +37,7 @@ class EventFilter:
 
     run: str | None = None
     operation_id: str | None = None
-    selector: Selector | None = None
+    selector: ObjectSelector | None = None
     after: int = 0
     start: Bound | None = None
     end: Bound | None = None
@@ -154,7 +154,7 @@ async def state(
     branch: str | None = None,
     at: Bound | None = None,
     kind: str | None = None,
-    selector: Selector | None = None,
+    selector: ObjectSelector | None = None,
 ) -> AsyncGenerator[StateRecord, None]:
     """Yield the recorded state of each object, or of the selected one, at a position or time, by default the latest.
 
@@ -206,7 +206,7 @@ async def _catch_up(ledger: Ledger, rows: Sequence[BindingRow]) -> None:
         await ledger.catch_up(row.id)
 
 
-async def _find_nodes(ledger: Ledger, rows: Sequence[BindingRow], selector: Selector) -> list[Node]:
+async def _find_nodes(ledger: Ledger, rows: Sequence[BindingRow], selector: ObjectSelector) -> list[Node]:
     await _catch_up(ledger, rows)
     return await find_nodes(ledger, [row.id for row in rows], selector)
 

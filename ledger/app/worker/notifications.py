@@ -63,7 +63,7 @@ _KINDS = _RUN_KINDS | OWNERSHIP_KINDS | {EventKind.POLICY_CHANGED}
 """The events that can bring or end a failure, a request for approval or a conflict."""
 
 
-class Message(BaseModel):
+class Notification(BaseModel):
     """One notification. ``path`` is its page in the dashboard."""
 
     subject: Subject
@@ -86,7 +86,7 @@ class Outbox(BaseModel):
     """
 
     since: datetime
-    pending: list[Message] = []
+    pending: list[Notification] = []
     positions: dict[int, int] = {}
     conflicts: dict[int, set[str]] = {}
     failures: dict[str, str] = {}
@@ -94,7 +94,7 @@ class Outbox(BaseModel):
     problems: dict[str, set[str]] = {}
     proposals: dict[str, str] = {}
 
-    async def collect(self, ledger: Ledger) -> AsyncIterator[Message]:
+    async def collect(self, ledger: Ledger) -> AsyncIterator[Notification]:
         """Yield a message for each problem that is new since the last call."""
         for row in await ledger.list_bindings():
             if row.branch.startswith(BRANCH_PREFIX):  # The default branch reports on a delivered run.
@@ -115,7 +115,7 @@ class Outbox(BaseModel):
                     waiting.add(_build_review_path(row.id, approval.run_id))
         self.pending = [item for item in self.pending if item.subject != "approval_needed" or item.path in waiting]
 
-    async def _check_binding(self, ledger: Ledger, row: BindingRow) -> AsyncIterator[Message]:
+    async def _check_binding(self, ledger: Ledger, row: BindingRow) -> AsyncIterator[Notification]:
         """Report the failed runs, requests for approval and conflicts that the binding's new events have brought."""
         start = self.positions.get(row.id, 0)
         position = start
@@ -133,7 +133,7 @@ class Outbox(BaseModel):
         if conflicts := await self._check_conflicts(ledger, row):
             yield conflicts
 
-    async def _check_run(self, ledger: Ledger, row: BindingRow, event: StoredEvent) -> Message | None:
+    async def _check_run(self, ledger: Ledger, row: BindingRow, event: StoredEvent) -> Notification | None:
         """Report a failed run, unless the previous run of its source failed in the same way."""
         state = EVENT_KINDS[EventKind(event.kind)].state
         if state is None or event.run_id is None or event.recorded_at < self.since:
@@ -153,14 +153,14 @@ class Outbox(BaseModel):
         if self.failures.get(key) == failure:
             return None
         self.failures[key] = failure
-        return Message(
+        return Notification(
             subject="run_failed",
             about=commit.source,
             text=f"Run {event.run_id} on {row.binding} {failure}.",
             path=f"/bindings/{row.id}/runs/{event.run_id}",
         )
 
-    async def _check_conflicts(self, ledger: Ledger, row: BindingRow) -> Message | None:
+    async def _check_conflicts(self, ledger: Ledger, row: BindingRow) -> Notification | None:
         """Report all new conflicts of a destination in one message."""
         await ledger.wait_for_ownership(row.id)
         current = await _describe_open_conflicts(ledger, row)
@@ -171,9 +171,9 @@ class Outbox(BaseModel):
             return None
         lines = [f"{new.total()} new, {len(current)} open."]
         lines += [f"{text} ({count})" for text, count in new.most_common(_MAX_LISTED_CONFLICTS)]
-        return Message(subject="new_conflict", about=str(row.binding), text="\n".join(lines), path="/conflicts")
+        return Notification(subject="new_conflict", about=str(row.binding), text="\n".join(lines), path="/conflicts")
 
-    def _check_syncs(self, syncs: Sequence[SyncStatus]) -> Iterator[Message]:
+    def _check_syncs(self, syncs: Sequence[SyncStatus]) -> Iterator[Notification]:
         """Report a failing sync once, and again only after it has succeeded. Report new problems and proposals."""
         for sync in syncs:
             if sync.state in ("in_sync", "problems"):  # A source can recover without a run.
@@ -185,16 +185,16 @@ class Outbox(BaseModel):
                 self.outages[key] = sync.last_success
                 last = f"{sync.last_success:%Y-%m-%d %H:%M %Z}" if sync.last_success else "never"
                 text = f"The sync {key} is failing. Last success: {last}."
-                yield Message(subject="sync_failing", about=sync.name, text=text, path="/")
+                yield Notification(subject="sync_failing", about=sync.name, text=text, path="/")
             if is_active:
                 yield from self._check_problems(key, sync)
             if sync.proposal is not None and self.proposals.get(key) != sync.proposal.run_id:
                 self.proposals[key] = sync.proposal.run_id
                 text = f"The sync {key} has changes that wait for a merge: {sync.proposal.url}"
                 path = f"/bindings/{sync.binding_id}/runs/{sync.proposal.run_id}"
-                yield Message(subject="proposal_opened", about=sync.name, text=text, path=path)
+                yield Notification(subject="proposal_opened", about=sync.name, text=text, path=path)
 
-    def _check_problems(self, key: str, sync: SyncStatus) -> Iterator[Message]:
+    def _check_problems(self, key: str, sync: SyncStatus) -> Iterator[Notification]:
         """Report the new problems of a sync in one message. Conflicts have a subject of their own."""
         problems = [problem for problem in sync.problems if problem.code != OwnershipConflictError.code]
         reported = self.problems.get(key, set())
@@ -203,7 +203,7 @@ class Outbox(BaseModel):
         if new:
             codes = ", ".join(sorted({problem.code for problem in new}))  # The texts may quote the source.
             text = f"The sync {key} has {format_count(len(new), 'new problem')} ({codes})."
-            yield Message(subject="new_problem", about=sync.name, text=text, path="/")
+            yield Notification(subject="new_problem", about=sync.name, text=text, path="/")
 
 
 def _describe_failure(event: StoredEvent, state: RunState) -> str:
@@ -218,9 +218,9 @@ def _describe_failure(event: StoredEvent, state: RunState) -> str:
     return failure
 
 
-def _describe_request(row: BindingRow, approval: Approval) -> Message:
+def _describe_request(row: BindingRow, approval: Approval) -> Notification:
     reasons = "; ".join(approval.request.reasons)
-    return Message(
+    return Notification(
         subject="approval_needed",
         about=approval.request.source,
         text=f"Run {approval.run_id} on {row.binding} is waiting for approval: {reasons}.",
@@ -306,7 +306,7 @@ class Notifier:
                 return False
         return True
 
-    async def _send(self, message: Message, stop: asyncio.Event) -> bool:
+    async def _send(self, message: Notification, stop: asyncio.Event) -> bool:
         title = f"{message.subject.replace('_', ' ').capitalize()}: {message.about}"
         body = f"{message.text}\n{self._dashboard_url}{message.path}"
         sent = Event()

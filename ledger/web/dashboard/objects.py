@@ -30,7 +30,7 @@ class SearchQuery(PageQuery):
     q: SearchText = ""
 
 
-class ObjectQuery(PageQuery):
+class ObjectPageQuery(PageQuery):
     """``at`` is the time or position whose state to show. The timeline continues ``before`` a position."""
 
     at: Annotated[str | None, Field(max_length=64)] = None
@@ -71,7 +71,7 @@ async def show_object(
     service: Service,
     binding_id: BindingId,
     object_key: ObjectKey,
-    query: Annotated[ObjectQuery, Query()],
+    query: Annotated[ObjectPageQuery, Query()],
 ) -> Response:
     """Show the fields of an object, now or at an earlier time, and its timeline."""
     ledger = service.ledger

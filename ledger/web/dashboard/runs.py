@@ -44,7 +44,7 @@ class RunQuery(PageQuery):
     submitted: Annotated[str | None, Field(max_length=20)] = None
 
 
-class RunsQuery(RunQuery):
+class RunsPageQuery(RunQuery):
     """Filters of the run list. A bar of the chart links here with ``active_since`` and ``active_until``."""
 
     binding: BindingFilter = None
@@ -63,7 +63,7 @@ class RunsQuery(RunQuery):
         return RunFilter(binding_id=self.binding, states=(self.state,) if self.state else None, **same_names)
 
 
-class OperationsQuery(PageQuery):
+class OperationsPageQuery(PageQuery):
     """Filters of the operation list."""
 
     outcome: OutcomeName | None = None
@@ -72,7 +72,7 @@ class OperationsQuery(PageQuery):
 
 
 @router.get("/runs")
-async def list_runs(request: Request, service: Service, query: Annotated[RunsQuery, Query()]) -> Response:
+async def list_runs(request: Request, service: Service, query: Annotated[RunsPageQuery, Query()]) -> Response:
     """Show runs, newest first."""
     return render(
         request,
@@ -120,7 +120,11 @@ async def show_run(
 
 @router.get(RUN_PATH + "/operations")
 async def list_operations(
-    request: Request, service: Service, binding_id: BindingId, run_id: RunId, query: Annotated[OperationsQuery, Query()]
+    request: Request,
+    service: Service,
+    binding_id: BindingId,
+    run_id: RunId,
+    query: Annotated[OperationsPageQuery, Query()],
 ) -> Response:
     """Show the operations of a run in plan order."""
     run = await service.get_run(binding_id, run_id)

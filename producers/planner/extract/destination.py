@@ -20,7 +20,7 @@ from ledger.plan.errors import UnserializablePayloadValueError
 from ledger.plan.values import normal_form
 from producers.planner.extract.cache import CachingReader
 from producers.planner.extract.mapping import DEFAULT_NAMESPACE_FLAG, NAMESPACE_FIELD, NAMESPACE_KIND, CompiledMapping
-from producers.planner.extract.records import LinkPool, Node, ObjectRef, share_text
+from producers.planner.extract.records import LinkPool, NodeRecord, ObjectRef, share_text
 from producers.planner.extract.snapshots import SnapshotSet
 
 
@@ -33,27 +33,27 @@ class DestinationSide:
         by_ref: The nodes by kind and identity. Infrahub may have several with the same.
     """
 
-    by_id: dict[str, dict[str, Node]] = field(default_factory=dict)
-    by_ref: dict[ObjectRef, list[Node]] = field(default_factory=dict)
+    by_id: dict[str, dict[str, NodeRecord]] = field(default_factory=dict)
+    by_ref: dict[ObjectRef, list[NodeRecord]] = field(default_factory=dict)
 
     @cached_property
-    def nodes(self) -> dict[str, Node]:
+    def nodes(self) -> dict[str, NodeRecord]:
         """The nodes of all kinds by id."""
         return {node.id: node for nodes in self.by_id.values() for node in nodes.values()}
 
     @cached_property
-    def default_namespace(self) -> Node | None:
+    def default_namespace(self) -> NodeRecord | None:
         """The IP namespace that is flagged as the default, or else the one named ``default``."""
         namespaces = self.get_nodes(NAMESPACE_KIND)
         flagged = (node for node in namespaces if node.values.get(DEFAULT_NAMESPACE_FLAG))
         named = (node for node in namespaces if node.values.get("name") == "default")
         return next(flagged, None) or next(named, None)
 
-    def get_nodes(self, kind: str) -> Iterable[Node]:
+    def get_nodes(self, kind: str) -> Iterable[NodeRecord]:
         """Return the nodes of a kind in the order in which they were read."""
         return self.by_id.get(kind, {}).values()
 
-    def find(self, ref: ObjectRef) -> list[Node]:
+    def find(self, ref: ObjectRef) -> list[NodeRecord]:
         """Return the nodes that have a kind and identity."""
         return self.by_ref.get(ref, [])
 
@@ -62,12 +62,12 @@ class DestinationSide:
         node = self.nodes.get(node_id)
         return None if node is None else node.ref
 
-    def is_in_default_namespace(self, node: Node) -> bool:
+    def is_in_default_namespace(self, node: NodeRecord) -> bool:
         """Return whether a node is an address or prefix of the default namespace."""
         pointer = node.one.get(NAMESPACE_FIELD)
         return pointer is not None and self.default_namespace is not None and pointer.id == self.default_namespace.id
 
-    def describe_fields(self, node: Node, names: Iterable[str]) -> dict[str, Any]:
+    def describe_fields(self, node: NodeRecord, names: Iterable[str]) -> dict[str, Any]:
         """Return some fields of a node as the coverage report shows them. Those that were not read are omitted."""
         values: dict[str, Any] = {}
         for name in names:
@@ -80,7 +80,7 @@ class DestinationSide:
                 values[name] = sorted(map(self._describe_peer, node.many[name]), key=_get_sort_key)
         return values
 
-    def including(self, nodes: Iterable[Node]) -> DestinationSide:
+    def including(self, nodes: Iterable[NodeRecord]) -> DestinationSide:
         """Return a copy that also has some nodes. They are found by id, but not by :meth:`find`."""
         by_id = {kind: dict(known) for kind, known in self.by_id.items()}
         for node in nodes:
@@ -184,7 +184,7 @@ class _Extraction:
             await self._read_kind(kind, expected)
 
     async def _read_kind(self, kind: str, expected: int) -> None:
-        nodes: dict[str, Node] = {}
+        nodes: dict[str, NodeRecord] = {}
         self._side.by_id[kind] = nodes
         self._progress(self._done, self._total)
         if expected == 0:
@@ -211,7 +211,7 @@ class _Extraction:
         names = set(mapped.fields).intersection(selection.attributes).difference(mapped.identifiers)
         return replace(selection, origins=tuple(sorted(names)))
 
-    def _build_node(self, item: ObservedObject) -> Node:
+    def _build_node(self, item: ObservedObject) -> NodeRecord:
         attributes = self._mapping.schema.kinds[item.kind].attributes
         values = {}
         try:
@@ -228,7 +228,7 @@ class _Extraction:
             ) from exc
         one = {name: peer and self._share(peer) for name, peer in item.one.items()}
         many = {name: tuple(map(self._share, peers)) for name, peers in item.many.items()}
-        return Node(item.kind, item.id, values, self._links.share(one), self._links.share(many), item.inherited)
+        return NodeRecord(item.kind, item.id, values, self._links.share(one), self._links.share(many), item.inherited)
 
     def _share(self, pointer: PeerPointer) -> PeerPointer:
         return self.pointers.setdefault(pointer, pointer)
@@ -267,7 +267,7 @@ def _identify_nodes(side: DestinationSide, mapping: CompiledMapping) -> None:
 
 
 def _settle_identity(
-    node: Node, side: DestinationSide, mapping: CompiledMapping, describe: Callable[[ObjectRef], Any]
+    node: NodeRecord, side: DestinationSide, mapping: CompiledMapping, describe: Callable[[ObjectRef], Any]
 ) -> bool:
     """Give a node its ``ref`` or its ``unidentified_reason``. Return False if it must wait for a peer to get either."""
     names = mapping.get_identifiers(node.kind)

@@ -151,7 +151,7 @@ ExcludedRows = dict[tuple[str, Reference], ExcludedRow]
 
 
 @dataclass(slots=True, eq=False)
-class Node:
+class NodeRecord:
     """An object at the destination, with the fields that were read.
 
     Attributes:

@@ -19,7 +19,7 @@ from ledger.plan.manifest import SourceSnapshotRecord
 from ledger.plan.snapshots import SnapshotWriter, TableWriter, build_column_error, get_column_type
 from ledger.plan.values import check_value
 from producers.planner.extract.mapping import CompiledMapping
-from producers.planner.extract.records import Node, SourceRecord, build_value_error
+from producers.planner.extract.records import NodeRecord, SourceRecord, build_value_error
 from producers.planner.extract.references import encode_reference
 
 _Writer = TypeVar("_Writer", bound=TableWriter)
@@ -77,7 +77,7 @@ class SnapshotSet:
         source_id = record.row_id if record.row_id is not None else str(record.row_number)
         self._source[record.kind].write(source_id, row)
 
-    def add_node(self, node: Node) -> None:
+    def add_node(self, node: NodeRecord) -> None:
         """Write an object of the destination."""
         if node.kind not in self._destination:
             selection = self._mapping.select_fields(node.kind)

@@ -15,7 +15,7 @@ from ledger.plan.canonical import canonical_json_text
 from ledger.plan.errors import DestinationIdentityCollisionError
 from producers.errors import InvalidRowError
 from producers.planner.extract.records import describe_typed_value
-from producers.planner.model import Context, Row
+from producers.planner.model import PlanningContext, Row
 from producers.planner.problems import Problems
 
 MAX_LISTED_ROWS = 2
@@ -74,7 +74,7 @@ def _has_several_ids(group: Sequence[Row]) -> bool:
     return len({row.record.row_id for row in group}) > 1
 
 
-def skip_rows_with_several_nodes(context: Context, rows: Sequence[Row], problems: Problems) -> None:
+def skip_rows_with_several_nodes(context: PlanningContext, rows: Sequence[Row], problems: Problems) -> None:
     """Skip the rows whose identity is not unique at the destination."""
     for row in rows:
         nodes = context.destination.find(row.ref)

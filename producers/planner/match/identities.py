@@ -22,11 +22,11 @@ from producers.planner.extract.mapping import KindMapping
 from producers.planner.extract.records import ObjectRef, SourceRecord, build_value_error
 from producers.planner.extract.references import Reference, RowId, UniqueId
 from producers.planner.match.peers import PeerIndex
-from producers.planner.model import Context
+from producers.planner.model import PlanningContext
 from producers.planner.problems import Problems
 
 
-def identify_records(context: Context, records: Sequence[SourceRecord], problems: Problems) -> PeerIndex:
+def identify_records(context: PlanningContext, records: Sequence[SourceRecord], problems: Problems) -> PeerIndex:
     """Return an index of the records that has the identity of each one that can be identified."""
     index = PeerIndex(context, records)
     builder = _IdentityBuilder(context, index, problems)
@@ -46,7 +46,7 @@ class _Unknown(Enum):
 class _IdentityBuilder:
     """Adds the identities of records to an index, in rounds."""
 
-    def __init__(self, context: Context, index: PeerIndex, problems: Problems) -> None:
+    def __init__(self, context: PlanningContext, index: PeerIndex, problems: Problems) -> None:
         self._context = context
         self._index = index
         self._problems = problems
@@ -190,7 +190,7 @@ def _describe_missing(record: SourceRecord, name: str) -> str:
     return "empty" if name in record.references else "absent"
 
 
-def check_unidentified_values(context: Context, record: SourceRecord, problems: Problems) -> None:
+def check_unidentified_values(context: PlanningContext, record: SourceRecord, problems: Problems) -> None:
     """Validate the values of a record that never becomes a draft, so that one attempt reports all its errors (G11)."""
     mapped = context.mapping.kinds[record.kind]
     reported = record.invalid_fields.union(_list_missing_identifiers(mapped, record))

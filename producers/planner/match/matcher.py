@@ -20,7 +20,7 @@ from functools import cache, partial
 
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.keys import get_candidate_keys
-from producers.planner.extract.records import Node, ObjectRef, SourceRecord
+from producers.planner.extract.records import NodeRecord, ObjectRef, SourceRecord
 from producers.planner.match.references import SourceRows
 from producers.planner.match.renames import (
     block_ambiguous_row,
@@ -30,12 +30,12 @@ from producers.planner.match.renames import (
     skip_row_behind,
 )
 from producers.planner.match.row_ids import find_rows_with_distrusted_ids
-from producers.planner.model import Context, Matches, Row, encode_node_field, encode_peer_ids
+from producers.planner.model import Matches, PlanningContext, Row, encode_node_field, encode_peer_ids
 from producers.planner.problems import Problems
 from producers.planner.skipped import find_reserved_nodes
 
 
-def match_rows(context: Context, source: SourceRows, problems: Problems) -> Matches:
+def match_rows(context: PlanningContext, source: SourceRows, problems: Problems) -> Matches:
     """Return the node of each row. Skip the rows that could describe several nodes, and hold doubtful new keys."""
     refs = {row.ref for row in source.rows}
     valid_rows = [row for row in source.rows if row.has_valid_identity]
@@ -80,13 +80,13 @@ class _Matcher:
 
     def __init__(
         self,
-        context: Context,
+        context: PlanningContext,
         refs: Container[ObjectRef],
         referenced: Container[str],
         reserved: Container[str],
         distrusted: Container[Row],
     ) -> None:
-        self.nodes_by_ref: dict[ObjectRef, Node] = {}
+        self.nodes_by_ref: dict[ObjectRef, NodeRecord] = {}
         self.rows_by_node: dict[str, Row] = {}
         self._context = context
         self._refs = refs
@@ -115,9 +115,9 @@ class _Matcher:
             or self._match_uncontested(rows, self.find_by_schema_key)
         )
 
-    def _match_uncontested(self, rows: Sequence[Row], find: Callable[[Row], Sequence[Node]]) -> bool:
+    def _match_uncontested(self, rows: Sequence[Row], find: Callable[[Row], Sequence[NodeRecord]]) -> bool:
         """Match each row that finds exactly one node, unless another row finds only that node too."""
-        contenders: dict[Node, list[Row]] = defaultdict(list)
+        contenders: dict[NodeRecord, list[Row]] = defaultdict(list)
         for row in rows:
             nodes = find(row)
             if len(nodes) == 1:
@@ -127,7 +127,7 @@ class _Matcher:
             self._add_pair(row, node)
         return bool(pairs)
 
-    def _match_in_order(self, rows: Sequence[Row], find: Callable[[Row], Sequence[Node]]) -> bool:
+    def _match_in_order(self, rows: Sequence[Row], find: Callable[[Row], Sequence[NodeRecord]]) -> bool:
         """Match each row that finds exactly one node, at once. One pass thus matches parents and their children."""
         has_matched = False
         for row in rows:
@@ -137,31 +137,31 @@ class _Matcher:
                 has_matched = True
         return has_matched
 
-    def _add_pair(self, row: Row, node: Node) -> None:
+    def _add_pair(self, row: Row, node: NodeRecord) -> None:
         if row.ref not in self.nodes_by_ref:  # Of the rows that share a name, the first one decides.
             self.nodes_by_ref[row.ref] = node
             self.rows_by_node[node.id] = row
 
     # The four kinds of evidence
 
-    def find_by_row_id(self, row: Row) -> list[Node]:
+    def find_by_row_id(self, row: Row) -> list[NodeRecord]:
         """Return the available nodes that the row's id stood for so far."""
         if row in self._distrusted:
             return []
         return self._get_available(row, self._context.get_tracked_nodes(row.record))
 
-    def find_by_key(self, row: Row) -> Sequence[Node]:
+    def find_by_key(self, row: Row) -> Sequence[NodeRecord]:
         """Return all nodes that have the row's values for its identifiers, whether they are available or not."""
         return self._find_by_fields(row, self._context.mapping.kinds[row.kind].identifiers)
 
-    def find_by_remembered_key(self, row: Row) -> list[Node]:
+    def find_by_remembered_key(self, row: Row) -> list[NodeRecord]:
         """Return the available nodes that this source claimed under the row's name, and that have another one now."""
         nodes = self._get_available(row, self._context.claims.find_renamed(row.ref))
         return [node for node in nodes if self._has_claimed_parents(row, node)]
 
-    def find_by_schema_key(self, row: Row) -> list[Node]:
+    def find_by_schema_key(self, row: Row) -> list[NodeRecord]:
         """Return the available node that a create would hit, such as a device that has moved to another site."""
-        nodes: set[Node] = set()
+        nodes: set[NodeRecord] = set()
         for key in get_candidate_keys(self._context.schema.kinds[row.kind]):
             fields = tuple(path.field for path in key)
             has_whole_key = all(row.record.values.get(name) is not None or row.peers.get(name) for name in fields)
@@ -174,7 +174,7 @@ class _Matcher:
             return []
         return self._get_available(row, [node.id])
 
-    def _has_claimed_parents(self, row: Row, node: Node) -> bool:
+    def _has_claimed_parents(self, row: Row, node: NodeRecord) -> bool:
         """Return whether a node was claimed under the row's parents, and not under earlier holders of their names."""
         claim = self._context.claims.get_own_claim(node.id)
         links = claim.links if claim else {}
@@ -183,7 +183,7 @@ class _Matcher:
 
     # Which nodes a row may take
 
-    def _get_available(self, row: Row, node_ids: Iterable[str]) -> list[Node]:
+    def _get_available(self, row: Row, node_ids: Iterable[str]) -> list[NodeRecord]:
         return [self._context.destination.nodes[node_id] for node_id in node_ids if self._is_available(row, node_id)]
 
     def _is_available(self, row: Row, node_id: str) -> bool:
@@ -198,7 +198,7 @@ class _Matcher:
 
     # Comparing fields
 
-    def _find_by_fields(self, row: Row, fields: tuple[str, ...]) -> Sequence[Node]:
+    def _find_by_fields(self, row: Row, fields: tuple[str, ...]) -> Sequence[NodeRecord]:
         index = self._get_index(row.kind, fields)
         if not index:  # As in a first sync, so save encoding the row.
             return ()
@@ -222,9 +222,11 @@ class _Matcher:
         return ids
 
 
-def _index_nodes(context: Context, kind: str, fields: tuple[str, ...]) -> Mapping[tuple[str, ...], Sequence[Node]]:
+def _index_nodes(
+    context: PlanningContext, kind: str, fields: tuple[str, ...]
+) -> Mapping[tuple[str, ...], Sequence[NodeRecord]]:
     """Return the nodes of a kind by their encoded values for some fields."""
-    index: dict[tuple[str, ...], list[Node]] = defaultdict(list)
+    index: dict[tuple[str, ...], list[NodeRecord]] = defaultdict(list)
     for node in context.destination.get_nodes(kind):
         if context.is_in_scope(node):
             index[tuple(encode_node_field(node, name) for name in fields)].append(node)
@@ -250,7 +252,7 @@ def _skip_unsafe_creates(
                 skip_row_behind(row, reserved[node.id], problems)
 
 
-def _list_unmatched_nodes(context: Context, matches: Matches, displaced: Set[str]) -> list[Node]:
+def _list_unmatched_nodes(context: PlanningContext, matches: Matches, displaced: Set[str]) -> list[NodeRecord]:
     unmatched = []
     for kind in context.mapping.kinds:
         for node in context.destination.get_nodes(kind):

@@ -23,8 +23,8 @@ from ledger.infrahub.nodes import NodeKey, NodeLookup
 from ledger.infrahub.reader import InfrahubReader
 from ledger.plan.keys import get_candidate_keys
 from producers.errors import PlanningError
-from producers.planner.extract.records import Node, ObjectRef
-from producers.planner.model import Context, Draft, Matches, Row
+from producers.planner.extract.records import NodeRecord, ObjectRef
+from producers.planner.model import Draft, Matches, PlanningContext, Row
 from producers.planner.problems import Problems
 from producers.planner.request import PlanRequest, make_blocking
 
@@ -32,7 +32,7 @@ from producers.planner.request import PlanRequest, make_blocking
 class _ClaimedNodes:
     """Some nodes, by the names and the row ids with which this source has claimed them."""
 
-    def __init__(self, context: Context, node_ids: Iterable[str]) -> None:
+    def __init__(self, context: PlanningContext, node_ids: Iterable[str]) -> None:
         self._by_name: dict[ObjectRef, str] = {}
         self._by_row_id: dict[tuple[str, str, str | None], str] = {}  # By kind, endpoint and row id.
         for node_id in node_ids:
@@ -49,7 +49,7 @@ class _ClaimedNodes:
         return by_row_id or self._by_name.get(row.source_ref)
 
 
-def find_recreated_nodes(context: Context, drafts: Sequence[Draft]) -> dict[Draft, str]:
+def find_recreated_nodes(context: PlanningContext, drafts: Sequence[Draft]) -> dict[Draft, str]:
     """Return the creates that bring back a deleted object, each with the id of the deleted node."""
     creates = [draft for draft in drafts if draft.node is None]
     if not creates:
@@ -63,7 +63,7 @@ def find_recreated_nodes(context: Context, drafts: Sequence[Draft]) -> dict[Draf
     return recreated
 
 
-def block_default_only_rows(context: Context, matches: Matches, problems: Problems) -> None:
+def block_default_only_rows(context: PlanningContext, matches: Matches, problems: Problems) -> None:
     """Leave out the rows whose objects only the default branch has.
 
     This source's claims show the objects that it has mapped there. Those of other sources and of people are searched
@@ -83,7 +83,7 @@ def block_default_only_rows(context: Context, matches: Matches, problems: Proble
     _block_taken_keys(context, searches, problems)
 
 
-def block_renames_to_taken_keys(context: Context, drafts: Sequence[Draft], problems: Problems) -> None:
+def block_renames_to_taken_keys(context: PlanningContext, drafts: Sequence[Draft], problems: Problems) -> None:
     """Leave out the updates that give an object the key of one that only the default branch has."""
     if context.find_taken_keys is None:
         return
@@ -94,7 +94,7 @@ def block_renames_to_taken_keys(context: Context, drafts: Sequence[Draft], probl
     _block_taken_keys(context, searches, problems)
 
 
-def _block_taken_keys(context: Context, searches: Sequence[tuple[Row, NodeKey]], problems: Problems) -> None:
+def _block_taken_keys(context: PlanningContext, searches: Sequence[tuple[Row, NodeKey]], problems: Problems) -> None:
     if context.find_taken_keys is None or not searches:
         return
     are_taken = context.find_taken_keys([key for _, key in searches])
@@ -103,7 +103,7 @@ def _block_taken_keys(context: Context, searches: Sequence[tuple[Row, NodeKey]],
             _block_until_rebased(row, f"{row.label}: an object with its {' and '.join(key)}", problems)
 
 
-def _iter_keys(context: Context, matches: Matches, row: Row) -> Iterator[NodeKey]:
+def _iter_keys(context: PlanningContext, matches: Matches, row: Row) -> Iterator[NodeKey]:
     """Yield the keys by which Infrahub tells objects apart, as far as the row has all their values.
 
     A new peer is no value: nothing on the default branch links to it, and if its own key is taken, the row waits too.
@@ -121,7 +121,7 @@ def _iter_keys(context: Context, matches: Matches, row: Row) -> Iterator[NodeKey
             yield row.kind, key
 
 
-def _iter_changed_keys(context: Context, draft: Draft, node: Node) -> Iterator[NodeKey]:
+def _iter_changed_keys(context: PlanningContext, draft: Draft, node: NodeRecord) -> Iterator[NodeKey]:
     """Yield the keys that an update changes, on the same terms as :func:`_iter_keys`."""
     for names in _list_key_fields(draft.desired.kind):
         if any(name in draft.changed for name in names):
@@ -140,7 +140,7 @@ def _list_key_fields(kind: Kind) -> list[list[str]]:
     return keys
 
 
-def _get_final_value(context: Context, draft: Draft, node: Node, name: str) -> Any:
+def _get_final_value(context: PlanningContext, draft: Draft, node: NodeRecord, name: str) -> Any:
     is_changed = name in draft.changed
     if name in draft.desired.kind.attributes:
         return draft.desired.values.get(name) if is_changed else node.values.get(name)
@@ -159,7 +159,7 @@ def _block_until_rebased(row: Row, obstacle: str, problems: Problems) -> None:
 # Reading the default branch
 
 
-async def add_default_branch(context: Context, request: PlanRequest) -> Context:
+async def add_default_branch(context: PlanningContext, request: PlanRequest) -> PlanningContext:
     """Return the context with ``default_only`` and ``find_taken_keys``, if the request has a ``default_reader``."""
     if request.default_reader is None:
         return context
@@ -174,7 +174,7 @@ async def add_default_branch(context: Context, request: PlanRequest) -> Context:
     return replace(context, default_only=default_only, find_taken_keys=make_blocking(search))
 
 
-async def _read_default_only_nodes(context: Context, default_reader: InfrahubReader) -> frozenset[str]:
+async def _read_default_only_nodes(context: PlanningContext, default_reader: InfrahubReader) -> frozenset[str]:
     """Return the ids of the claimed nodes that the destination lacks, and that the default branch still has."""
     wanted = [(kind, node_id, ()) for kind, node_ids in context.claims.missing.items() for node_id in node_ids]
     if not wanted:

@@ -19,9 +19,9 @@ from typing import Any
 from ledger.plan.canonical import Identity
 from ledger.plan.describe import is_reference
 from producers.planner.extract.mapping import NAMESPACE_FIELD, CompiledMapping, FieldMapping
-from producers.planner.extract.records import Node, ObjectRef, SourceRecord
+from producers.planner.extract.records import NodeRecord, ObjectRef, SourceRecord
 from producers.planner.extract.references import RowId
-from producers.planner.model import Context
+from producers.planner.model import PlanningContext
 
 
 class PeerIndex:
@@ -31,7 +31,7 @@ class PeerIndex:
     identity, because that may itself contain a peer which must be looked up here.
     """
 
-    def __init__(self, context: Context, records: Sequence[SourceRecord]) -> None:
+    def __init__(self, context: PlanningContext, records: Sequence[SourceRecord]) -> None:
         self.records = records
         self._mapping = context.mapping
         self._list_concrete_kinds = cache(context.schema.concrete_kinds)
@@ -90,7 +90,7 @@ class PeerIndex:
         self._unindexed.clear()
         return [ref for kind in kinds for ref in self._by_unique_id.get((kind, text), ())]
 
-    def find_nodes(self, kinds: Sequence[str], text: str) -> list[Node]:
+    def find_nodes(self, kinds: Sequence[str], text: str) -> list[NodeRecord]:
         """Return the nodes of some kinds that have a unique id, or else those that had it. Try :meth:`find_rows` first.
 
         With former ids, a source keeps working after another one has renamed a site or a tag that it links to.
@@ -119,16 +119,16 @@ def _drop_derived_records(records: list[SourceRecord]) -> list[SourceRecord]:
     return [record for record in not_constant if record.kind not in derived_kinds] or not_constant
 
 
-def _index_nodes(context: Context, kind: str, *, former: bool) -> Mapping[str, Sequence[Node]]:
+def _index_nodes(context: PlanningContext, kind: str, *, former: bool) -> Mapping[str, Sequence[NodeRecord]]:
     """Return the nodes of a kind by their current unique ids, or by their ``former`` ones."""
-    index: dict[str, list[Node]] = defaultdict(list)
+    index: dict[str, list[NodeRecord]] = defaultdict(list)
     for node in context.destination.get_nodes(kind):
         for unique_id in _list_unique_ids(context, node, former=former):
             index[unique_id].append(node)
     return index
 
 
-def _list_unique_ids(context: Context, node: Node, *, former: bool) -> set[str]:
+def _list_unique_ids(context: PlanningContext, node: NodeRecord, *, former: bool) -> set[str]:
     current = node.identity
     if current is None or not context.is_in_scope(node):
         return set()

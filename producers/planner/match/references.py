@@ -19,12 +19,12 @@ from ledger.core.errors import ApplyLedgerError
 from ledger.core.schema import TEMPLATE_FIELD
 from producers.errors import UnresolvedReferenceError
 from producers.planner.extract.mapping import NAMESPACE_FIELD, FieldMapping, has_namespace
-from producers.planner.extract.records import ExcludedRow, LinkPool, Node, ObjectRef, SourceRecord
+from producers.planner.extract.records import ExcludedRow, LinkPool, NodeRecord, ObjectRef, SourceRecord
 from producers.planner.extract.references import Reference, RowId, UniqueId
 from producers.planner.match.identities import check_unidentified_values, identify_records
 from producers.planner.match.peers import PeerIndex, format_unique_id
 from producers.planner.match.twins import separate_twins
-from producers.planner.model import Context, Row
+from producers.planner.model import PlanningContext, Row
 from producers.planner.problems import Problems
 
 _MAX_LISTED_KINDS = 10
@@ -49,7 +49,7 @@ class SourceRows:
     needs_second_pass: bool
 
 
-def resolve_references(context: Context, extracted: Sequence[SourceRecord], problems: Problems) -> SourceRows:
+def resolve_references(context: PlanningContext, extracted: Sequence[SourceRecord], problems: Problems) -> SourceRows:
     """Return a row for each record that has a complete identity, and add the errors of all records to ``problems``."""
     context.progress("resolving references", 0, len(extracted))
     records = [_fill_default_namespace(context, record) for record in extracted]
@@ -78,7 +78,7 @@ def resolve_references(context: Context, extracted: Sequence[SourceRecord], prob
     return SourceRows(separated, [*unidentified, *newcomers], resolver.referenced, warnings, resolver.needs_second_pass)
 
 
-def _fill_default_namespace(context: Context, record: SourceRecord) -> SourceRecord:
+def _fill_default_namespace(context: PlanningContext, record: SourceRecord) -> SourceRecord:
     """Put an address or prefix whose namespace is null into the default one, as Infrahub would."""
     if NAMESPACE_FIELD not in record.null_references or not has_namespace(context.schema.kinds[record.kind]):
         return record
@@ -94,7 +94,7 @@ def _fill_default_namespace(context: Context, record: SourceRecord) -> SourceRec
 
 
 def _add_error(
-    context: Context, record: SourceRecord, error: ApplyLedgerError, problems: Problems, subject: str = ""
+    context: PlanningContext, record: SourceRecord, error: ApplyLedgerError, problems: Problems, subject: str = ""
 ) -> None:
     """Record an error, which costs only the link if it is about an optional one."""
     if context.can_drop_link(record.kind, error.field):
@@ -130,10 +130,10 @@ class _Resolver:
     """
 
     def __init__(
-        self, context: Context, index: PeerIndex, templated_parents: Mapping[str, Set[str]], problems: Problems
+        self, context: PlanningContext, index: PeerIndex, templated_parents: Mapping[str, Set[str]], problems: Problems
     ) -> None:
         self.referenced: dict[str, str] = {}
-        self.renamed_peers: dict[tuple[str, str], Node] = {}
+        self.renamed_peers: dict[tuple[str, str], NodeRecord] = {}
         self.needs_second_pass = False
         self._context = context
         self._index = index
@@ -203,7 +203,7 @@ class _Resolver:
             return None
         return refs[0]
 
-    def _mark_referenced(self, node: Node, referrer: str) -> None:
+    def _mark_referenced(self, node: NodeRecord, referrer: str) -> None:
         if node.id not in self.referenced:
             self.referenced[node.id] = referrer
             for parent_id in node.parent_ids:
@@ -241,7 +241,7 @@ class _Diagnosis(NamedTuple):
     advice: str
 
 
-def _diagnose(context: Context, link: _Link, candidates: Sequence[str]) -> _Diagnosis:
+def _diagnose(context: PlanningContext, link: _Link, candidates: Sequence[str]) -> _Diagnosis:
     reference, field = link.reference, link.field
     kinds = " or ".join(link.peer_kinds) if len(link.peer_kinds) <= _MAX_LISTED_KINDS else field.reference
     if candidates:
@@ -284,7 +284,7 @@ def _diagnose(context: Context, link: _Link, candidates: Sequence[str]) -> _Diag
     )
 
 
-def _find_exclusions(context: Context, link: _Link) -> list[ExcludedRow]:
+def _find_exclusions(context: PlanningContext, link: _Link) -> list[ExcludedRow]:
     """Return the row that a reference would mean, once for each of the peer's kinds whose filter has excluded it.
 
     If filters divide interfaces into LAGs and physical ones, nothing shows which of the two was meant to take a row.
@@ -304,7 +304,9 @@ def _find_exclusions(context: Context, link: _Link) -> list[ExcludedRow]:
 # Peers that do not exist yet: if sw1 is created from a template, Infrahub copies components such as sw1__eth0
 
 
-def _find_templated_parents(context: Context, index: PeerIndex, records: Sequence[SourceRecord]) -> dict[str, set[str]]:
+def _find_templated_parents(
+    context: PlanningContext, index: PeerIndex, records: Sequence[SourceRecord]
+) -> dict[str, set[str]]:
     """Return the unique ids of the objects that will be created from a template, by each kind of their components."""
     parents: dict[str, set[str]] = defaultdict(set)
     find_component_kinds = cache(context.schema.find_component_kinds)

@@ -15,10 +15,10 @@ from dataclasses import dataclass
 
 from ledger.plan.holds import Hold
 from producers.errors import PlanningError
-from producers.planner.extract.records import Node, SourceRecord
+from producers.planner.extract.records import NodeRecord, SourceRecord
 from producers.planner.match.row_ids import IssuedIds, find_former_addresses
 from producers.planner.match.similar_keys import hold_similar_keys
-from producers.planner.model import Context, Matches, Row, StageHolds
+from producers.planner.model import Matches, PlanningContext, Row, StageHolds
 from producers.planner.problems import Problems
 from producers.planner.skipped import find_reserved_nodes
 
@@ -36,14 +36,16 @@ class Rename:
     """
 
     row: Row
-    node: Node
-    holders: Sequence[Node]
+    node: NodeRecord
+    holders: Sequence[NodeRecord]
     taker: Row | None
 
 
-def find_renames(matches: Matches, find_holders: Callable[[Row], Sequence[Node]], problems: Problems) -> list[Rename]:
+def find_renames(
+    matches: Matches, find_holders: Callable[[Row], Sequence[NodeRecord]], problems: Problems
+) -> list[Rename]:
     """Return the planned rows whose own key changes. ``find_holders`` returns the nodes that have a row's key."""
-    renamed: dict[Row, Node] = {}
+    renamed: dict[Row, NodeRecord] = {}
     for row in matches.rows:
         node = matches.get_node(row)
         if node is None or node.ref == row.ref or problems.is_skipped(row.record):
@@ -67,7 +69,9 @@ def find_renames(matches: Matches, find_holders: Callable[[Row], Sequence[Node]]
 # New keys that another node has
 
 
-def free_new_keys(context: Context, matches: Matches, renames: Sequence[Rename], problems: Problems) -> set[str]:
+def free_new_keys(
+    context: PlanningContext, matches: Matches, renames: Sequence[Rename], problems: Problems
+) -> set[str]:
     """Return the ids of the *displaced* nodes, which must be deleted so that renamed objects can take their keys.
 
     If a key cannot be freed, skip the row that wants it. When sw1 becomes sw2, the node that is called sw2 so far:
@@ -94,7 +98,7 @@ def free_new_keys(context: Context, matches: Matches, renames: Sequence[Rename],
     return displaced
 
 
-def _can_displace(context: Context, node: Node, reserved: Container[str]) -> bool:
+def _can_displace(context: PlanningContext, node: NodeRecord, reserved: Container[str]) -> bool:
     """Return whether a node without a row may be deleted. ``reserved`` nodes may belong to skipped rows."""
     had_row_id = node.id in context.claims.issuers  # Only a row id can show that its row is gone.
     may_be_needed = node.id in reserved or context.claims.is_used_by_others(node.id)
@@ -106,7 +110,7 @@ def skip_row_behind(row: Row, skipped: SourceRecord, problems: Problems) -> None
     problems.skip(row.record, f"its key still belongs to {skipped.label}, which is left out", because=skipped)
 
 
-def block_ambiguous_row(row: Row, nodes: Sequence[Node], problems: Problems) -> None:
+def block_ambiguous_row(row: Row, nodes: Sequence[NodeRecord], problems: Problems) -> None:
     """Leave out a row for which there is no telling which node it describes."""
     error = PlanningError(
         f"{row.label} could be {' or '.join(node.label for node in nodes)}.",
@@ -115,7 +119,7 @@ def block_ambiguous_row(row: Row, nodes: Sequence[Node], problems: Problems) -> 
     problems.block(row.record, error, "ambiguous row")
 
 
-def _block_rename(rename: Rename, holder: Node, sources: Sequence[str], problems: Problems) -> None:
+def _block_rename(rename: Rename, holder: NodeRecord, sources: Sequence[str], problems: Problems) -> None:
     # Deleting the holder in Infrahub is no remedy, because those sources would create it again.
     names = " and ".join(sources)
     error = PlanningError(
@@ -129,7 +133,7 @@ def _block_rename(rename: Rename, holder: Node, sources: Sequence[str], problems
 
 
 def hold_doubtful_keys(
-    context: Context, matches: Matches, new_rows: Sequence[Row], renames: Sequence[Rename]
+    context: PlanningContext, matches: Matches, new_rows: Sequence[Row], renames: Sequence[Rename]
 ) -> StageHolds:
     """Return the holds of the renames and creates that look accidental, and of the deletes that follow from them."""
     # Only a key that has changed in the source is in doubt. If a row still has the key that it claimed, it merely
@@ -142,7 +146,7 @@ def hold_doubtful_keys(
     return _hold_deletes_of_children(matches, reassigned.merge(similar))
 
 
-def _hold_reassigned_ids(context: Context, matches: Matches, renames: Sequence[Rename]) -> StageHolds:
+def _hold_reassigned_ids(context: PlanningContext, matches: Matches, renames: Sequence[Rename]) -> StageHolds:
     """Hold the renames that may follow from reassigned row ids, and the deletes of the nodes whose keys they take.
 
     A source that is rebuilt, or replaced by another system, gives its ids to other rows. Each node would then take
@@ -172,7 +176,7 @@ def _hold_reassigned_ids(context: Context, matches: Matches, renames: Sequence[R
     return StageHolds(writes, deletes)
 
 
-def _explain_mass_rename(context: Context, matches: Matches, renames: Sequence[Rename]) -> str | None:
+def _explain_mass_rename(context: PlanningContext, matches: Matches, renames: Sequence[Rename]) -> str | None:
     """Return the sign that the source was rebuilt, if there is one. It casts doubt on the renames of all kinds."""
     tracked = Counter(row.kind for row in matches.rows if context.get_tracked_nodes(row.record))
     renamed = Counter(rename.row.kind for rename in renames)

@@ -19,9 +19,9 @@ from typing import NamedTuple
 
 from ledger.plan.claims import ClaimChange
 from ledger.plan.ids import NodeId, get_node_target
-from producers.planner.extract.records import Node, ObjectRef
+from producers.planner.extract.records import NodeRecord, ObjectRef
 from producers.planner.match.duplicates import waits_for_twin
-from producers.planner.model import Context, Matches, Row
+from producers.planner.model import Matches, PlanningContext, Row
 from producers.planner.problems import Problems
 from producers.planner.skipped import find_reserved_nodes
 
@@ -39,7 +39,7 @@ class IssuedIds(NamedTuple):
     issuer: str
 
 
-def find_former_addresses(context: Context, matches: Matches) -> dict[IssuedIds, int]:
+def find_former_addresses(context: PlanningContext, matches: Matches) -> dict[IssuedIds, int]:
     """Return the ids that this same system has issued at other addresses, with their number.
 
     An address alone does not tell a NetBox that has moved, or the next dated folder, from another system. The rows do:
@@ -58,7 +58,7 @@ def find_former_addresses(context: Context, matches: Matches) -> dict[IssuedIds,
     return {key: count for key, count in claimed.items() if 2 * unchanged[key] > count}
 
 
-def choose_issuers(context: Context, matches: Matches) -> dict[str, str]:
+def choose_issuers(context: PlanningContext, matches: Matches) -> dict[str, str]:
     """Return the issuer to record with the ids of each kind.
 
     It is the present address. A large kind keeps an earlier address of the same system, because a source in dated
@@ -75,7 +75,7 @@ def choose_issuers(context: Context, matches: Matches) -> dict[str, str]:
 
 
 def update_ids_of_skipped_rows(
-    context: Context, matches: Matches, changes: Sequence[ClaimChange], problems: Problems
+    context: PlanningContext, matches: Matches, changes: Sequence[ClaimChange], problems: Problems
 ) -> list[ClaimChange]:
     """Return the claim changes of a sync, with the outdated ids of its skipped rows replaced or cleared.
 
@@ -93,11 +93,13 @@ def update_ids_of_skipped_rows(
     return list(changes_by_node.values())
 
 
-def _find_new_row_ids(context: Context, matches: Matches, problems: Problems) -> dict[Node, dict[str, str]]:
+def _find_new_row_ids(
+    context: PlanningContext, matches: Matches, problems: Problems
+) -> dict[NodeRecord, dict[str, str]]:
     """Return the nodes of skipped rows that are claimed with an outdated id, each with its ids from now on, if any."""
     skipped = [row for row in matches.rows if problems.is_skipped(row.record)]
     rows_per_name = Counter(row.source_ref for row in skipped)
-    new_ids: dict[Node, dict[str, str]] = {}
+    new_ids: dict[NodeRecord, dict[str, str]] = {}
     for namesake in _list_unmatched_namesakes(context, matches, skipped, problems):
         new_ids[namesake] = {}
     for row in skipped:
@@ -120,8 +122,8 @@ def _find_new_row_ids(context: Context, matches: Matches, problems: Problems) ->
 
 
 def _list_unmatched_namesakes(
-    context: Context, matches: Matches, skipped: Sequence[Row], problems: Problems
-) -> list[Node]:
+    context: PlanningContext, matches: Matches, skipped: Sequence[Row], problems: Problems
+) -> list[NodeRecord]:
     """Return the nodes that have the name of an unmatched row, and are claimed with an id which no row has.
 
     For example, node sw1 is claimed with the id 17, and the source now has two rows named sw1, with the ids 18 and 19.
@@ -138,7 +140,7 @@ def _list_unmatched_namesakes(
     return nodes
 
 
-def _restate_claim(context: Context, node: Node) -> ClaimChange:
+def _restate_claim(context: PlanningContext, node: NodeRecord) -> ClaimChange:
     """Return a change that records the source's claim on a node as it is."""
     claim, state = context.claims.get_own_claim(node.id), context.claims.get(node.id)
     contested = state.find_contested(context.source, claim) if state else {}
@@ -155,7 +157,7 @@ def _with_row_ids(change: ClaimChange, ids_by_endpoint: dict[str, str], issuer: 
 # Distrusted ids
 
 
-def find_nodes_with_distrusted_ids(context: Context) -> set[str]:
+def find_nodes_with_distrusted_ids(context: PlanningContext) -> set[str]:
     """Return the nodes whose rename was rejected as a reassigned row id, and for which that id still stands.
 
     A new id is recorded with the row's claim, which can take many passes if its write fails or waits for a merge.
@@ -173,7 +175,7 @@ def find_nodes_with_distrusted_ids(context: Context) -> set[str]:
     return node_ids
 
 
-def find_nodes_with_reassigned_ids(context: Context, matches: Matches) -> set[str]:
+def find_nodes_with_reassigned_ids(context: PlanningContext, matches: Matches) -> set[str]:
     """Return the nodes that are on record with the id of a row which does not match them."""
     node_ids: set[str] = set()
     for row in matches.rows:
@@ -182,7 +184,7 @@ def find_nodes_with_reassigned_ids(context: Context, matches: Matches) -> set[st
     return node_ids
 
 
-def find_rows_with_distrusted_ids(context: Context, rows: Sequence[Row]) -> set[Row]:
+def find_rows_with_distrusted_ids(context: PlanningContext, rows: Sequence[Row]) -> set[Row]:
     """Return the rows whose ids no longer count, because a person has rejected a rename that followed from one.
 
     Half of a swap cannot be matched by key, so this includes every row whose id or key leads to the same nodes. It also
@@ -198,7 +200,7 @@ def find_rows_with_distrusted_ids(context: Context, rows: Sequence[Row]) -> set[
     return {row for row in rows if row.ref in refs}
 
 
-def _find_connected_names(context: Context, rows: Sequence[Row], node_ids: Iterable[str]) -> set[ObjectRef]:
+def _find_connected_names(context: PlanningContext, rows: Sequence[Row], node_ids: Iterable[str]) -> set[ObjectRef]:
     """Return the names of the rows whose id or key leads to one of the nodes, or to another node of such a row."""
     nodes_by_row: dict[Row, list[str]] = {}
     rows_by_node: dict[str, list[Row]] = defaultdict(list)

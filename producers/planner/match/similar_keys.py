@@ -9,10 +9,10 @@ from ledger.core.text import remove_invisible
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.holds import Hold
 from producers.planner.extract.records import ObjectRef
-from producers.planner.model import Context, Row, StageHolds
+from producers.planner.model import PlanningContext, Row, StageHolds
 
 
-def hold_similar_keys(context: Context, rows: Iterable[Row]) -> StageHolds:
+def hold_similar_keys(context: PlanningContext, rows: Iterable[Row]) -> StageHolds:
     """Hold each of the created or renamed ``rows`` whose key looks like another, and the delete of that other node.
 
     Keys that differ only in invisible characters, such as a space at the end, are nearly always pasting errors.
@@ -27,7 +27,7 @@ def hold_similar_keys(context: Context, rows: Iterable[Row]) -> StageHolds:
     return holds
 
 
-def _hold_in_kind(context: Context, kind: str, rows: Sequence[Row]) -> StageHolds:
+def _hold_in_kind(context: PlanningContext, kind: str, rows: Sequence[Row]) -> StageHolds:
     existing = [node.ref for node in context.destination.get_nodes(kind) if node.ref is not None]
     new = [row.ref for row in rows]
     spellings: dict[str, set[ObjectRef]] = defaultdict(set)  # By the text of the key as it looks.

@@ -26,7 +26,7 @@ from producers.planner.extract.references import Reference, RowId
 from producers.planner.match.duplicates import encode_content, report_twins
 from producers.planner.match.peers import PeerIndex
 from producers.planner.match.row_ids import find_nodes_with_distrusted_ids
-from producers.planner.model import Context, Row
+from producers.planner.model import PlanningContext, Row
 from producers.planner.problems import Problems
 
 _Twin = list[Row]
@@ -34,7 +34,7 @@ _Twin = list[Row]
 
 
 def separate_twins(
-    context: Context, index: PeerIndex, rows: Sequence[Row], problems: Problems
+    context: PlanningContext, index: PeerIndex, rows: Sequence[Row], problems: Problems
 ) -> tuple[Sequence[Row], list[SourceRecord]]:
     """Skip the twins that must wait, with all that depends on them.
 
@@ -49,7 +49,7 @@ def separate_twins(
 class _Separator:
     """Finds the waiting rows of one source."""
 
-    def __init__(self, context: Context, index: PeerIndex, rows: Sequence[Row], problems: Problems) -> None:
+    def __init__(self, context: PlanningContext, index: PeerIndex, rows: Sequence[Row], problems: Problems) -> None:
         self._context = context
         self._index = index
         self._problems = problems

@@ -22,8 +22,8 @@ from ledger.plan.model import PlannedOperation
 from producers.errors import InvalidRowError
 from producers.planner.checks import check_collisions, warn_about_lookalikes
 from producers.planner.diff import Diff, RecordedDelete
-from producers.planner.extract.records import Node, ObjectRef, SourceRecord
-from producers.planner.model import Context, Draft, Matches, Need, Row, StageHolds
+from producers.planner.extract.records import NodeRecord, ObjectRef, SourceRecord
+from producers.planner.model import Draft, Matches, Need, PlanningContext, Row, StageHolds
 from producers.planner.order.deletes import DeletePlan
 from producers.planner.order.dependencies import Dependencies, find_dependencies
 from producers.planner.order.graph import Ordering, order_operations
@@ -97,7 +97,7 @@ _Obstacle = _UnmetNeed | _CircularNeed
 
 
 def order_changes(
-    context: Context, diff: Diff, problems: Problems, blocked_replacements: Set[SourceRecord] = frozenset()
+    context: PlanningContext, diff: Diff, problems: Problems, blocked_replacements: Set[SourceRecord] = frozenset()
 ) -> OrderedChanges:
     """Return the operations in tiers, and skip the rows that no order of writes can serve.
 
@@ -141,7 +141,7 @@ def order_changes(
     )
 
 
-def _find_assumed_gone(context: Context, diff: Diff, prune: Prune, problems: Problems) -> set[str]:
+def _find_assumed_gone(context: PlanningContext, diff: Diff, prune: Prune, problems: Problems) -> set[str]:
     """Return the nodes whose keys, unique values and peers a write may take, provided that it waits for their deletes.
 
     A node that a write replaces is included even if its delete is blocked. The write is then skipped together with that
@@ -154,7 +154,7 @@ def _find_assumed_gone(context: Context, diff: Diff, prune: Prune, problems: Pro
 
 
 def _attempt_order(
-    context: Context,
+    context: PlanningContext,
     diff: Diff,
     prune: Prune,
     dependencies: Dependencies,
@@ -204,7 +204,9 @@ def _skip_draft(obstacle: _Obstacle, problems: Problems) -> None:
         problems.block(record, obstacle.error, obstacle.subject)
 
 
-def _skip_dependants(context: Context, matches: Matches, dependencies: Dependencies, problems: Problems) -> None:
+def _skip_dependants(
+    context: PlanningContext, matches: Matches, dependencies: Dependencies, problems: Problems
+) -> None:
     """Skip every row that needs the write of a skipped row, directly or not. An optional link is no such need."""
     pending = [row for row in matches.rows if problems.is_skipped(row.record)]
     if not pending:
@@ -313,7 +315,7 @@ def _rests_on_doubted_id(draft: Draft, matches: Matches) -> bool:
     return False
 
 
-def _find_replaced_in_cycle(cycle: Sequence[Draft], dependencies: Dependencies) -> Node | None:
+def _find_replaced_in_cycle(cycle: Sequence[Draft], dependencies: Dependencies) -> NodeRecord | None:
     """Return a node whose delete closes a cycle, as when devices move from a site to the one that takes its name."""
     awaited_writes = {write.draft for draft in cycle for write in dependencies.awaited_writes.get(draft, ())}
     if not awaited_writes.isdisjoint(cycle):  # The drafts swap something, whatever else they wait for.

@@ -21,7 +21,7 @@ from ledger.plan.canonical import canonical_operation_id, identity_bytes
 from ledger.plan.ids import NodeId
 from ledger.plan.model import NODE_ID, PlannedOperation, RemovedObject
 from producers.planner.extract.destination import DestinationSide
-from producers.planner.model import Context, Draft, Need
+from producers.planner.model import Draft, Need, PlanningContext
 from producers.planner.order.links import is_required_by_peer
 from producers.planner.order.needs import list_operation_needs
 from producers.planner.problems import RootCause, get_blocked_delete_cause
@@ -59,7 +59,7 @@ class DeletePlan:
 
 
 def plan_deletes(
-    context: Context,
+    context: PlanningContext,
     before_writes: DeleteGraph,
     roots: Iterable[str],
     explain_kept: ExplainKept,
@@ -101,7 +101,7 @@ def plan_deletes(
     return DeletePlan(objects, blocked, operations, removed, prerequisites, outer_causes, needs)
 
 
-def _explain_protected(context: Context, graph: DeleteGraph, node_id: str) -> str | None:
+def _explain_protected(context: PlanningContext, graph: DeleteGraph, node_id: str) -> str | None:
     if others := context.claims.list_other_users(node_id):
         return f"is claimed by {' and '.join(others)}"
     namespace = context.destination.default_namespace

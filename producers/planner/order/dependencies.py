@@ -22,8 +22,8 @@ from typing import NamedTuple
 from ledger.plan.model import NODE_ID
 from producers.errors import InvalidRowError
 from producers.planner.diff import Diff
-from producers.planner.extract.records import Node
-from producers.planner.model import Context, DesiredObject, Draft, End, ObjectId
+from producers.planner.extract.records import NodeRecord
+from producers.planner.model import DesiredObject, Draft, End, ObjectId, PlanningContext
 from producers.planner.order.links import (
     LimitedEnd,
     LinkChange,
@@ -56,7 +56,7 @@ class Dependencies:
     """
 
     awaited_writes: Mapping[Draft, Sequence[AwaitedWrite]]
-    awaited_deletes: Mapping[Draft, Mapping[Node, str]]
+    awaited_deletes: Mapping[Draft, Mapping[NodeRecord, str]]
     ends_to_unlink_early: Set[End]
     unique_values: UniqueValues
 
@@ -70,7 +70,7 @@ class _Wait(NamedTuple):
     unlinked_end: End | None = None
 
 
-def find_dependencies(context: Context, diff: Diff, deleted_ids: Set[str], problems: Problems) -> Dependencies:
+def find_dependencies(context: PlanningContext, diff: Diff, deleted_ids: Set[str], problems: Problems) -> Dependencies:
     """Return what each draft waits for, and add an error to each row whose write Infrahub can never accept.
 
     ``deleted_ids`` are the nodes that the plan deletes, which releases their values and links.
@@ -83,7 +83,7 @@ def find_dependencies(context: Context, diff: Diff, deleted_ids: Set[str], probl
 
     drafts = {draft.desired.id: draft for draft in diff.drafts}
     awaited_writes: dict[Draft, list[AwaitedWrite]] = {}
-    awaited_deletes: dict[Draft, dict[Node, str]] = {}
+    awaited_deletes: dict[Draft, dict[NodeRecord, str]] = {}
     for wait in waits:
         if wait.releaser_id in deleted_ids:
             awaited_deletes.setdefault(wait.draft, {})[context.destination.nodes[wait.releaser_id]] = wait.field
@@ -114,7 +114,7 @@ def _list_ends_with_deleted_peers(drafts: Sequence[Draft], deleted_ids: Set[str]
 class _Reporter:
     """Adds an error to the rows whose writes can never be accepted."""
 
-    def __init__(self, context: Context, diff: Diff, problems: Problems) -> None:
+    def __init__(self, context: PlanningContext, diff: Diff, problems: Problems) -> None:
         self._nodes = context.destination.nodes
         self._objects = diff.objects
         self._problems = problems
@@ -146,7 +146,7 @@ def _describe_as_it_is(item: DesiredObject) -> str:
 # Links. A write changes a link from its own end, but the rules of the peer's end decide whether Infrahub accepts it.
 
 
-def _check_links(context: Context, diff: Diff, deleted_ids: Set[str], problems: Problems) -> list[_Wait]:
+def _check_links(context: PlanningContext, diff: Diff, deleted_ids: Set[str], problems: Problems) -> list[_Wait]:
     """Check each added or removed link on its own, and then together those that share a peer's end."""
     reporter = _Reporter(context, diff, problems)
     changes: list[LinkChange] = []

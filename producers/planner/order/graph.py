@@ -30,7 +30,7 @@ from ledger.plan.model import PlannedOperation
 from ledger.plan.split import find_reachable
 from producers.planner.diff import RecordedDelete
 from producers.planner.extract.records import ObjectRef
-from producers.planner.model import Context, Draft, Matches, Need
+from producers.planner.model import Draft, Matches, Need, PlanningContext
 from producers.planner.order.deletes import DeletePlan
 from producers.planner.order.dependencies import AwaitedWrite, Dependencies
 from producers.planner.order.needs import list_operation_needs
@@ -65,7 +65,7 @@ class _OperationGraph(NamedTuple):
 
 
 def order_operations(
-    context: Context,
+    context: PlanningContext,
     matches: Matches,
     drafts: Sequence[Draft],
     dependencies: Dependencies,
@@ -112,7 +112,7 @@ class _WriteGraphBuilder:
 
     def __init__(
         self,
-        context: Context,
+        context: PlanningContext,
         matches: Matches,
         drafts: Sequence[Draft],
         dependencies: Dependencies,
@@ -198,7 +198,7 @@ class _WriteGraphBuilder:
         return not edge.soft and any(edge.field == key.field and edge.target == key.target for key in key_edges)
 
 
-def _changes_key(context: Context, draft: Draft) -> bool:
+def _changes_key(context: PlanningContext, draft: Draft) -> bool:
     identifiers = context.mapping.kinds[draft.row.kind].identifiers
     return draft.node is not None and any(name in identifiers for name in draft.changed)
 

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 
 from ledger.core.schema import Relationship
 from producers.planner.diff import Diff
-from producers.planner.model import Context, Draft, End, ObjectId
+from producers.planner.model import Draft, End, ObjectId, PlanningContext
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,7 +83,7 @@ def is_required_by_peer(own_end: Relationship, peer_end: Relationship | None) ->
     return own_end.optional and peer_end is not None and not peer_end.optional
 
 
-def list_link_changes(context: Context, draft: Draft, name: str) -> list[LinkChange]:
+def list_link_changes(context: PlanningContext, draft: Draft, name: str) -> list[LinkChange]:
     """Return the peers that a changed relationship gains or loses. Peers without an end of their own are omitted."""
     own_end = draft.desired.kind.relationships[name]
     current = draft.node.get_pointers(name) if draft.node else ()
@@ -111,7 +111,7 @@ def find_wanted_links(diff: Diff, changes: Iterable[LinkChange]) -> dict[End, se
 
 
 def iter_limited_ends(
-    context: Context,
+    context: PlanningContext,
     diff: Diff,
     changes: Sequence[LinkChange],
     wanted_links: Mapping[End, Set[ObjectId]],
@@ -144,7 +144,7 @@ def iter_limited_ends(
         )
 
 
-def _find_holders(context: Context, ends: Collection[End]) -> dict[End, set[ObjectId]]:
+def _find_holders(context: PlanningContext, ends: Collection[End]) -> dict[End, set[ObjectId]]:
     """Return the current peers of each end, from whichever side of the link was read."""
     nodes = context.destination.nodes
     holders: dict[End, set[ObjectId]] = {end: set() for end in ends}

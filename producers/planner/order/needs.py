@@ -20,8 +20,8 @@ from ledger.plan.describe import is_reference
 from ledger.plan.ids import NodeId, TargetId, get_node_target
 from ledger.plan.model import PlannedOperation, collect_removed
 from producers.planner.diff import Diff
-from producers.planner.extract.records import Node
-from producers.planner.model import ComputedPlan, Context, Draft, Need
+from producers.planner.extract.records import NodeRecord
+from producers.planner.model import ComputedPlan, Draft, Need, PlanningContext
 from producers.planner.order.dependencies import find_dependencies
 from producers.planner.problems import Problems
 
@@ -33,7 +33,7 @@ class _Relink(NamedTuple):
     peer: TargetId
 
 
-def record_needs(context: Context, computed: ComputedPlan) -> PlanContent:
+def record_needs(context: PlanningContext, computed: ComputedPlan) -> PlanContent:
     """Return the changes of a plan, each with its needs."""
     content = join_records(computed.operations, computed.coverage, computed.claims)
     relinks = _find_relinks(computed.drafts)
@@ -76,7 +76,7 @@ def _find_relinks(drafts: Sequence[Draft]) -> set[_Relink]:
     return relinks
 
 
-def _iter_link_needs(context: Context, content: PlanContent, relinks: set[_Relink]) -> Iterator[Need]:
+def _iter_link_needs(context: PlanningContext, content: PlanContent, relinks: set[_Relink]) -> Iterator[Need]:
     """Yield that a claim on a link needs the change which makes or removes that link.
 
     That may be the change to the peer. If a site's row lists a device, the site's update writes the link, but it is
@@ -154,7 +154,7 @@ def list_referrer_needs(graph: DeleteGraph, deletes: Iterable[PlannedOperation])
 
 
 def list_first_delete_needs(
-    context: Context, diff: Diff, planned: Iterable[Draft], deleted: Sequence[Node]
+    context: PlanningContext, diff: Diff, planned: Iterable[Draft], deleted: Sequence[NodeRecord]
 ) -> list[Need]:
     """Return the ``planned`` writes that take a key, a unique value or a peer from a node that is deleted first.
 

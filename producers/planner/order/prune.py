@@ -27,7 +27,7 @@ from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.holds import Hold
 from producers.planner.diff import Diff, is_removable
 from producers.planner.extract.records import SourceRecord
-from producers.planner.model import Context, Draft, ReadCascades, StageHolds
+from producers.planner.model import Draft, PlanningContext, ReadCascades, StageHolds
 from producers.planner.order.deletes import DeletePlan, plan_deletes
 from producers.planner.order.dependencies import Dependencies, find_dependencies
 from producers.planner.problems import Problems
@@ -53,7 +53,9 @@ class Prune:
     candidates: Set[str] = frozenset()
 
 
-def prepare_prune(context: Context, diff: Diff, blocked_replacements: Set[SourceRecord], problems: Problems) -> Prune:
+def prepare_prune(
+    context: PlanningContext, diff: Diff, blocked_replacements: Set[SourceRecord], problems: Problems
+) -> Prune:
     """Choose the nodes to delete, and read their cascades.
 
     ``blocked_replacements`` are the rows that an earlier round has skipped because of a blocked delete. The nodes that
@@ -83,7 +85,7 @@ def prepare_prune(context: Context, diff: Diff, blocked_replacements: Set[Source
     return Prune(graph, dropped, replaced, candidates)
 
 
-def plan_prune(context: Context, diff: Diff, prune: Prune, problems: Problems) -> DeletePlan:
+def plan_prune(context: PlanningContext, diff: Diff, prune: Prune, problems: Problems) -> DeletePlan:
     """Return the executed and the blocked deletes, given the rows that are skipped by now."""
     if not prune.candidates:
         return DeletePlan()
@@ -106,7 +108,7 @@ def plan_prune(context: Context, diff: Diff, prune: Prune, problems: Problems) -
     return plan_deletes(context, prune.graph, roots, explain_kept, diff.list_planned_drafts(problems))
 
 
-def hold_replacements(context: Context, prune: Prune, dependencies: Dependencies) -> StageHolds:
+def hold_replacements(context: PlanningContext, prune: Prune, dependencies: Dependencies) -> StageHolds:
     """Return the holds of the deletes that replace an adopted node, or make room for the same key in another kind."""
     holds = {node_id: _ADOPTED for node_id in prune.replaced if _is_protected_as_adopted(context, node_id)}
     if context.options.prune_mode:  # It confirms all other deletes.
@@ -120,13 +122,13 @@ def hold_replacements(context: Context, prune: Prune, dependencies: Dependencies
     return StageHolds(deletes=holds)
 
 
-def _is_own(context: Context, node_id: str) -> bool:
+def _is_own(context: PlanningContext, node_id: str) -> bool:
     """Return whether this source was the last to map a node."""
     claims = context.claims
     return not claims.list_other_claimants(node_id) and claims.get_last_claimant(node_id) == context.source
 
 
-def _is_protected_as_adopted(context: Context, node_id: str) -> bool:
+def _is_protected_as_adopted(context: PlanningContext, node_id: str) -> bool:
     state = context.claims.get(node_id)
     return state is not None and state.created_by is None and not context.options.prune_adopted
 
@@ -135,20 +137,20 @@ def _is_protected_as_adopted(context: Context, node_id: str) -> bool:
 
 
 def _find_replaced(
-    context: Context, read_cascades: ReadCascades, diff: Diff, drafts: Sequence[Draft], dropped: Set[str]
+    context: PlanningContext, read_cascades: ReadCascades, diff: Diff, drafts: Sequence[Draft], dropped: Set[str]
 ) -> set[str]:
     displaced = _find_displaced_by(context, diff, drafts)
     dropped_in_the_way = displaced.intersection(dropped) | _find_awaited_by(context, diff, drafts, dropped)
     return displaced | _include_attached(context, read_cascades, dropped_in_the_way, dropped)
 
 
-def _find_displaced_by(context: Context, diff: Diff, drafts: Sequence[Draft]) -> set[str]:
+def _find_displaced_by(context: PlanningContext, diff: Diff, drafts: Sequence[Draft]) -> set[str]:
     """Return the nodes whose keys some drafts take. ``matches.displaced`` also has those of skipped renames."""
     namesakes = (node.id for draft in drafts for node in context.destination.find(draft.row.ref))
     return {node_id for node_id in namesakes if node_id in diff.matches.displaced}
 
 
-def _find_awaited_by(context: Context, diff: Diff, drafts: Sequence[Draft], dropped: Set[str]) -> set[str]:
+def _find_awaited_by(context: PlanningContext, diff: Diff, drafts: Sequence[Draft], dropped: Set[str]) -> set[str]:
     """Return the dropped nodes for whose deletes some drafts would wait, if all dropped nodes were deleted."""
     if not dropped or not drafts:
         return set()
@@ -156,7 +158,9 @@ def _find_awaited_by(context: Context, diff: Diff, drafts: Sequence[Draft], drop
     return {node.id for draft in drafts for node in dependencies.awaited_deletes.get(draft, ())}
 
 
-def _include_attached(context: Context, read_cascades: ReadCascades, node_ids: Set[str], dropped: Set[str]) -> set[str]:
+def _include_attached(
+    context: PlanningContext, read_cascades: ReadCascades, node_ids: Set[str], dropped: Set[str]
+) -> set[str]:
     """Return some nodes, and the dropped nodes that are in their cascades or refer to them, directly or not."""
     found = set(node_ids)
     unread = set(node_ids)
@@ -171,7 +175,7 @@ def _include_attached(context: Context, read_cascades: ReadCascades, node_ids: S
 # Cascades
 
 
-def _read_graph(context: Context, read_cascades: ReadCascades, node_ids: Set[str]) -> DeleteGraph:
+def _read_graph(context: PlanningContext, read_cascades: ReadCascades, node_ids: Set[str]) -> DeleteGraph:
     """Read some nodes with their cascades, but without the references to them that their own rows have made.
 
     An interface refers to its cable. If the cable's row has listed its interfaces, they do not block its delete.
@@ -184,7 +188,7 @@ def _read_graph(context: Context, read_cascades: ReadCascades, node_ids: Set[str
     return graph
 
 
-def _is_mapped_only_on_peer(context: Context, graph: DeleteGraph, link: Link) -> bool:
+def _is_mapped_only_on_peer(context: PlanningContext, graph: DeleteGraph, link: Link) -> bool:
     """Return whether a link is optional for its holder, and the mapping sets it only from the other end."""
     end = graph.get_relationship(link)
     reverse = context.schema.find_reverse(end, link.peer.kind)
@@ -194,12 +198,12 @@ def _is_mapped_only_on_peer(context: Context, graph: DeleteGraph, link: Link) ->
     return _is_mapped(context, link.peer.kind, reverse.name) and not _is_mapped(context, link.holder.kind, end.name)
 
 
-def _is_mapped(context: Context, kind: str, name: str) -> bool:
+def _is_mapped(context: PlanningContext, kind: str, name: str) -> bool:
     mapped = context.mapping.kinds.get(kind)
     return mapped is not None and name in mapped.fields
 
 
-def _may_be_made_by_this_source(context: Context, link: Link) -> bool:
+def _may_be_made_by_this_source(context: PlanningContext, link: Link) -> bool:
     """Return whether this source alone claims a link or, if none does, whether it has probably claimed it before."""
     sources: set[str] = set()  # Those that claim the link, on either end.
     for holder, name, peer in link.list_ends(context.schema):

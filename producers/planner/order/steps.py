@@ -33,7 +33,7 @@ from ledger.core.schema import TEMPLATE_FIELD
 from ledger.plan.model import PlannedOperation
 from ledger.plan.values import check_value
 from producers.planner.extract.records import ObjectRef
-from producers.planner.model import Context, Draft
+from producers.planner.model import Draft, PlanningContext
 from producers.planner.operations import build_operation
 from producers.planner.order.dependencies import Dependencies
 from producers.planner.order.links import list_link_changes
@@ -59,7 +59,7 @@ class Split:
     keeps_old_links: bool
 
 
-def can_defer(context: Context, dependencies: Dependencies, draft: Draft, name: str) -> bool:
+def can_defer(context: PlanningContext, dependencies: Dependencies, draft: Draft, name: str) -> bool:
     """Return whether Infrahub accepts the state that :func:`split_draft` leaves until a step writes a field."""
     if name in context.mapping.kinds[draft.row.kind].identifiers:
         return False
@@ -79,7 +79,7 @@ def can_defer(context: Context, dependencies: Dependencies, draft: Draft, name: 
     return has_enough_peers and all(change.peer_end.optional for change in list_link_changes(context, draft, name))
 
 
-def split_draft(context: Context, dependencies: Dependencies, draft: Draft, deferred: Set[str]) -> Split:
+def split_draft(context: PlanningContext, dependencies: Dependencies, draft: Draft, deferred: Set[str]) -> Split:
     """Split a draft into its main operation and a step. :func:`can_defer` must hold for the ``deferred`` fields."""
     interim = draft.desired  # The object between the two operations.
     nulled = []
@@ -118,7 +118,7 @@ class TemporaryRename(NamedTuple):
 
 
 def find_temporary_renames(
-    context: Context, dependencies: Dependencies, drafts: Sequence[Draft]
+    context: PlanningContext, dependencies: Dependencies, drafts: Sequence[Draft]
 ) -> list[TemporaryRename]:
     """Return a temporary rename for each cycle of drafts that take each other's keys, if the schema allows one.
 
@@ -135,14 +135,14 @@ def find_temporary_renames(
     return renames
 
 
-def list_key_edges(context: Context, dependencies: Dependencies, draft: Draft) -> list[Edge]:
+def list_key_edges(context: PlanningContext, dependencies: Dependencies, draft: Draft) -> list[Edge]:
     """Return an edge to each write that must release a part of a draft's new key."""
     identifiers = context.mapping.kinds[draft.row.kind].identifiers
     awaited = dependencies.awaited_writes.get(draft, ())
     return [Edge(releaser.operation_id, name) for name, releaser in awaited if name in identifiers]
 
 
-def _build_temporary_rename(context: Context, draft: Draft) -> PlannedOperation | None:
+def _build_temporary_rename(context: PlanningContext, draft: Draft) -> PlannedOperation | None:
     """Return a write that adds the end of the node's id to a text in its new key, or None if the schema allows none."""
     item, ref = draft.desired, draft.row.ref
     changed_attributes = item.values.keys() & set(draft.changed)

@@ -22,7 +22,7 @@ from ledger.plan.ids import TargetId
 from ledger.plan.model import PlannedOperation
 from ledger.plan.split import find_reachable
 from producers.errors import InvalidRowError, PlanningError
-from producers.planner.model import ComputedPlan, Context, Draft, Matches, Need, ObjectId, shift_tiers
+from producers.planner.model import ComputedPlan, Draft, Matches, Need, ObjectId, PlanningContext, shift_tiers
 from producers.planner.order.graph import Ordering
 from producers.planner.order.needs import group_needs
 from producers.planner.templates import TemplateTree, get_template_id, list_parent_fields, list_templated_creates
@@ -32,7 +32,7 @@ _ADVICE = "leave out the link that leads from that change to this object, and ad
 
 
 def find_circular_creates(
-    context: Context, matches: Matches, drafts: Sequence[Draft], ordering: Ordering
+    context: PlanningContext, matches: Matches, drafts: Sequence[Draft], ordering: Ordering
 ) -> dict[Draft, InvalidRowError]:
     """Return the error of each circular create. ``ordering`` must have all operations of the plan, with their needs."""
     template_needs = _list_template_needs(context, matches, drafts, ordering.operations)
@@ -49,7 +49,7 @@ def find_circular_creates(
     }
 
 
-def order_after_templates(context: Context, computed: ComputedPlan) -> ComputedPlan:
+def order_after_templates(context: PlanningContext, computed: ComputedPlan) -> ComputedPlan:
     """Return a plan in which each create from a template needs and follows all changes to that template.
 
     This takes the finished plan, because a document's deletes are planned apart from its writes. A circular create,
@@ -70,7 +70,7 @@ def order_after_templates(context: Context, computed: ComputedPlan) -> ComputedP
 
 
 def _list_template_needs(
-    context: Context, matches: Matches, drafts: Sequence[Draft], operations: Sequence[PlannedOperation]
+    context: PlanningContext, matches: Matches, drafts: Sequence[Draft], operations: Sequence[PlannedOperation]
 ) -> list[Need]:
     """Return that each create from a template needs every change to that template and to its components, by target."""
     creates = list_templated_creates(drafts)
@@ -88,7 +88,7 @@ def _list_template_needs(
 
 
 def _find_changed_templates(
-    context: Context, drafts: Sequence[Draft], operations: Sequence[PlannedOperation]
+    context: PlanningContext, drafts: Sequence[Draft], operations: Sequence[PlannedOperation]
 ) -> dict[TargetId, list[ObjectId]]:
     """Return the templates that each change affects directly: the object of a write, or the parents of a delete."""
     schema = context.schema
@@ -116,7 +116,7 @@ def _compute_delays(operations: Sequence[PlannedOperation], needs: Collection[Ne
     return delays
 
 
-def _find_moved_changes(context: Context, plan: ComputedPlan, unmet: Collection[Need]) -> set[TargetId]:
+def _find_moved_changes(context: PlanningContext, plan: ComputedPlan, unmet: Collection[Need]) -> set[TargetId]:
     """Return the creates that are too early, and the changes that must move by as much to keep their order."""
     # Claims are left out. They have no tier, so what they need says nothing about the order.
     needs = group_needs(join_records(plan.operations), plan.needs)
@@ -131,7 +131,7 @@ def _find_moved_changes(context: Context, plan: ComputedPlan, unmet: Collection[
     return find_reachable(dependants, early_creates | (_find_trailing_deletes(context, plan) - before_creates))
 
 
-def _find_trailing_deletes(context: Context, plan: ComputedPlan) -> set[TargetId]:
+def _find_trailing_deletes(context: PlanningContext, plan: ComputedPlan) -> set[TargetId]:
     """Return the executed deletes that follow all writes, without those of templates."""
     last_write = max(operation.tier for operation in plan.operations if operation.action != "delete")
     deletes = [item for item in plan.operations if item.is_executed_delete and item.tier > last_write]

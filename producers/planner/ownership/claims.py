@@ -24,13 +24,13 @@ from ledger.plan.canonical import canonical_operation_id, same_bytes
 from ledger.plan.claims import Claim, ClaimChange
 from ledger.plan.ids import TargetId
 from producers.planner.match.row_ids import choose_issuers
-from producers.planner.model import Context, DesiredObject, ObjectId
+from producers.planner.model import DesiredObject, ObjectId, PlanningContext
 from producers.planner.ownership.resolution import Resolution
 from producers.planner.problems import Problems
 
 
 def build_claim_changes(
-    context: Context, resolution: Resolution, untouched: Set[str], problems: Problems
+    context: PlanningContext, resolution: Resolution, untouched: Set[str], problems: Problems
 ) -> list[ClaimChange] | None:
     """Return the claims that are new, different or released, or that take over a field. None if ownership is unknown.
 
@@ -47,7 +47,7 @@ def build_claim_changes(
     return [change for change in changes if change is not None]
 
 
-def warn_about_unseen_nodes(context: Context, resolution: Resolution, problems: Problems) -> list[str]:
+def warn_about_unseen_nodes(context: PlanningContext, resolution: Resolution, problems: Problems) -> list[str]:
     """Return a warning if the plan creates objects on a branch that lacks some of the source's own."""
     unseen = _find_unseen_nodes(context)
     new_objects = (item for item in resolution.claimed.values() if item.node is None)
@@ -60,13 +60,13 @@ def warn_about_unseen_nodes(context: Context, resolution: Resolution, problems: 
     return [warning]
 
 
-def _find_unseen_nodes(context: Context) -> Set[str]:
+def _find_unseen_nodes(context: PlanningContext) -> Set[str]:
     """Return the source's nodes that were created on the default branch after this branch was forked."""
     return context.claims.own.intersection(context.claims.inherited).difference(context.destination.nodes)
 
 
 def _build_change(
-    context: Context, resolution: Resolution, planned: _PlannedClaims, object_id: ObjectId, untouched: Set[str]
+    context: PlanningContext, resolution: Resolution, planned: _PlannedClaims, object_id: ObjectId, untouched: Set[str]
 ) -> ClaimChange | None:
     """Return the new claim on an object, or None if there is no need to record it."""
     previous = context.claims.get_own_claim(object_id)
@@ -91,7 +91,7 @@ def _build_change(
     )
 
 
-def _outranks_an_owner(context: Context, object_id: ObjectId, names: Collection[str]) -> bool:
+def _outranks_an_owner(context: PlanningContext, object_id: ObjectId, names: Collection[str]) -> bool:
     """Return whether a new precedence gives this source one of some fields that another source still owns."""
     state = context.claims.get_shared(object_id)
     if state is None:
@@ -118,7 +118,7 @@ class _PlannedClaims:
     object by the id of its create instead, so :meth:`build_claim` converts its peers with :meth:`get_target`.
     """
 
-    def __init__(self, context: Context, resolution: Resolution, problems: Problems) -> None:
+    def __init__(self, context: PlanningContext, resolution: Resolution, problems: Problems) -> None:
         self._context = context
         self._lost_links = resolution.lost_links
         self._issuers = choose_issuers(context, resolution.matches)
@@ -201,7 +201,9 @@ def _drop_create_only_fields(item: DesiredObject) -> DesiredObject:
     return item
 
 
-def _list_staying_peers(context: Context, resolution: Resolution, item: DesiredObject, name: str) -> list[PeerPointer]:
+def _list_staying_peers(
+    context: PlanningContext, resolution: Resolution, item: DesiredObject, name: str
+) -> list[PeerPointer]:
     """Return the peers that this source has claimed in a field with a bad link, and that stay linked.
 
     Any of them may be the link that was left out of the row, so the source must not release it.
@@ -220,7 +222,7 @@ def _list_staying_peers(context: Context, resolution: Resolution, item: DesiredO
 
 
 def _carry_over(
-    context: Context, node_id: str, previous: Claim, planned: Claim | None, untouched: Set[str]
+    context: PlanningContext, node_id: str, previous: Claim, planned: Claim | None, untouched: Set[str]
 ) -> Claim | None:
     """Return the ``planned`` claim, with those parts of the ``previous`` one that untouched nodes have made."""
     # Links are decided one by one, because the row at either end may have set them.
@@ -239,7 +241,7 @@ def _carry_over(
     return Claim(links=links) if links else None
 
 
-def _list_possible_setters(context: Context, node_id: str, name: str, peer_id: str) -> list[str]:
+def _list_possible_setters(context: PlanningContext, node_id: str, name: str, peer_id: str) -> list[str]:
     """Return the nodes whose rows could have set a recorded link. The claim does not say, but the mapping does."""
     node, peer = context.destination.nodes.get(node_id), context.destination.nodes.get(peer_id)
     if node is None or peer is None:

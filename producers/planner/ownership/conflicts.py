@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 
 from ledger.plan.coverage import ConflictPeer, FieldConflict
 from producers.planner.extract.records import ObjectRef
-from producers.planner.model import Context, DesiredObject, End, Matches, ObjectId, Row
+from producers.planner.model import DesiredObject, End, Matches, ObjectId, PlanningContext, Row
 from producers.planner.problems import Problems
 
 LinkKey = tuple[ObjectId, str, ObjectId]
@@ -56,7 +56,7 @@ class _Conflict(NamedTuple):
 
 
 def settle_conflicts(
-    context: Context, matches: Matches, objects: Mapping[ObjectId, DesiredObject], problems: Problems
+    context: PlanningContext, matches: Matches, objects: Mapping[ObjectId, DesiredObject], problems: Problems
 ) -> Settlement:
     """Decide which values of the objects are written. A new object that loses a link which it needs is skipped."""
     if not context.claims.shared:  # No other source has a claim.
@@ -78,7 +78,7 @@ def settle_conflicts(
     return Settlement(settled, dict(forced), dict(lost_links))
 
 
-def would_lose(context: Context, matches: Matches, row: Row, node_id: str, name: str) -> bool:
+def would_lose(context: PlanningContext, matches: Matches, row: Row, node_id: str, name: str) -> bool:
     """Return whether a row may not write an attribute, or a single end for which it has a peer, to its node."""
     if name in row.record.values:
         conflicts = _find_value_conflicts(context, (node_id, name), row.record.values[name])
@@ -96,7 +96,7 @@ def list_writable(item: DesiredObject, names: Iterable[str]) -> list[str]:
 # Finding conflicts
 
 
-def _find_conflicts(context: Context, matches: Matches, item: DesiredObject) -> list[_Conflict]:
+def _find_conflicts(context: PlanningContext, matches: Matches, item: DesiredObject) -> list[_Conflict]:
     conflicts = []
     if item.id in context.claims.shared:
         for name in list_writable(item, item.values):
@@ -107,14 +107,14 @@ def _find_conflicts(context: Context, matches: Matches, item: DesiredObject) -> 
     return conflicts
 
 
-def _find_value_conflicts(context: Context, end: End, value: Any) -> list[_Conflict]:
+def _find_value_conflicts(context: PlanningContext, end: End, value: Any) -> list[_Conflict]:
     _, name = end
     details = _compare_with_owner(context, end, value)
     return [] if details is None else [_Conflict(name, None, end, details)]
 
 
 def _find_link_conflicts(
-    context: Context, matches: Matches, kind: str, row_end: End, peer: ObjectRef
+    context: PlanningContext, matches: Matches, kind: str, row_end: End, peer: ObjectRef
 ) -> list[_Conflict]:
     """Return the conflicts on the ends of a link. If it loses on one end, what it wins on the other does not count."""
     object_id, name = row_end
@@ -129,7 +129,7 @@ def _find_link_conflicts(
     return lost or conflicts
 
 
-def _compare_with_owner(context: Context, end: End, value: Any) -> FieldConflict | None:
+def _compare_with_owner(context: PlanningContext, end: End, value: Any) -> FieldConflict | None:
     object_id, name = end
     state = context.claims.get_shared(object_id)
     if state is None:
@@ -146,7 +146,7 @@ def _compare_with_owner(context: Context, end: End, value: Any) -> FieldConflict
 
 
 def _attach_conflicts(
-    context: Context, matches: Matches, item: DesiredObject, conflicts: Sequence[_Conflict]
+    context: PlanningContext, matches: Matches, item: DesiredObject, conflicts: Sequence[_Conflict]
 ) -> DesiredObject:
     """Return an object with its conflicts as a reviewer sees them, with identities instead of node ids."""
     if not conflicts:
@@ -173,7 +173,7 @@ def _attach_conflicts(
 # Leaving out what the source may not write
 
 
-def _leave_out_blocked_nulls(context: Context, item: DesiredObject) -> DesiredObject:
+def _leave_out_blocked_nulls(context: PlanningContext, item: DesiredObject) -> DesiredObject:
     """Return an object without the nulls that would clear a value or a single peer of another source."""
     claims = context.claims
     for name in list_writable(item, item.values):

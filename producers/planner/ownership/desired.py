@@ -11,10 +11,10 @@ from dataclasses import replace
 
 from ledger.core.schema import PROFILES_FIELD, TEMPLATE_FIELD, DestinationSchema
 from ledger.plan.canonical import same_bytes
-from producers.planner.model import Context, DesiredObject, End, Matches, ObjectId, Row
+from producers.planner.model import DesiredObject, End, Matches, ObjectId, PlanningContext, Row
 
 
-def build_desired_objects(context: Context, matches: Matches) -> dict[ObjectId, DesiredObject]:
+def build_desired_objects(context: PlanningContext, matches: Matches) -> dict[ObjectId, DesiredObject]:
     """Return the desired state of every row with a valid identity. Of rows that share one, the first is used."""
     objects: dict[ObjectId, DesiredObject] = {}
     for row in matches.rows:
@@ -30,7 +30,7 @@ def build_desired_objects(context: Context, matches: Matches) -> dict[ObjectId, 
     return objects
 
 
-def _build_object(context: Context, matches: Matches, row: Row) -> DesiredObject:
+def _build_object(context: PlanningContext, matches: Matches, row: Row) -> DesiredObject:
     record, node = row.record, matches.get_node(row)
     values, peers = record.values, row.peers
     # Extraction puts the default in place of a null, but only an identity needs an actual value.
@@ -109,7 +109,9 @@ def _add_unwritable(item: DesiredObject, reason: str) -> DesiredObject:
     return replace(item, unwritable=(*item.unwritable, reason))
 
 
-def _find_nulls_set_by_peers(context: Context, matches: Matches, objects: Mapping[ObjectId, DesiredObject]) -> set[End]:
+def _find_nulls_set_by_peers(
+    context: PlanningContext, matches: Matches, objects: Mapping[ObjectId, DesiredObject]
+) -> set[End]:
     """Return the null references whose link another row sets from its other end.
 
     If a device's row has a null site, but a site's row lists that device, the two would undo each other in every sync.

@@ -31,9 +31,9 @@ from ledger.plan.holds import Hold
 from ledger.plan.ids import NodeId, get_node_target
 from producers.config.model import DriftPolicy
 from producers.planner.extract.mapping import FieldMapping
-from producers.planner.extract.records import Node, ObjectRef, SourceRecord
+from producers.planner.extract.records import NodeRecord, ObjectRef, SourceRecord
 from producers.planner.match.missing_nodes import find_recreated_nodes
-from producers.planner.model import Context, DesiredObject, Draft, Matches, Need, ObjectId, Row, StageHolds
+from producers.planner.model import DesiredObject, Draft, Matches, Need, ObjectId, PlanningContext, Row, StageHolds
 from producers.planner.ownership.edits import Edit, EditFinder, PeerChange
 
 _HOLD = Hold(cause="manual_edit", reason="it undoes manual edits that on_drift protects")
@@ -63,7 +63,7 @@ class UndoneEdits:
     needs: Sequence[Need]
 
 
-def keep_edits(context: Context, matches: Matches, drafts: Sequence[Draft]) -> dict[ObjectId, DesiredObject]:
+def keep_edits(context: PlanningContext, matches: Matches, drafts: Sequence[Draft]) -> dict[ObjectId, DesiredObject]:
     """Return only those objects of which something is left alone, without those differences."""
     if not context.is_sync:
         return {}
@@ -84,7 +84,7 @@ def keep_edits(context: Context, matches: Matches, drafts: Sequence[Draft]) -> d
     return reduced
 
 
-def find_undone_edits(context: Context, matches: Matches, drafts: Sequence[Draft]) -> UndoneEdits:
+def find_undone_edits(context: PlanningContext, matches: Matches, drafts: Sequence[Draft]) -> UndoneEdits:
     """Return the edits that the final writes undo. Only a sync has any."""
     if not context.is_sync:
         return UndoneEdits(notes={}, holds=StageHolds(), needs=())
@@ -118,7 +118,7 @@ def note_kept(item: DesiredObject, name: str) -> DesiredObject:
     return replace(item, kept=(*item.kept, reason))
 
 
-def _list_fields_to_judge(context: Context, draft: Draft) -> Sequence[str]:
+def _list_fields_to_judge(context: PlanningContext, draft: Draft) -> Sequence[str]:
     if draft.node is not None:
         return draft.changed
     # A new object has no edits of its own, but it can take an existing peer that was moved by hand.
@@ -139,7 +139,7 @@ def _keep_peers(matches: Matches, item: DesiredObject, name: str, kept: set[Peer
 class DriftJudge:
     """Gives the verdict on a difference. It changes nothing, so it can be asked at any time."""
 
-    def __init__(self, context: Context, matches: Matches) -> None:
+    def __init__(self, context: PlanningContext, matches: Matches) -> None:
         self._context = context
         self._matches = matches
         self._edits = EditFinder(context, matches)
@@ -156,7 +156,7 @@ class DriftJudge:
         verdicts = self._judge_peers(item.row, item.node, name, item.peers[name])
         return {peer for peer, verdict in verdicts.items() if verdict is Verdict.KEEP}
 
-    def keeps_identifier(self, row: Row, node: Node, name: str) -> bool:
+    def keeps_identifier(self, row: Row, node: NodeRecord, name: str) -> bool:
         """Return whether a node keeps an attribute or a single peer that is part of its name."""
         if not self._context.is_sync:
             return False
@@ -164,7 +164,7 @@ class DriftJudge:
             return self._judge_value(row, node, name, row.record.values[name]) is Verdict.KEEP
         return Verdict.KEEP in self._judge_peers(row, node, name, row.peers[name]).values()
 
-    def _judge_value(self, row: Row, node: Node, name: str, wanted: Any) -> Verdict:
+    def _judge_value(self, row: Row, node: NodeRecord, name: str, wanted: Any) -> Verdict:
         if same_bytes(node.values.get(name), wanted):
             return Verdict.WRITE
         field = row.record.entry.get_field(name)
@@ -174,7 +174,7 @@ class DriftJudge:
         return _apply_policy(edit, field.on_drift or self._context.sync.on_drift)
 
     def _judge_peers(
-        self, row: Row, node: Node | None, name: str, wanted: Iterable[ObjectRef]
+        self, row: Row, node: NodeRecord | None, name: str, wanted: Iterable[ObjectRef]
     ) -> dict[PeerPointer, Verdict]:
         """Return the verdict on each peer that a relationship would gain or lose. A create has no node."""
         before = set(node.get_pointers(name)) if node else set()

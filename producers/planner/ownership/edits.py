@@ -20,8 +20,8 @@ from ledger.core.schema import Relationship
 from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.canonical import same_bytes
 from ledger.plan.claims import Claim
-from producers.planner.extract.records import Node
-from producers.planner.model import Context, End, Matches, ObjectId
+from producers.planner.extract.records import NodeRecord
+from producers.planner.model import End, Matches, ObjectId, PlanningContext
 
 _EXPECT_NULL = Claim()
 """The baseline of a field that should be null."""
@@ -44,7 +44,7 @@ class PeerChange(NamedTuple):
         reverse: The peer's end of the link, if it has one.
     """
 
-    node: Node | None
+    node: NodeRecord | None
     name: str
     peer: PeerPointer
     reverse: Relationship | None
@@ -54,13 +54,13 @@ class PeerChange(NamedTuple):
 class EditFinder:
     """Compares the destination with the recorded claims. It changes nothing."""
 
-    def __init__(self, context: Context, matches: Matches) -> None:
+    def __init__(self, context: PlanningContext, matches: Matches) -> None:
         self._context = context
         self._claims = context.claims
         self._nodes = context.destination.nodes
         self._matches = matches
 
-    def find_value_edit(self, node: Node, name: str, wanted: Any) -> Edit:
+    def find_value_edit(self, node: NodeRecord, name: str, wanted: Any) -> Edit:
         """Return what writing ``wanted`` to an attribute does to an edit of it."""
         baseline = self._find_baseline((node.id, name), is_new_row=not self._claims.is_mapped(node.id))
         if baseline is None:
@@ -138,7 +138,7 @@ class EditFinder:
         # A row that has had its turn and claims no value has left the field null. Adopting an object finds no edits.
         return None if is_new_row else _EXPECT_NULL
 
-    def _find_dropped_baseline(self, node: Node, name: str) -> Claim | None:
+    def _find_dropped_baseline(self, node: NodeRecord, name: str) -> Claim | None:
         """Return the claim with which a node's row has left the source, if that can still be trusted for a field.
 
         A row that returns, as after a wrong export, does not adopt its object anew. It is compared with this claim.

@@ -22,14 +22,14 @@ from ledger.plan.canonical import same_bytes
 from ledger.plan.describe import format_object, is_reference
 from ledger.plan.keys import is_usable
 from producers.errors import InvalidRowError
-from producers.planner.extract.records import Node, ObjectRef
-from producers.planner.model import Context, DesiredObject, Matches, Row
+from producers.planner.extract.records import NodeRecord, ObjectRef
+from producers.planner.model import DesiredObject, Matches, PlanningContext, Row
 from producers.planner.ownership.conflicts import would_lose
 from producers.planner.ownership.drift import DriftJudge, note_kept
 from producers.planner.problems import Problems
 
 
-def keep_current_names(context: Context, matches: Matches, problems: Problems) -> Matches:
+def keep_current_names(context: PlanningContext, matches: Matches, problems: Problems) -> Matches:
     """Return the matches with each row under the name that its object has after the plan.
 
     A row gets an error instead if that name is incomplete, or is also that of another row.
@@ -72,7 +72,7 @@ def align_fields_with_name(item: DesiredObject) -> DesiredObject:
     return item
 
 
-def _find_kept_identifiers(context: Context, matches: Matches) -> dict[Row, list[str]]:
+def _find_kept_identifiers(context: PlanningContext, matches: Matches) -> dict[Row, list[str]]:
     """Return, for each row that would rename its node, the identifiers that it may not change."""
     drift = DriftJudge(context, matches)
     kept: dict[Row, list[str]] = defaultdict(list)
@@ -118,7 +118,7 @@ class _FinalNames:
                 identity[field] = self._rename_parents(part)
         return ObjectRef.build(row.kind, identity)
 
-    def _get_current_part(self, node: Node, field: str) -> Any:
+    def _get_current_part(self, node: NodeRecord, field: str) -> Any:
         """Return a node's attribute or single peer as an identity has it, or None if that peer has no name."""
         pointer = node.one.get(field)
         peer = None if pointer is None else self._matches.get_final_ref(pointer.id)

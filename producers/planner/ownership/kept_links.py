@@ -19,8 +19,8 @@ from __future__ import annotations
 from collections.abc import Container, Iterable, Set
 
 from ledger.infrahub.nodes import PeerPointer
-from producers.planner.extract.records import Node
-from producers.planner.model import Context, DesiredObject, End, Matches, ObjectId, Row
+from producers.planner.extract.records import NodeRecord
+from producers.planner.model import DesiredObject, End, Matches, ObjectId, PlanningContext, Row
 from producers.planner.ownership.conflicts import LinkKey, list_writable
 from producers.planner.problems import Problems
 
@@ -33,7 +33,11 @@ class _Moves:
     """
 
     def __init__(
-        self, context: Context, matches: Matches, planned: Iterable[DesiredObject], lost_links: Container[LinkKey]
+        self,
+        context: PlanningContext,
+        matches: Matches,
+        planned: Iterable[DesiredObject],
+        lost_links: Container[LinkKey],
     ) -> None:
         self._context = context
         self.new_peers: dict[End, ObjectId] = {}
@@ -52,7 +56,7 @@ class _Moves:
             if object_id in self._context.claims.shared or is_far_end_of_one_to_one:
                 self.new_peers[object_id, field] = new_peer
 
-    def takes_away(self, peer_end: End | None, node: Node) -> bool:
+    def takes_away(self, peer_end: End | None, node: NodeRecord) -> bool:
         """Return whether the single end of a node's peer, if it has one, gets another object than that node."""
         return peer_end is not None and self.new_peers.get(peer_end, node.id) != node.id
 
@@ -67,7 +71,7 @@ class LinkAdjuster:
 
     def __init__(
         self,
-        context: Context,
+        context: PlanningContext,
         matches: Matches,
         claimed: Iterable[DesiredObject],
         lost_links: Container[LinkKey],
@@ -111,7 +115,7 @@ class LinkAdjuster:
                 item = item.with_field(name, (*item.peers[name], *kept))
         return item
 
-    def _list_kept_peers(self, item: DesiredObject, node: Node, name: str) -> list[PeerPointer]:
+    def _list_kept_peers(self, item: DesiredObject, node: NodeRecord, name: str) -> list[PeerPointer]:
         """Return the peers that the row's list lacks, and that stay or are restored."""
         nodes = self._context.destination.nodes
         linked = {pointer.id for pointer in node.many[name] if pointer.id in nodes}
@@ -128,7 +132,9 @@ class LinkAdjuster:
                 kept.append(peer)
         return kept
 
-    def _stays(self, item: DesiredObject, node: Node, name: str, peer: PeerPointer, listed_by_others: Set[str]) -> bool:
+    def _stays(
+        self, item: DesiredObject, node: NodeRecord, name: str, peer: PeerPointer, listed_by_others: Set[str]
+    ) -> bool:
         """Return whether an existing link stays, for one of the three reasons at the top of this module."""
         peer_end = self._find_single_peer_end(node, name, peer)
         if self._moves.takes_away(peer_end, node):
@@ -142,7 +148,7 @@ class LinkAdjuster:
         has_bad_link = name in self._problems.get_incomplete_fields(item.record)
         return has_bad_link and self._get_planned_row(peer) is None
 
-    def _is_removed_by_peer(self, node: Node, name: str, peer: PeerPointer) -> bool:
+    def _is_removed_by_peer(self, node: NodeRecord, name: str, peer: PeerPointer) -> bool:
         """Return whether the peer's own row has a null, or only other objects, on its end of a link."""
         peer_row, reverse = self._get_planned_row(peer), self._context.mapping.get_reverse(node.kind, name, peer.kind)
         if peer_row is None or reverse is None:
@@ -151,7 +157,7 @@ class LinkAdjuster:
             return node.id not in self._matches.get_ids(peer_row.peers[reverse.name])
         return reverse.name in peer_row.record.null_references
 
-    def _find_single_peer_end(self, node: Node, name: str, peer: PeerPointer) -> End | None:
+    def _find_single_peer_end(self, node: NodeRecord, name: str, peer: PeerPointer) -> End | None:
         reverse = self._context.mapping.get_reverse(node.kind, name, peer.kind)
         return (peer.id, reverse.name) if reverse is not None and reverse.cardinality == "one" else None
 

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Set
 from dataclasses import dataclass
 
-from producers.planner.model import Context, DesiredObject, End, Matches, ObjectId
+from producers.planner.model import DesiredObject, End, Matches, ObjectId, PlanningContext
 from producers.planner.ownership.conflicts import LinkKey, settle_conflicts
 from producers.planner.ownership.desired import build_desired_objects
 from producers.planner.ownership.kept_keys import align_fields_with_name, keep_current_names
@@ -41,7 +41,7 @@ class Resolution:
     lost_links: Mapping[LinkKey, Set[End]]
 
 
-def resolve_ownership(context: Context, source_matches: Matches, problems: Problems) -> Resolution:
+def resolve_ownership(context: PlanningContext, source_matches: Matches, problems: Problems) -> Resolution:
     """Return the desired objects without the values that other sources own, and with the peers that others claim."""
     matches = keep_current_names(context, source_matches, problems)
     claimed = build_desired_objects(context, matches)

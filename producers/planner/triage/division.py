@@ -23,7 +23,7 @@ from ledger.plan.model import collect_removed
 from ledger.plan.report import Problem
 from ledger.plan.split import find_dependants, leave_out, split_at_holds
 from producers.errors import PlanningError
-from producers.planner.model import ComputedPlan, Context
+from producers.planner.model import ComputedPlan, PlanningContext
 from producers.planner.problem_report import Occurrence, group_occurrences
 from producers.planner.request import PlanRequest
 from producers.planner.triage.decisions import (
@@ -54,7 +54,11 @@ class Triage(NamedTuple):
 
 
 def triage_changes(
-    context: Context, computed: ComputedPlan, content: PlanContent, request: PlanRequest, selection: Selection | None
+    context: PlanningContext,
+    computed: ComputedPlan,
+    content: PlanContent,
+    request: PlanRequest,
+    selection: Selection | None,
 ) -> Triage:
     """Divide ``content``, which has all changes of the ``computed`` plan with their needs."""
     wanted = WantedPlan(context, computed, content)
@@ -130,7 +134,7 @@ def _collect_stage_holds(computed: ComputedPlan) -> list[tuple[TargetId, Hold]]:
     return list(holds.items())
 
 
-def _find_rule_holds(context: Context, content: PlanContent) -> list[tuple[TargetId, Hold]]:
+def _find_rule_holds(context: PlanningContext, content: PlanContent) -> list[tuple[TargetId, Hold]]:
     holds = []
     for reason, targets in match_approval_rules(content.changes, context.schema, context.ledger.approval).items():
         hold = Hold(cause="approval_rule", reason=reason)
@@ -141,7 +145,7 @@ def _find_rule_holds(context: Context, content: PlanContent) -> list[tuple[Targe
 # What is left out
 
 
-def _find_excess_deletes(context: Context, content: PlanContent) -> dict[TargetId, Occurrence]:
+def _find_excess_deletes(context: PlanningContext, content: PlanContent) -> dict[TargetId, Occurrence]:
     """Return all deletes of the safe or the held plan, if the writer would refuse it because of ``max_deletes``."""
     limit = context.ledger.max_deletes
     if limit is None or len(collect_removed(content.deletes)) <= limit:

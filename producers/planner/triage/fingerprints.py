@@ -18,7 +18,7 @@ from ledger.plan.holds import Hold
 from producers.config.model import EntryTable, LoadedConfiguration, SyncConfiguration
 from producers.config.settings import find_secret_settings, list_secrets
 from producers.planner.extract.mapping import CompiledMapping
-from producers.planner.model import Context, Matches
+from producers.planner.model import Matches, PlanningContext
 from producers.sources.http import PAGING_SETTINGS
 
 _FINGERPRINT_BYTES = 4
@@ -26,7 +26,7 @@ _CONNECTION_SETTINGS = ("timeout", "attempts", "page_size", "verify_ssl", "ca_fi
 """The settings that change how rows are fetched, but not which."""
 
 
-def describe_changed_settings(context: Context) -> str | None:
+def describe_changed_settings(context: PlanningContext) -> str | None:
     """Return a clause on how the source's settings differ from the confirmed ones, or None if they do not."""
     current, confirmed = context.sync.fingerprints, context.ledger.fingerprints
     if current is None:  # A document or a revert has no such settings.
@@ -39,7 +39,7 @@ def describe_changed_settings(context: Context) -> str | None:
     return f"the {' and the '.join(changed)} of {context.source} changed" if changed else None
 
 
-def select_fingerprints(context: Context, matches: Matches, holds: Iterable[Hold]) -> Mapping[str, str] | None:
+def select_fingerprints(context: PlanningContext, matches: Matches, holds: Iterable[Hold]) -> Mapping[str, str] | None:
     """Return the fingerprints that count as confirmed once a plan with these holds has been applied.
 
     New settings are confirmed by a full pass that sees every known row with them, or by the person who approves the

@@ -15,11 +15,11 @@ from ledger.plan.changes import PlanContent
 from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
 from ledger.plan.model import PlannedOperation
-from producers.planner.model import Context
+from producers.planner.model import PlanningContext
 from producers.planner.triage.fingerprints import describe_changed_settings
 
 
-def find_guard_holds(context: Context, content: PlanContent) -> list[tuple[TargetId, Hold]]:
+def find_guard_holds(context: PlanningContext, content: PlanContent) -> list[tuple[TargetId, Hold]]:
     """Return the target of each change that a guard doubts, with the hold. A target can have several."""
     holds = []
     deletes = content.deletes
@@ -34,7 +34,7 @@ def find_guard_holds(context: Context, content: PlanContent) -> list[tuple[Targe
     return holds
 
 
-def _doubt_all_deletes(context: Context) -> Iterator[Hold]:
+def _doubt_all_deletes(context: PlanningContext) -> Iterator[Hold]:
     if not context.options.prune_mode:
         yield Hold(cause="unconfirmed_delete", reason="it deletes without --prune")
     if context.sync.incomplete_read:
@@ -44,7 +44,7 @@ def _doubt_all_deletes(context: Context) -> Iterator[Hold]:
 
 
 def _find_mass_deletes(
-    context: Context, content: PlanContent, deletes: Sequence[PlannedOperation]
+    context: PlanningContext, content: PlanContent, deletes: Sequence[PlannedOperation]
 ) -> list[tuple[TargetId, Hold]]:
     """Hold the deletes of each kind of which the source has lost more than half, and its creates.
 
@@ -68,7 +68,7 @@ def _find_mass_deletes(
 
 
 def _count_lost_objects(
-    context: Context, content: PlanContent, deletes: Sequence[PlannedOperation]
+    context: PlanningContext, content: PlanContent, deletes: Sequence[PlannedOperation]
 ) -> tuple[Counter[str], Counter[str]]:
     """Return how many objects the source loses and how many it had, for each kind that has a delete.
 

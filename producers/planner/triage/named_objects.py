@@ -24,7 +24,7 @@ from ledger.plan.coverage import CoverageLine
 from ledger.plan.describe import format_name, list_spellings
 from producers.planner.coverage import SOURCE_ID, get_source_id
 from producers.planner.extract.records import UNKNOWN_PART, ExcludedRow, SourceRecord
-from producers.planner.model import Context, Matches
+from producers.planner.model import Matches, PlanningContext
 
 _SEPARATOR = " / "
 
@@ -77,7 +77,9 @@ def _format_place(entry_index: int | None, source_id: object) -> str:
     return f"{entry_index}:{source_id}"
 
 
-def find_named_objects(context: Context, matches: Matches, terms: Sequence[str]) -> dict[str, list[NamedObject]]:
+def find_named_objects(
+    context: PlanningContext, matches: Matches, terms: Sequence[str]
+) -> dict[str, list[NamedObject]]:
     """Return the objects that each term names. The list is empty if neither side has one.
 
     Objects of the same kind and name are found together, such as a new one and the one that it replaces.
@@ -108,7 +110,7 @@ def find_named_objects(context: Context, matches: Matches, terms: Sequence[str])
     return found
 
 
-def iter_objects(context: Context, matches: Matches) -> Iterator[NamedObject]:
+def iter_objects(context: PlanningContext, matches: Matches) -> Iterator[NamedObject]:
     """Yield every object of both sides under each of its names."""
     yield from _iter_rows(context, matches)
     for node in context.destination.nodes.values():
@@ -119,7 +121,7 @@ def iter_objects(context: Context, matches: Matches) -> Iterator[NamedObject]:
     yield from _iter_excluded_rows(context, matches)
 
 
-def _iter_rows(context: Context, matches: Matches) -> Iterator[NamedObject]:
+def _iter_rows(context: PlanningContext, matches: Matches) -> Iterator[NamedObject]:
     for row in matches.rows:
         name = format_name(row.ref.identity)
         if node := matches.get_node(row):
@@ -133,7 +135,7 @@ def _iter_rows(context: Context, matches: Matches) -> Iterator[NamedObject]:
         yield NamedObject(record.kind, UNKNOWN_PART + _SEPARATOR + format_name(values), record=record)
 
 
-def _iter_excluded_rows(context: Context, matches: Matches) -> Iterator[NamedObject]:
+def _iter_excluded_rows(context: PlanningContext, matches: Matches) -> Iterator[NamedObject]:
     records = [*matches.unidentified, *(row.record for row in matches.rows)]
     included = {(record.kind, record.entry.endpoint, record.row_number) for record in records}
     for excluded in context.sync.excluded_rows.values():

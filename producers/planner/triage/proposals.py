@@ -29,7 +29,7 @@ from ledger.plan.changes import PlanContent
 from ledger.plan.ids import TargetId
 from ledger.plan.model import PlannedOperation, collect_removed
 from ledger.plan.split import find_dependants, find_held, leave_out
-from producers.planner.model import Context
+from producers.planner.model import PlanningContext
 from producers.planner.triage.selection import Selection
 from producers.planner.triage.wanted import WantedPlan
 
@@ -140,7 +140,7 @@ def _list_deferred_runs(wanted: WantedPlan) -> list[_DeferredRun]:
     return runs
 
 
-def _find_rival(context: Context, operations: Sequence[PlannedOperation]) -> Proposal | None:
+def _find_rival(context: PlanningContext, operations: Sequence[PlannedOperation]) -> Proposal | None:
     """Return an open proposal in which another source claims an object that some operations delete."""
     for node_id in collect_removed(operations):
         if rival := context.ledger.proposed_claims.get(node_id):
@@ -151,7 +151,7 @@ def _find_rival(context: Context, operations: Sequence[PlannedOperation]) -> Pro
 # The rules for postponing. Each returns its reasons by target. Whatever is not ``in_held_plan`` is in the safe plan.
 
 
-def _postpone_contested_deletes(context: Context, content: PlanContent) -> dict[TargetId, str]:
+def _postpone_contested_deletes(context: PlanningContext, content: PlanContent) -> dict[TargetId, str]:
     """Postpone each delete whose object will belong to another source if a proposal is merged."""
     reasons = {}
     for delete in content.deletes:
@@ -173,7 +173,9 @@ def _postpone_until_merged(content: PlanContent, in_held_plan: Set[TargetId]) ->
     return dict.fromkeys(need_safe_plan, "it is held, and needs a change that must be merged first")
 
 
-def _postpone_mixed_writes(context: Context, content: PlanContent, in_held_plan: Set[TargetId]) -> dict[TargetId, str]:
+def _postpone_mixed_writes(
+    context: PlanningContext, content: PlanContent, in_held_plan: Set[TargetId]
+) -> dict[TargetId, str]:
     """Give the held plan to the branch-agnostic writes alone, unless all of them need an ordinary write first."""
     agnostic = find_agnostic_targets(content.changes, context.schema)
     if not agnostic:

@@ -12,13 +12,13 @@ from dataclasses import replace
 
 from ledger.lifecycle.held_changes import HeldChange, split_rejections
 from producers.planner.diff import list_changed_fields
-from producers.planner.model import Context, DesiredObject, Matches
+from producers.planner.model import DesiredObject, Matches, PlanningContext
 from producers.planner.operations import build_operation
 from producers.planner.order.unique import list_constraints
 from producers.planner.ownership.resolution import Resolution
 
 
-def drop_rejected_values(context: Context, resolution: Resolution) -> Resolution:
+def drop_rejected_values(context: PlanningContext, resolution: Resolution) -> Resolution:
     """Return the objects without the rejected values that their other changes can do without.
 
     The source goes on claiming what it claimed for those fields. An update is left as it is, for ``division`` to leave
@@ -44,7 +44,7 @@ def drop_rejected_values(context: Context, resolution: Resolution) -> Resolution
 
 
 def _find_droppable_values(
-    context: Context, matches: Matches, item: DesiredObject, rejections: Sequence[HeldChange]
+    context: PlanningContext, matches: Matches, item: DesiredObject, rejections: Sequence[HeldChange]
 ) -> dict[str, str]:
     """Return who rejected each value of an object, by field, if its other changes can be written without them."""
     changed = list_changed_fields(item, matches)
@@ -59,7 +59,7 @@ def _find_droppable_values(
     return droppable
 
 
-def _may_be_needed(context: Context, item: DesiredObject, name: str) -> bool:
+def _may_be_needed(context: PlanningContext, item: DesiredObject, name: str) -> bool:
     """Return whether another change of the plan could become invalid if a field kept its old value."""
     kind = item.row.kind
     is_unique = any(name in constraint.fields for constraint in list_constraints(context.schema, kind))
@@ -76,7 +76,7 @@ def _may_be_needed(context: Context, item: DesiredObject, name: str) -> bool:
     return any(end is not None and end.cardinality == "one" for end in reverse_ends)
 
 
-def _keep_claim(context: Context, matches: Matches, item: DesiredObject, name: str) -> DesiredObject:
+def _keep_claim(context: PlanningContext, matches: Matches, item: DesiredObject, name: str) -> DesiredObject:
     """Return an object with the value that the source has claimed for a field so far."""
     claim = context.claims.get_own_claim(item.id)
     if claim is None:

@@ -23,7 +23,7 @@ from ledger.plan.ids import TargetId
 from ledger.plan.model import PlannedOperation, is_placeholder
 from ledger.plan.split import find_dependants
 from producers.errors import PlanningError
-from producers.planner.model import Context
+from producers.planner.model import PlanningContext
 from producers.planner.problem_report import Occurrence
 from producers.planner.request import PlanRequest
 
@@ -189,7 +189,7 @@ def _iter_operations(changes: Sequence[Change]) -> Iterator[PlannedOperation]:
 
 
 def keep_new_row_ids(
-    context: Context, content: PlanContent, attempted: PlanContent, held: Set[TargetId]
+    context: PlanningContext, content: PlanContent, attempted: PlanContent, held: Set[TargetId]
 ) -> PlanContent:
     """Return ``content`` with a claim on the new row ids of each change that is in ``attempted`` but was left out.
 

@@ -20,7 +20,7 @@ from ledger.plan.describe import format_object
 from ledger.plan.ids import TargetId
 from ledger.plan.model import collect_removed
 from ledger.plan.split import find_dependants, find_needed, skip_changes
-from producers.planner.model import ComputedPlan, Context, Matches
+from producers.planner.model import ComputedPlan, Matches, PlanningContext
 from producers.planner.triage.decisions import EarlierChanges, HeldItem
 from producers.planner.triage.named_objects import find_named_objects, get_line_key
 
@@ -35,7 +35,7 @@ class Selection:
         UsageError: A term fits several unrelated objects.
     """
 
-    def __init__(self, context: Context, matches: Matches) -> None:
+    def __init__(self, context: PlanningContext, matches: Matches) -> None:
         self._context = context
         self._kinds: set[str] = set()
         names = []

@@ -15,7 +15,7 @@ from ledger.plan.describe import format_object, quote_object
 from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
 from ledger.plan.report import SelectedObject, SelectedOutcome
-from producers.planner.model import ComputedPlan, Context, Matches
+from producers.planner.model import ComputedPlan, Matches, PlanningContext
 from producers.planner.triage.named_objects import NamedObject, get_line_key, iter_objects
 from producers.planner.triage.parts import PlanPart
 from producers.planner.triage.selection import Selection
@@ -25,7 +25,7 @@ _Verdict = tuple[SelectedOutcome, str]
 
 
 def explain_selection(
-    context: Context, computed: ComputedPlan, selection: Selection, parts: Sequence[PlanPart]
+    context: PlanningContext, computed: ComputedPlan, selection: Selection, parts: Sequence[PlanPart]
 ) -> list[SelectedObject]:
     """Return the result for each named object, given the full plan and the ``parts`` that are saved."""
     verdicts = _judge_cascades(computed, parts)  # By line key, which for an existing object is its node id.
@@ -43,7 +43,7 @@ def explain_selection(
     return results + _explain_unmapped_kinds(context, computed)
 
 
-def _explain_unmapped_kinds(context: Context, computed: ComputedPlan) -> list[SelectedObject]:
+def _explain_unmapped_kinds(context: PlanningContext, computed: ComputedPlan) -> list[SelectedObject]:
     mapped = {entry.kind for entry in context.mapping.entries}
     mapped.update(line.kind for line in computed.coverage)  # A document needs no entry for what it deletes.
     results = []
@@ -72,7 +72,7 @@ def _explain_object(term: str, item: NamedObject, verdicts: Mapping[str, _Verdic
     return SelectedObject(term=term, label=label, node_id=item.node_id, outcome=outcome, reason=reason)
 
 
-def _explain_unknown(context: Context, matches: Matches, term: str) -> SelectedObject:
+def _explain_unknown(context: PlanningContext, matches: Matches, term: str) -> SelectedObject:
     has_kind = term.partition(" ")[0] in context.schema.kinds
     known = {f"{item.kind} {item.name}" if has_kind else item.name for item in iter_objects(context, matches)}
     suggestion = with_close_match(term, known.union(context.schema.kinds))

@@ -19,7 +19,7 @@ from ledger.plan.canonical import canonical_operation_id
 from ledger.plan.changes import Change, PlanContent
 from ledger.plan.ids import NodeId, TargetId, get_create_target, get_node_target
 from producers.planner.extract.records import ObjectRef
-from producers.planner.model import ComputedPlan, Context, End
+from producers.planner.model import ComputedPlan, End, PlanningContext
 from producers.planner.skipped import find_skipped_nodes
 
 
@@ -31,7 +31,7 @@ class WantedPlan:
         content: Its changes, with their needs.
     """
 
-    def __init__(self, context: Context, computed: ComputedPlan, content: PlanContent) -> None:
+    def __init__(self, context: PlanningContext, computed: ComputedPlan, content: PlanContent) -> None:
         self.context = context
         self.computed = computed
         self.content = content
