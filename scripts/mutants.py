@@ -148,8 +148,8 @@ MUTANTS = (
     Mutant(
         "the shortcut ignores a due retry",
         "ledger/app/sync/shortcut.py",
-        "if saved.plan.findings and saved.postponed",
-        "if False and saved.postponed",
+        "if saved.plan.findings and saved.skipped_retries",
+        "if False and saved.skipped_retries",
         "tests/schedules/test_shortcut.py::test_retry_ends_the_shortcut_when_it_is_due_or_requested",
     ),
     Mutant(
@@ -706,7 +706,7 @@ MUTANTS = (
         "tests/writer/test_approvals.py::test_waiting_plan_claims_nothing_and_blocks_nobody",
     ),
     Mutant(
-        "a rejected write is skipped",
+        "a refused write is skipped",
         "producers/planner/triage/decisions.py",
         "if repeat is not None and change.forbids(repeat):",
         "if False:",

@@ -38,7 +38,7 @@ from ledger.plan.validate import find_unsent_nulls
 _log = structlog.get_logger(__name__)
 
 _MAX_GUARD_TRIES = 3
-"""How often one attempt starts again because the lease guard blocked it before its first write."""
+"""How often one attempt starts again because the lease guard stopped it before its first write."""
 
 _MIN_SETTLE_WAIT = 0.01
 
@@ -97,8 +97,8 @@ class ApplyLoop:
             raise
         except BaseException as exception:  # Includes cancellation.
             # A check between two operations could not read the destination. The run stays open for another try.
-            is_postponed = self._log.in_flight is None and isinstance(exception, TRANSIENT_READ_ERRORS)
-            if not is_postponed:
+            is_retried_later = self._log.in_flight is None and isinstance(exception, TRANSIENT_READ_ERRORS)
+            if not is_retried_later:
                 await self._end_on_exception(exception)
             raise
 
@@ -214,7 +214,7 @@ class ApplyLoop:
                 break
             except LeaseExpiringError as error:
                 self._may_have_sent = self._guard.writes > 0
-                outcome = classify_blocked_request(error, sent=self._may_have_sent)
+                outcome = classify_stopped_request(error, sent=self._may_have_sent)
                 if self._may_have_sent:
                     break
                 await self._keeper.renew_if_needed()
@@ -258,7 +258,7 @@ class ApplyLoop:
             _log.info("recorded deletes were not executed", run_id=self._history.run_id, count=count)
 
     async def _end_on_failure(self, operation_id: str, outcome: Outcome) -> None:
-        # A rejection proves nothing about an earlier attempt whose response was lost (G5).
+        # A refusal proves nothing about an earlier attempt whose response was lost (G5).
         is_unwritten = isinstance(outcome, OperationFailed) and operation_id not in self._history.in_doubt
         ending = EventKind.RUN_FAILED if is_unwritten else EventKind.RUN_INTERRUPTED
         self._log.add_ending(ending, operation_id)
@@ -293,7 +293,7 @@ class ApplyLoop:
 # Classification of an attempt's result as applied, failed or unknown (G5, G6).
 #
 # An operation counts as failed only if it is proven unwritten. An unexpected exception is recorded as unknown and then
-# propagates: reporting it as a rejection would wrongly blame the destination.
+# propagates: reporting it as a refusal would wrongly blame the destination.
 
 _MAY_HAVE_WRITTEN = "The destination may have written part or all of this operation."
 _CHECK_THEN_RESUME = "check the object at the destination, then resume the run; sending the operation again is safe"
@@ -347,8 +347,8 @@ def classify_crash() -> OperationUnknown:
     return _build_unknown(WRITER_DIED, "The writer died while this operation was in flight.")
 
 
-def classify_blocked_request(error: ApplyLedgerError, *, sent: bool) -> OperationUnknown:
-    """Return the outcome after the lease guard blocked a request. ``sent`` means that a write preceded it."""
+def classify_stopped_request(error: ApplyLedgerError, *, sent: bool) -> OperationUnknown:
+    """Return the outcome after the lease guard stopped a request. ``sent`` means that a write preceded it."""
     return _build_unknown(error.code, "Too little time was left on the lease to finish this operation.", sent=sent)
 
 

@@ -17,7 +17,7 @@ from ledger.plan.errors import StoppedBeforeStartError
 from ledger.store.inbox import RunCommand
 from ledger.store.ledger import Ledger
 
-POSTPONING_ERRORS = (ConfigurationError, UnavailableError)
+RETRY_LATER_ERRORS = (ConfigurationError, UnavailableError)
 """Problems that are not the plan's, and after which a writer keeps its lease and tries the command again."""
 
 _EXHAUSTION_ERRNOS = frozenset({errno.ENOMEM, errno.EMFILE, errno.ENFILE, errno.ENOSPC, errno.EDQUOT})
@@ -25,7 +25,7 @@ _EXHAUSTION_ERRNOS = frozenset({errno.ENOMEM, errno.EMFILE, errno.ENFILE, errno.
 
 def raise_unless_plans_fault(run_id: str, exception: Exception) -> None:
     """Raise if an exception is no reason to refuse the plan, because a later attempt may not meet it."""
-    if isinstance(exception, (StoreError, LeaseLostError, LeaseExpiringError, *POSTPONING_ERRORS)):
+    if isinstance(exception, (StoreError, LeaseLostError, LeaseExpiringError, *RETRY_LATER_ERRORS)):
         raise exception
     exhausted = _find_exhausted_resource(exception)
     if exhausted is not None:
@@ -67,7 +67,7 @@ def describe_exception(run_id: str, exception: Exception) -> Sequence[Finding]:
 
 
 def _complete_finding(finding: Finding) -> Finding:
-    """Give all four parts of a refusal (G11) to a general error, such as a rejected token."""
+    """Give all four parts of a refusal (G11) to a general error, such as an invalid token."""
     if finding.checked:  # Only a ``RefusalError`` sets this.
         return finding
     parts = {"checked": "the plan and its destination", "expected": "both to be readable", "found": finding.code}

@@ -104,7 +104,7 @@ async def execute_command(session: WriterSession, command: RunCommand, signals: 
 
     Raises:
         StoreError, LeaseLostError: This process cannot record anything more.
-        ApplyLedgerError: One of the ``refusals.POSTPONING_ERRORS``. The command stays open.
+        ApplyLedgerError: One of the ``refusals.RETRY_LATER_ERRORS``. The command stays open.
         Exception: An unexpected error, after it was recorded.
     """
     outcome = None

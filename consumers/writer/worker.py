@@ -18,7 +18,7 @@ import structlog
 from consumers.writer.commands import prepare_queue
 from consumers.writer.control import Signals, wait_for_any
 from consumers.writer.lease import LeaseExpiringError, LeaseLostError, read_clock
-from consumers.writer.refusals import POSTPONING_ERRORS
+from consumers.writer.refusals import RETRY_LATER_ERRORS
 from consumers.writer.run import RunOutcome, execute_command
 from consumers.writer.session import WriterSession
 from consumers.writer.settings import WriterProgress
@@ -42,7 +42,7 @@ _log = structlog.get_logger(__name__)
 _HEARTBEAT_INTERVAL = 1.0
 _HEARTBEAT_TTL = 5.0
 _MAX_RESTART_DELAY = 300.0
-_MAX_POSTPONE_DELAY = 60.0
+_MAX_RETRY_DELAY = 60.0
 _MAX_LOGGED_FINDINGS = 3
 _STARTING = "starting"
 
@@ -205,11 +205,11 @@ class _Supervisor:
                 self._log_outcome(await execute_command(session, commands[0], Signals(stop)))
                 self.problem = ""
             except StoreError:
-                raise  # Even if it is also one of the postponing errors.
-            except POSTPONING_ERRORS as error:
+                raise  # Even if it is also one of the errors that are retried later.
+            except RETRY_LATER_ERRORS as error:
                 self._report(error)
                 # Wait as long as the attempt took: a plan too large for memory must not be read without a pause.
-                delay = min(read_clock() - started_at, _MAX_POSTPONE_DELAY)
+                delay = min(read_clock() - started_at, _MAX_RETRY_DELAY)
                 await wait_unless_stopped(stop, max(delay, self.writer.settings.poll_interval))
 
     async def _publish_policy(self, session: WriterSession) -> None:

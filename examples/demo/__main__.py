@@ -116,9 +116,9 @@ async def apply_with_expiring_token(app: Application, sandbox: Sandbox) -> None:
         run = await app.acting_as("grace").apply(
             plan.run, expected_checksum=plan.plan_checksum, reason="CHG-1003 Add device types"
         )
-    require((run.applied, run.rejected) == (20, 1), f"run {run.run_id} did not stop at the rejected write.")
+    require((run.applied, run.rejected) == (20, 1), f"run {run.run_id} did not stop at the refused write.")
     print_line(
-        f"Stopped at a write that Infrahub rejected: {run.applied} applied, {run.not_attempted:,} not attempted", "red"
+        f"Stopped at a write that Infrahub refused: {run.applied} applied, {run.not_attempted:,} not attempted", "red"
     )
 
 
@@ -129,7 +129,7 @@ async def add_library(app: Application) -> None:
     await apply(app, plan, "grace", "CHG-1003 Add device types")
     conflicts = await app.conflicts()
     slug = next(item for item in conflicts if (item.identity["name"], item.field) == ("MX480", "slug"))
-    print_line(f"{len(conflicts)} conflicts were left out, because NetBox owns those fields:")
+    print_line(f"{len(conflicts)} conflicts were skipped, because NetBox owns those fields:")
     print_line(f"  * {slug.kind} MX480: slug is {slug.owner_value!r}, the library has {slug.value!r}", "yellow")
 
 

@@ -228,7 +228,7 @@ class Application:
 
         Raises:
             UnavailableError: The run is still open after the timeout, or no intake has consumed its commit.
-            RefusalError: The intake rejected the commit.
+            RefusalError: The intake refused the commit.
         """
         return await wait_for_run(self._context, run, wait, target)
 

@@ -201,7 +201,7 @@ def _describe_entry(entry: HistoryEntry) -> dict[str, Any]:
     return {
         **dict(entry),
         "recorded_at": format_time(entry.recorded_at),
-        "outcome": "rejected" if entry.rejected else entry.outcome,
+        "outcome": "refused" if entry.rejected else entry.outcome,
         "approver": entry.approval.actor if entry.approval else None,
         "merged_at": format_time(entry.merge.merged_at) if entry.merge else None,
     }

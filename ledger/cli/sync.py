@@ -179,7 +179,7 @@ class _Dialogue:
         sync_name = plan.run_dir.parent.name
         print_advice(run, f"{sync_name}/{run.run_id}", get_replan_command(self._settings.cache_dir, plan.run), target)
         if run.failure is not None and run.failure.is_about_write and plan.is_repeatable:
-            stderr.print("With --continue-on-error, `sync` leaves out such a write and applies the rest.")
+            stderr.print("With --continue-on-error, `sync` skips such a write and applies the rest.")
 
 
 def _print_backlog(backlog: Backlog) -> None:

@@ -148,7 +148,7 @@ class Kind:
 
     @property
     def keyed_by_constraint_alone(self) -> bool:
-        """Whether an upsert cannot be trusted to find the object, but the server rejects a duplicate.
+        """Whether an upsert cannot be trusted to find the object, but the server refuses a duplicate.
 
         A computed key can be equal for different objects, and an upsert would overwrite one with the other.
         """

@@ -35,7 +35,7 @@ class LedgerUnavailableError(StoreError, UnavailableError):
 
 
 class LedgerPermissionError(StoreError):
-    """The database rejected the login, or the role lacks a privilege."""
+    """The database refused the login, or the role lacks a privilege."""
 
 
 class LedgerSetupError(StoreError, ConfigurationError):

@@ -36,7 +36,7 @@ from ledger.infrahub.mutations import Mutation, Peers
 from ledger.infrahub.nodes import FieldSelection, NodeReader
 from ledger.infrahub.peers import InfrahubPeerResolver
 from ledger.infrahub.reader import InfrahubReader
-from ledger.infrahub.responses import REJECTIONS, Exchange, ResponseCause, classify
+from ledger.infrahub.responses import REFUSALS, Exchange, ResponseCause, classify
 from ledger.infrahub.server import SchemaCache, fetch_schema
 from ledger.infrahub.settings import InfrahubSettings
 from ledger.plan.describe import SecretFields, format_object
@@ -63,7 +63,7 @@ class PeerResolver(Protocol):
 class PlannedWriteDestination(ABC):
     """A destination that a saved plan can be applied to.
 
-    A destination opts in by subclassing. Admission rejects an object that only has methods with these names (ADR 0002).
+    A destination opts in by subclassing. Admission refuses an object that only has methods with these names (ADR 0002).
     """
 
     @abstractmethod
@@ -225,7 +225,7 @@ class InfrahubWriteSurface(PlannedWriteDestination):
             next_action=cause.next_action,
             remedy=cause.remedy,
             sent=exchange.sent,
-            rejected=cause in REJECTIONS,
+            rejected=cause in REFUSALS,
             http_status=exchange.status,
             server_code=code and self._gateway.redact(code),
         )
@@ -277,7 +277,7 @@ def _warn_about_null_peers(operation: PlannedOperation, kind: Kind) -> None:
 def _validate(operation: PlannedOperation, schema: DestinationSchema) -> None:
     """Check an operation against the live schema before anything is sent.
 
-    The checks are the planner's own, so a hand-written or outdated plan is rejected for the same reasons.
+    The checks are the planner's own, so a hand-written or outdated plan is refused for the same reasons.
     """
     _require_target(operation)
     if problems := validate_operation(operation, schema):

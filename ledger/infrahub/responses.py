@@ -107,7 +107,7 @@ class Exchange:
 
     @property
     def shed(self) -> bool:
-        """Whether the server's admission control rejected the request without running it."""
+        """Whether the server's admission control refused the request without running it."""
         return self.status == 429 and self.headers.get("x-infrahub-admission", "").strip().lower() == "shed"
 
     @property
@@ -240,7 +240,7 @@ class ResponseCause(Enum):
     BUSY = ("HTTP 429, or a merge that locks the branch", "wait until the destination is less busy")
     SERVER_FAULT = ("HTTP 5xx, or an internal error", "check the server's log")
     DATABASE_UNAVAILABLE = ("the server's database is down", "check that the destination's database is up")
-    TOKEN_REJECTED = ("HTTP 401, or a missing or expired token", "set a valid token for the destination")
+    TOKEN_REFUSED = ("HTTP 401, or a missing or expired token", "set a valid token for the destination")
     PERMISSION_DENIED = ("HTTP 403, or a missing permission", "grant the missing permission to the token's account")
     BRANCH_UNAVAILABLE = (
         "HTTP 404, or a branch that is missing, merged or behind main",
@@ -262,7 +262,7 @@ class ResponseCause(Enum):
         "source or mapping",
         Remedy.REPLAN,
     )
-    REJECTED = ("any other error", "correct the problem in the source, the mapping or the destination", Remedy.REPLAN)
+    REFUSED = ("any other error", "correct the problem in the source, the mapping or the destination", Remedy.REPLAN)
 
     def __init__(self, description: str, advice: str, remedy: Remedy = Remedy.RETRY) -> None:
         self.description = description
@@ -276,16 +276,16 @@ class ResponseCause(Enum):
         return f"{self.advice}, then {step}"
 
 
-REJECTIONS = frozenset(
+REFUSALS = frozenset(
     {
         ResponseCause.CLIENT_ID_IN_USE,
-        ResponseCause.TOKEN_REJECTED,
+        ResponseCause.TOKEN_REFUSED,
         ResponseCause.PERMISSION_DENIED,
         ResponseCause.BRANCH_UNAVAILABLE,
         ResponseCause.INVALID_REQUEST,
         ResponseCause.KEY_ELSEWHERE,
         ResponseCause.NOT_UNIQUE,
-        ResponseCause.REJECTED,
+        ResponseCause.REFUSED,
     }
 )
 """The causes with which Infrahub turns a write down, as opposed to an outage. The outcome is still unknown (G5)."""
@@ -298,14 +298,14 @@ _BY_ENDING = {
     RequestEnd.TOO_LARGE: ResponseCause.TOO_LARGE,
 }
 _BY_STATUS = {
-    401: ResponseCause.TOKEN_REJECTED,
+    401: ResponseCause.TOKEN_REFUSED,
     403: ResponseCause.PERMISSION_DENIED,
     404: ResponseCause.BRANCH_UNAVAILABLE,
     429: ResponseCause.BUSY,
 }
 _BY_ERROR_CODE: Mapping[str | None, ResponseCause] = {
-    "AUTHENTICATION_REQUIRED": ResponseCause.TOKEN_REJECTED,
-    "TOKEN_EXPIRED": ResponseCause.TOKEN_REJECTED,
+    "AUTHENTICATION_REQUIRED": ResponseCause.TOKEN_REFUSED,
+    "TOKEN_EXPIRED": ResponseCause.TOKEN_REFUSED,
     "PERMISSION_DENIED": ResponseCause.PERMISSION_DENIED,
     "BRANCH_NOT_FOUND": ResponseCause.BRANCH_UNAVAILABLE,
     "BRANCH_NEEDS_REBASE": ResponseCause.BRANCH_UNAVAILABLE,
@@ -351,7 +351,7 @@ def _classify_status(status: int) -> ResponseCause:
     if status in _BY_STATUS:
         return _BY_STATUS[status]
     if 400 <= status < 500:
-        return ResponseCause.REJECTED
+        return ResponseCause.REFUSED
     if 500 <= status < 600:
         return ResponseCause.SERVER_FAULT
     return ResponseCause.NOT_INFRAHUB
@@ -383,7 +383,7 @@ def _classify_errors(errors: Sequence[ServerError]) -> ResponseCause:
     # Infrahub has a code for this only from version 1.12.
     if any(error.code == "UNIQUENESS_VIOLATION" or "uniqueness constraint" in error.message for error in errors):
         return ResponseCause.NOT_UNIQUE
-    return _BY_ERROR_CODE.get(errors[0].code, ResponseCause.REJECTED)
+    return _BY_ERROR_CODE.get(errors[0].code, ResponseCause.REFUSED)
 
 
 def _has_result(data: object) -> bool:

@@ -96,7 +96,7 @@ def _build_config(settings: InfrahubSettings, requester: AsyncRequester) -> Conf
         # The SDK's message is dropped, because it contains the token (G12).
         fields = ", ".join(str(problem["loc"][0]) for problem in error.errors() if problem["loc"])
         raise ConfigurationError(
-            f"The Infrahub SDK rejected the settings of {settings.binding}: {fields or 'invalid combination'}.",
+            f"The Infrahub SDK refused the settings of {settings.binding}: {fields or 'invalid combination'}.",
             next_action="correct the destination's settings",
         ) from None
     # The SDK would load the system's CA certificates for every client, although all requests go through our

@@ -78,17 +78,17 @@ class UnstableWrite:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RetryPolicy:
-    """Which of those writes a plan leaves out. By default, it tries them all again.
+    """Which of those writes a plan skips. By default, it tries them all again.
 
     Attributes:
-        skip_after: Leave out what was attempted after this position in the log.
-        backs_off: Leave out what is not due yet.
+        skip_after: Skip what was attempted after this position in the log.
+        backs_off: Skip what is not due yet.
     """
 
     skip_after: int | None = None
     backs_off: bool = False
 
-    def leaves_out(self, attempts: Attempts, now: datetime) -> bool:
+    def skips(self, attempts: Attempts, now: datetime) -> bool:
         """Return whether a plan that is made at ``now`` must not try a write again."""
         if self.skip_after is not None and attempts.position > self.skip_after:
             return True

@@ -36,7 +36,7 @@ class Attempt(View):
     outcome: OutcomeName
     position: Position
     error: str | None = None
-    rejected: bool = Field(default=False, description="Whether Infrahub turned the write down. It stays `unknown`.")
+    rejected: bool = Field(default=False, description="Whether Infrahub refused the write. It stays `unknown`.")
 
 
 class OperationAttempts(View):
@@ -216,7 +216,7 @@ class Run(View):
             "updated": self.updated,
             "deleted": self.deleted,
             "failed": self.failed,
-            "rejected": self.rejected,
+            "refused": self.rejected,
             "unknown": self.unknown - self.rejected,
         }
         parts = [f"{count:,} {name}" for name, count in counts.items() if count]
@@ -363,7 +363,7 @@ class Run(View):
     @computed_field  # type: ignore[prop-decorator]
     @property
     def rejected(self) -> int:
-        """The part of `unknown` whose latest attempt Infrahub turned down."""
+        """The part of `unknown` whose latest attempt Infrahub refused."""
         return sum(operation.attempts[-1].rejected for operation in self.unsettled)
 
     @computed_field  # type: ignore[prop-decorator]

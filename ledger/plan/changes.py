@@ -27,7 +27,7 @@ from ledger.plan.model import Action, PlannedOperation, RemovedObject, group_ste
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """What a plan writes to one object and claims about it. It is applied, held or left out as a whole.
+    """What a plan writes to one object and claims about it. It is applied, held or skipped as a whole.
 
     Attributes:
         target: The object's node id or, for a new object, the id of its create.

@@ -78,8 +78,8 @@ class FieldConflict(StrictModel):
 
     Attributes:
         status: ``open`` and ``overruled`` (by precedence) leave the value out of the plan. ``prevails`` (by
-            precedence) and ``forced`` take the field over. ``changed`` leaves out a value that a revert would restore:
-            ``owner_value`` is then the current value, and ``owner`` is empty unless another source holds the field.
+            precedence) and ``forced`` take the field over. ``changed`` skips a value that a revert would restore:
+            ``owner_value`` is then the current value, and ``owner`` is empty unless another source claims the field.
         peer: The object that has ``field``, if the conflict is at the other end of a link.
     """
 
@@ -92,7 +92,7 @@ class FieldConflict(StrictModel):
 
     @property
     def is_lost(self) -> bool:
-        """Whether the value is left out of the plan."""
+        """Whether the value is skipped."""
         return self.status in ("open", "overruled", "changed")
 
     def locate(self, kind: str, identity: Mapping[str, Any]) -> tuple[str, Mapping[str, Any]]:

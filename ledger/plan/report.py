@@ -26,7 +26,7 @@ class EndpointRows(BaseModel):
 
 
 class Problem(Finding):
-    """A finding about all objects that have one root cause, such as an invalid value or a rejected write.
+    """A finding about all objects that have one root cause, such as an invalid value or a refused write.
 
     The message is that of the first object.
     """
@@ -34,7 +34,7 @@ class Problem(Finding):
     key: str = Field(description="The same for the same cause in every pass. It is not derived from the message.")
     count: int = Field(default=1, description="The number of objects that have this problem.")
     examples: list[SafeText] = Field(default_factory=list, description="Up to three of those objects.")
-    held_back: int = Field(default=0, description="The number of other objects that are left out because of them.")
+    held_back: int = Field(default=0, description="The number of other objects that are skipped because of them.")
     unlinked: int = Field(default=0, description="The number of objects that are planned without an optional link.")
     occurrences: tuple[Finding, ...] = Field(
         default=(), exclude=True, repr=False, description="The finding about each object. It is never serialised."
@@ -49,9 +49,9 @@ class Problem(Finding):
             more = f" and {omitted:,} more" if omitted else ""
             sentences.append(f"{self.count:,} objects have this problem: {', '.join(self.examples)}{more}.")
         if self.held_back:
-            sentences.append(f"This holds back {format_count(self.held_back, 'other object')}.")
+            sentences.append(f"This also skips {format_count(self.held_back, 'other object')}.")
         if self.unlinked:
-            sentences.append(f"An optional link is left out of {format_count(self.unlinked, 'object')}.")
+            sentences.append(f"An optional link is skipped for {format_count(self.unlinked, 'object')}.")
         return " ".join(sentences)
 
     def __str__(self) -> str:

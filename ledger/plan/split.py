@@ -1,7 +1,7 @@
 """Dividing a plan between its changes.
 
 The planner records which other changes each one needs, so a plan can be divided later without its source or its
-destination. If the create of a device is held or left out, so are those of its interfaces.
+destination. If the create of a device is held or skipped, so are those of its interfaces.
 """
 
 from __future__ import annotations
@@ -83,7 +83,7 @@ def split_at_holds(content: PlanContent) -> tuple[PlanContent, PlanContent]:
     return split_plan(content, find_held(content.changes))
 
 
-def leave_out(content: PlanContent, reasons: Mapping[TargetId, str]) -> PlanContent:
+def skip_with_dependants(content: PlanContent, reasons: Mapping[TargetId, str]) -> PlanContent:
     """Return a plan that skips some changes, each for its reason, and the changes that need them."""
     if not reasons:
         return content

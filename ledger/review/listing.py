@@ -198,7 +198,7 @@ def _list_removed_fields(resource: Resource) -> list[FieldDiff]:
 def _list_conflicts(resource: Resource) -> list[str]:
     lines = []
     for conflict in resource.conflicts:
-        effect = "left out" if conflict.is_lost else "taken over"
+        effect = "skipped" if conflict.is_lost else "taken over"
         lines.append(f"Conflict ({conflict.status}, {effect}): {describe_conflict(resource, conflict)}")
     return lines
 

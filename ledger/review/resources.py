@@ -53,11 +53,11 @@ _EXCERPT_STYLES = {"+": "green", "-": "red", "@": "cyan"}
 _MAX_GROUP_EXCERPT_LINES = 6
 _MAX_REASON_LENGTH = 400
 _CONFLICT_HEADINGS: Mapping[ConflictStatus, tuple[str, str]] = {
-    "open": ("Conflicts ({:,}): left out of the plan, because another source owns the field", "bold yellow"),
+    "open": ("Conflicts ({:,}): skipped, because another source owns the field", "bold yellow"),
     "changed": ("Conflicts ({:,}): not reverted, because they have changed since the run", "bold yellow"),
     "forced": ("Conflicts taken over with --force-conflicts ({:,})", "bold red"),
     "prevails": ("Conflicts taken over by precedence ({:,})", "bold"),
-    "overruled": ("Conflicts overruled by precedence ({:,}): left out of the plan", "bold"),
+    "overruled": ("Conflicts overruled by precedence ({:,}): skipped", "bold"),
 }
 
 _MAX_HOLD_TEXT_LENGTH = 1000
@@ -221,10 +221,10 @@ def _print_delete_group(printer: Printer, deletes: Sequence[Resource], *, detail
 
 
 def print_blocked_deletes(printer: Printer, resources: Sequence[Resource], *, detail: bool) -> None:
-    """Print each delete that is left out of the plan, with what blocks it."""
+    """Print each delete that is skipped, with what blocks it."""
     blocked = sorted((format_object(item.kind, item.identity), item.blocker) for item in resources if item.blocker)
     lines = [f"{name}: {escape_text(blocker)}" for name, blocker in blocked]
-    title = f"Blocked deletes ({len(lines):,}): left out of the plan. These objects stay at the destination."
+    title = f"Blocked deletes ({len(lines):,}): skipped. These objects stay at the destination."
     printer.add_section(title, "bold yellow", _format_bullets(lines, detail=detail, sign="!"))
 
 

@@ -1,7 +1,7 @@
 """The planner compares what a source wants with what the destination has, and saves the difference as a plan.
 
 It never writes to the destination. Start with ``sync``, the entry point. ``pipeline`` decides the plan, and ``run``
-saves it. ``model`` has the types that the stages pass on, and ``problems`` has the rows and links that they leave out.
+saves it. ``model`` has the types that the stages pass on, and ``problems`` has the rows and links that they skip.
 The stages from ``ownership`` to ``order`` repeat if an optional link turns out to lead to a skipped row.
 
 ==============  ==============================================
@@ -14,7 +14,7 @@ Stage           Question
 ``checks``      Does the schema accept them?
 ``order``       In which order, and with which deletes?
 ``coverage``    What happens to each object, and why?
-``triage``      What is applied now, held, or left out?
+``triage``      What is applied now, held, or skipped?
 ==============  ==============================================
 
 Documents and reverts enter through ``declared_planner``. They know their nodes, so ``declared`` replaces ``extract``
@@ -80,10 +80,12 @@ What is not applied at once
 ---------------------------
 
 skipped
-    Left out of the plan, by a problem, a setting or a rejection. A skipped row writes nothing, but still shows that
+    Not in this plan, for a reason such as a problem or a setting. A skipped row writes nothing, but still shows that
     its object should exist. The other rows are *planned*.
+blocked
+    Skipped because something at the destination is in the way, such as a node that has the same key.
 incomplete field
-    A relationship of a planned row from which a bad optional link is left out.
+    A relationship of a planned row in which a bad optional link is skipped.
 problem
     A difference that cannot be applied until something changes. All objects with one root cause share one problem.
 hold, guard
@@ -91,6 +93,8 @@ hold, guard
 pass, safe plan, held plan
     One round of planning and applying a source, and its two plans: the changes that are applied at once, and those
     that wait with their dependants.
+rejected, refused
+    A person rejects a change. Infrahub refuses a write, and the planner or the writer refuses a plan.
 request, withdraw
     A committed held plan, which asks for an approval. A pass withdraws a waiting or rejected change that the source no
     longer asks for.

@@ -166,7 +166,7 @@ class ClaimIndex:
         """Return the existing peers that other sources list in a relationship, from either of its ends."""
         return self._other_peers.get((node_id, field), ())
 
-    def is_held_by_others(self, node_id: str, field: str) -> bool:
+    def is_claimed_by_others(self, node_id: str, field: str) -> bool:
         """Return whether another source has the value of a field too, so that this source may not clear it."""
         state = self.get_shared(node_id)
         return state is not None and not state.decide_write(self.source, field, None, self.precedence).may_write

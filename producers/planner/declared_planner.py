@@ -73,7 +73,7 @@ class DeclaredPlan:
         return canonical_operation_id("create", row.kind, row.ref.identity)
 
     def is_skipped(self, object_id: str) -> bool:
-        """Return whether the plan leaves out a declared object."""
+        """Return whether the plan skips a declared object."""
         return self.computed.problems.is_skipped(self.rows[object_id].record)
 
     def get_errors(self, object_id: str) -> Sequence[Finding]:
@@ -150,7 +150,7 @@ async def decide_declared_plan(
     """Pass the three parts through ``decide_plan``. ``remaining`` is the result of :func:`assume_deleted`.
 
     ``finish`` is called in a thread, to check and amend the whole plan before triage. Objects that cannot be written
-    and deletes that are blocked are left out of that plan, and listed in its ``findings``. ``finish`` must refuse a
+    and deletes that are blocked are skipped in that plan, and listed in its ``findings``. ``finish`` must refuse a
     plan that lacks one of its first deletes, because the writes rely on them.
 
     ``reverts`` is the manifest of the run that a revert undoes.

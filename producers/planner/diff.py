@@ -188,7 +188,7 @@ def _report_namesake(
 
 
 def _find_new_parent(resolution: Resolution, item: DesiredObject) -> SourceRecord | None:
-    """Return a parent that has no node either. If that one has a problem, the child counts as held back by it."""
+    """Return a parent that has no node either. If that one has a problem, the child counts as its dependant."""
     for object_id in resolution.matches.get_ids(item.row.parents):
         parent = resolution.written.get(object_id)
         if parent is not None and parent.node is None:

@@ -302,7 +302,7 @@ class DesiredObject:
         unwritable: A description of each difference that Infrahub would accept and then ignore.
         kept: A description of each difference that ``on_drift`` or ``create_only`` leaves alone.
         conflicts: The values of the row that differ from those of their owners.
-        rejected: Who rejected each value of the row that is left out of this update, by field.
+        rejected: Who rejected each value of the row that is skipped in this update, by field.
     """
 
     row: Row

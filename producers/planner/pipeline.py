@@ -1,10 +1,10 @@
 """All of planning, in order. Syncs, documents and reverts pass through :func:`decide_plan`, which writes nothing.
 
 Its first step, :func:`compute_plan`, works on rows, and finds all changes that can be made. Those stages record in
-``problems`` which rows and links they leave out, and read there what the others have left out. Their order therefore
+``problems`` which rows and links they skip, and read there what the others have skipped. Their order therefore
 matters even where one does not take the result of another. Whatever else a stage finds is in its result.
 
-The later steps work on those changes, and decide which are applied now, which are held, and which are left out.
+The later steps work on those changes, and decide which are applied now, which are held, and which are skipped.
 """
 
 from __future__ import annotations
@@ -131,7 +131,7 @@ async def decide_plan(
     computed = await in_thread(order_after_templates, context, computed)
     wanted = await in_thread(record_needs, context, computed)
 
-    # Which are applied now, held, or left out?
+    # Which are applied now, held, or skipped?
     if is_revert:  # Half a revert is of no use, so it waits as a whole if a rule applies.
         triage = Triage([PlanPart(wanted)], problems=[], warnings=[])
     else:
@@ -156,7 +156,7 @@ async def decide_plan(
 def compute_plan(context: PlanningContext, extracted: Extracted) -> ComputedPlan:
     """Return the plan that takes the destination to what a source wants. This blocks, so call it in a thread.
 
-    Objects that cannot be planned are left out, with everything that needs them. Check the plan's ``findings``.
+    Objects that cannot be planned are skipped, with everything that needs them. Check the plan's ``findings``.
 
     Which rows are skipped is known only after ordering. If a tag is among them, a device must be planned again without
     its optional link to that tag. Each further round has fewer links than the one before, so the loop ends.

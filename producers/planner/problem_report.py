@@ -1,8 +1,8 @@
 """The problems of a finished plan as the user sees them: one ``Problem`` per root cause.
 
 If 300 devices refer to sites that do not exist, that is one problem, with three examples and the number of interfaces
-that it holds back. The faults of rows come from ``problems``. Blocked deletes and open conflicts come from the coverage
-report.
+that depend on them. The faults of rows come from ``problems``. Blocked deletes and open conflicts come from the
+coverage report.
 """
 
 from __future__ import annotations
@@ -48,17 +48,17 @@ def list_problems(source: str, computed: ComputedPlan) -> list[Problem]:
         *_iter_blocked_deletes(computed.coverage),
         *_iter_open_conflicts(source, computed.coverage),
     ]
-    return group_occurrences(occurrences, computed.problems.count_held_back(), computed.problems.count_unlinked())
+    return group_occurrences(occurrences, computed.problems.count_dependants(), computed.problems.count_unlinked())
 
 
 def require_valid_rows(source: str, computed: ComputedPlan) -> None:
     """Raise ``PlanRefusedError`` with the problems of all rows, if any row is invalid."""
     if not computed.findings:
         return
-    held_back, unlinked = computed.problems.count_held_back(), computed.problems.count_unlinked()
+    dependants, unlinked = computed.problems.count_dependants(), computed.problems.count_unlinked()
     raise PlanRefusedError(
         f"Some rows of {source} cannot be planned.",
-        findings=group_occurrences(_iter_row_faults(computed), held_back, unlinked),
+        findings=group_occurrences(_iter_row_faults(computed), dependants, unlinked),
         next_action="correct the source or the mapping, or plan the rest with --continue-on-error",
     )
 
@@ -109,9 +109,9 @@ def _describe_conflict(source: str, line: CoverageLine, conflict: FieldConflict)
 
 
 def group_occurrences(
-    occurrences: Iterable[Occurrence], held_back: Mapping[str, int] = {}, unlinked: Mapping[str, int] = {}
+    occurrences: Iterable[Occurrence], dependants: Mapping[str, int] = {}, unlinked: Mapping[str, int] = {}
 ) -> list[Problem]:
-    """Return one problem for each key. ``held_back`` and ``unlinked`` have the counts of ``Problem`` by key."""
+    """Return one problem for each key. ``dependants`` and ``unlinked`` count the affected objects by key."""
     groups: dict[str, list[Occurrence]] = defaultdict(list)
     for occurrence in occurrences:
         groups[occurrence.key].append(occurrence)
@@ -123,7 +123,7 @@ def group_occurrences(
             key=key,
             count=len(labels),
             examples=labels[:MAX_EXAMPLES],
-            held_back=held_back.get(key, 0),
+            held_back=dependants.get(key, 0),
             unlinked=unlinked.get(key, 0),
             occurrences=tuple(_iter_findings(group)),
         )

@@ -1,4 +1,4 @@
-"""What is left out of a plan, and why.
+"""What a plan skips, and why.
 
 No stage raises an error for a single row. It records the row in :class:`Problems` and carries on, so that one attempt
 reports all problems (G11). The caller of the pipeline then either refuses the plan or accepts it without those rows.
@@ -52,16 +52,16 @@ class Fault(NamedTuple):
 
 
 class _Skip(NamedTuple):
-    """Why a row or a link is left out. ``because`` leads to the root cause, and is None for a setting."""
+    """Why a row or a link is skipped. ``because`` leads to the root cause, and is None for a setting."""
 
     reason: str
     because: SourceRecord | RootCause | None
 
 
 class Problems:
-    """The rows and links that are left out of one plan, each with its reason.
+    """The rows and links that one plan skips, each with its reason.
 
-    A row is left out in one of three ways:
+    A row is skipped in one of three ways:
 
     * :meth:`add_error`: The row is invalid. This refuses the plan, unless the user continues on errors.
     * :meth:`block`: The row is valid, but something at the destination is in its way.
@@ -75,31 +75,31 @@ class Problems:
 
     def __init__(self) -> None:
         self._is_frozen = False
-        # The rows that are left out. A row can be in several of these, and then the first one explains it.
+        # The rows that are skipped. A row can be in several of these, and then the first one explains it.
         self._errors: dict[SourceRecord, list[Fault]] = {}
         self._blocked: dict[SourceRecord, Fault] = {}
         self._skips: dict[SourceRecord, _Skip] = {}
-        # The links that are left out: the invalid ones, and the first reason for each field, invalid or not.
+        # The links that are skipped: the invalid ones, and the first reason for each field, invalid or not.
         self._link_errors: dict[SourceRecord, list[Fault]] = {}
         self._incomplete_fields: dict[SourceRecord, dict[str, _Skip]] = {}
 
     # Recording
 
     def add_error(self, record: SourceRecord, error: ApplyLedgerError, subject: str = "") -> None:
-        """Leave out an invalid row. ``subject`` is that of the ``RootCause``, and defaults to the error's field."""
+        """Skip an invalid row. ``subject`` is that of the ``RootCause``, and defaults to the error's field."""
         self._require_unfrozen()
         fault = _build_fault(record, error, subject)
         faults = self._errors.setdefault(record, [])
-        if fault not in faults:  # Stages run again if links are left out.
+        if fault not in faults:  # Stages run again if links are skipped.
             faults.append(fault)
 
     def block(self, record: SourceRecord, error: ApplyLedgerError, subject: str) -> None:
-        """Leave out a valid row that cannot be applied until the destination changes. The first error is kept."""
+        """Skip a valid row that cannot be applied until the destination changes. The first error is kept."""
         self._require_unfrozen()
         self._blocked.setdefault(record, _build_fault(record, error, subject))
 
     def skip(self, record: SourceRecord, reason: str, *, because: SourceRecord | RootCause | None = None) -> None:
-        """Leave out a row that need not be corrected itself. The first reason is kept, as it often causes the others.
+        """Skip a row that need not be corrected itself. The first reason is kept, as it often causes the others.
 
         ``because`` is the skipped row or the cause that holds this row back. It is None if a setting excludes the row.
         """
@@ -118,26 +118,26 @@ class Problems:
         self._incomplete_fields.setdefault(record, {}).setdefault(name, _Skip(reason, because))
 
     def freeze(self) -> None:
-        """Make any further recording raise ``RuntimeError``. A row that was left out now would keep its operation."""
+        """Make any further recording raise ``RuntimeError``. A row that was skipped now would keep its operation."""
         self._is_frozen = True
 
     def _require_unfrozen(self) -> None:
         if self._is_frozen:
-            raise RuntimeError("A row or link cannot be left out after the operations have been ordered.")
+            raise RuntimeError("A row or link cannot be skipped after the operations have been ordered.")
 
     # Questions about one row
 
     def is_skipped(self, record: SourceRecord) -> bool:
-        """Return whether a row is left out of the plan, in any of the three ways."""
+        """Return whether a row is skipped, in any of the three ways."""
         return record in self._errors or record in self._skips or record in self._blocked
 
     def get_incomplete_fields(self, record: SourceRecord) -> Collection[str]:
-        """Return the relationships of a row from which a link is left out."""
+        """Return the relationships of a row in which a link is skipped."""
         return self._incomplete_fields.get(record, ())
 
     def explain_incomplete_fields(self, record: SourceRecord) -> list[str]:
-        """Return why links of a row are left out."""
-        return [f"a link is left out: {skip.reason}" for skip in self._incomplete_fields.get(record, {}).values()]
+        """Return why links of a row are skipped."""
+        return [f"a link is skipped: {skip.reason}" for skip in self._incomplete_fields.get(record, {}).values()]
 
     def get_errors(self, record: SourceRecord) -> list[Finding]:
         """Return the errors of a row."""
@@ -154,7 +154,7 @@ class Problems:
         return self._skips[record].reason
 
     def find_root_cause(self, record: SourceRecord) -> RootCause | None:
-        """Return the cause for which a row is left out, directly or through other rows. A setting is not a cause."""
+        """Return the cause for which a row is skipped, directly or through other rows. A setting is not a cause."""
         because: SourceRecord | RootCause | None = record
         visited = set()  # Rows can be skipped because of each other.
         while isinstance(because, SourceRecord):
@@ -169,7 +169,7 @@ class Problems:
     # Questions about the plan
 
     def narrow(self, records: Iterable[SourceRecord]) -> Problems:
-        """Return a copy that knows only why some rows are left out, including the rows that hold those back."""
+        """Return a copy that knows only why some rows are skipped, including the rows that those depend on."""
         narrowed = Problems()
         pending, visited = list(records), set()
         while pending:
@@ -206,8 +206,8 @@ class Problems:
             for fault in [*self._get_own_faults(record), *self._link_errors.get(record, ())]:
                 yield record, fault
 
-    def count_held_back(self) -> Counter[str]:
-        """Return the number of rows that are left out without a fault of their own, by the key of the cause."""
+    def count_dependants(self) -> Counter[str]:
+        """Return the number of rows that are skipped without a fault of their own, by the key of the cause."""
         causes = [self.find_root_cause(record) for record in self._skips if not self._get_own_faults(record)]
         return Counter(cause.key for cause in causes if cause is not None)
 

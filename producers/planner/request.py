@@ -41,7 +41,7 @@ class PlanOptions:
         concurrent_load: Read the source and the destination at the same time.
         full_extract: Read both sides in full, and refill the caches.
         use_cache: False neither reads nor fills the caches.
-        on_conflict: Whether an open conflict is left out of the plan or refuses it.
+        on_conflict: Whether an open conflict is skipped or refuses it.
         force_conflicts: Take over the fields of open conflicts.
         prune: Delete the objects that were created through this ledger and that this source was the last to map.
             Without it, the deletes of a document, a replacement or a key handover are held.
@@ -145,7 +145,7 @@ class PlanRequest:
         clock: Returns the current time, with a time zone.
         progress: Receives the phase, the number of items done and, if known, the total, in the event loop's thread.
         explain: Adds context to an incomplete read of the destination, such as the run that was writing to it.
-        retry_policy: Which of the failed and unstable writes to leave out.
+        retry_policy: Which of the failed and unstable writes to skip.
     """
 
     reader: InfrahubReader

@@ -33,7 +33,7 @@ class Plan(BaseModel):
         destination_read: ``incremental`` if only the objects that changed since the last plan were fetched.
         full_read_due_at: When the caches stop serving the next plan. None if the plan was made without them.
         findings: What cannot be applied until something changes, by root cause.
-        warnings: What looks wrong but leaves nothing out, such as a column that no row has.
+        warnings: What looks wrong but skips nothing, such as a column that no row has.
         holds: Why this plan will wait for a person's decision. Empty for a safe plan.
         needs_second_pass: Whether there may be more to plan once Infrahub has copied the templates that the plan uses.
         held: A second plan with the changes that wait, to be committed after this one. If no change is safe, there

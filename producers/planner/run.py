@@ -333,4 +333,4 @@ def open_run(name: str, request: PlanRequest) -> Iterator[PlanningRun]:
 
 def _log_problems(problems: Sequence[Problem]) -> None:
     for finding in list_occurrences(problems):
-        _log.info("left out of the plan", reason=finding.message)
+        _log.info("object skipped", reason=finding.message)

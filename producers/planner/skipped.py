@@ -1,7 +1,7 @@
 """What follows for other objects when a row is skipped.
 
 * The nodes that the row may describe stay as they are. A bad row is no evidence that its object is gone.
-* An optional link to the row is left out, and the object that has the link is still planned. That field then counts as
+* An optional link to the row is skipped, and the object that has the link is still planned. That field then counts as
   incomplete: the links that it has at the destination stay, and so do their claims.
 """
 
@@ -105,7 +105,7 @@ def is_unreachable(matches: Matches, skipped: Row) -> bool:
 def explain_unreachable(matches: Matches, name: str, skipped: Row) -> str:
     """Return why the field ``name`` cannot refer to an unreachable row."""
     is_new = matches.get_node(skipped) is None
-    missing = "which is left out and not at the destination" if is_new else "whose rename is left out"
+    missing = "which is skipped and not at the destination" if is_new else "whose rename is skipped"
     return f"{name} refers to {skipped.label}, {missing}"
 
 
@@ -131,7 +131,7 @@ def drop_unreachable_peers(context: PlanningContext, matches: Matches, problems:
 def _drop_links(
     context: PlanningContext, matches: Matches, row: Row, unreachable: dict[ObjectRef, Row], problems: Problems
 ) -> dict[str, tuple[ObjectRef, ...]]:
-    """Return a row's peers without its optional links to ``unreachable`` rows, and record why those are left out."""
+    """Return a row's peers without its optional links to ``unreachable`` rows, and record why those are skipped."""
     peers = dict(row.peers)
     for name, refs in row.peers.items():
         lost = [unreachable[ref] for ref in refs if ref in unreachable]

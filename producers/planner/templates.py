@@ -92,12 +92,12 @@ def find_incomplete_copies(
 
 
 def explain_incomplete_copy(skipped: Row) -> str:
-    """Return why a create is left out along with a row of its template."""
-    return f"its template needs {skipped.label}, which is left out"
+    """Return why a create is skipped along with a row of its template."""
+    return f"its template needs {skipped.label}, which is skipped"
 
 
 def _list_duplicate_components(creates: Sequence[Draft], drafts: Sequence[Draft]) -> list[Draft]:
-    """Return the new components that Infrahub may copy for ``creates``, and would then reject as duplicates.
+    """Return the new components that Infrahub may copy for ``creates``, and would then refuse as duplicates.
 
     Most creates are upserts, which find the copy by its human-friendly id. These kinds have none that can be trusted.
     """

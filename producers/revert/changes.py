@@ -107,8 +107,8 @@ def _add_dropped_links(changes: RunChanges, links: Iterable[Link], removed_ids: 
             made_from.add((link.holder.id, link.peer.id))
         elif link.holder.id in removed_ids or link.peer.id in removed_ids:
             changes.dropped_as_written.add(link)
-    held_by_templates = {link for link in changes.dropped_as_written if (link.peer.id, link.holder.id) in made_from}
-    changes.dropped_as_written -= held_by_templates
+    links_of_templates = {link for link in changes.dropped_as_written if (link.peer.id, link.holder.id) in made_from}
+    changes.dropped_as_written -= links_of_templates
 
 
 # Writes

@@ -19,7 +19,7 @@ from producers.revert.model import ChangedRelationship, Note, RevertConflict, Re
 
 @dataclass(slots=True)
 class Inverse:
-    """The objects that a revert writes, and what it leaves out. An object that it creates again has its old id."""
+    """The objects that a revert writes, and what it skips. An object that it creates again has its old id."""
 
     objects: dict[PeerPointer, DeclaredObject] = field(default_factory=dict)
     conflicts: list[RevertConflict] = field(default_factory=list)

@@ -74,7 +74,7 @@ async def make_revert_plan(run: PlanningRun, stored: StoredRun, history: Ownersh
     first, remaining, last = await _divide_deletes(run, observed, created, deletable, objects)
 
     def finish(plan: DeclaredPlan) -> ComputedPlan:
-        """Add the restored claims, and the report of what is left out."""
+        """Add the restored claims, and the report of what is skipped."""
         _require_first_deletes(first, plan)
         claims = restore_claims(context, plan)
         conflicts = [*created.edits, *inverse.conflicts, *list_forced_fields(claims, present_claims)]
@@ -131,7 +131,7 @@ async def _divide_deletes(
 
 
 def _require_first_deletes(first: WantedDeletes, plan: DeclaredPlan) -> None:
-    # The writes were planned as if these nodes were gone, so their deletes cannot be left out like other things.
+    # The writes were planned as if these nodes were gone, so their deletes cannot be skipped like other things.
     if not first.removed_ids <= collect_removed(plan.computed.operations).keys():
         message = "The revert must delete an object before its writes, but that delete is blocked."
         raise PlanRefusedError(message, findings=plan.computed.findings, next_action="correct them and plan again")

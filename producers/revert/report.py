@@ -1,4 +1,4 @@
-"""The report of what a revert leaves out.
+"""The report of what a revert skips.
 
 Each object concerned gets the reasons on its line of the coverage report: "description has changed since the run",
 "delete blocked: it is claimed by netbox" or "not restorable: the password key was not stored". What is not restorable
@@ -37,7 +37,7 @@ def explain_skipped_creates(context: RevertContext, plan: DeclaredPlan) -> list[
         elif block := plan.computed.problems.get_block(row.record):
             reasons = [block.message.rstrip(".")]
         else:
-            reasons = ["it needs an object that is left out"]
+            reasons = ["it needs an object that is skipped"]
         notes += [Note(PeerPointer(row.kind, node_id), reason) for reason in reasons]
     return notes
 

@@ -108,7 +108,7 @@ select problems::text from ledger.last_pass where (source, url, branch) = ($1, $
 
 -- name: failed_writes
 -- The operations that have ended a run of source $2 in the last week and were not applied since, oldest first. A
--- failure that concerns every write, such as a rejected token, says nothing about the operation that met it.
+-- failure that concerns every write, such as a refused token, says nothing about the operation that met it.
 -- A delivered run has its operations in the binding of its branch. Here they count at the position at which it ended.
 with runs as (
     select r.*, coalesce(own.id, r.binding_id) as written_binding_id,

@@ -57,7 +57,7 @@ def test_accepted_value_is_stored_in_normal_form(field: str, label: str, respons
     if faults:
         assert refused or listed, f"rejected, but the server accepts it: {faults}"
     else:
-        assert not refused, f"accepted, but the server rejects it: {recorded[0]['answer']['errors']}"
+        assert not refused, f"accepted, but the server refuses it: {recorded[0]['answer']['errors']}"
         assert not listed, "listed as rejected, but accepted"
         stored = recorded[1]["answer"]["data"]["ProbeValue"]["edges"][0]["node"][field]["value"]
         assert json.dumps(stored, sort_keys=True) == json.dumps(form, sort_keys=True)

@@ -95,7 +95,7 @@ async def test_unreadable_schema_raises_read_error(response: ScriptedResponse) -
 
 @pytest.mark.rules("P40", "P43", "P59")
 def test_key_constrained_only_by_generic_is_not_matched() -> None:
-    """The contract cases show that Infrahub rejects a second upsert of such a kind."""
+    """The contract cases show that Infrahub refuses a second upsert of such a kind."""
     kinds = parse_schema(sandbox_document()).kinds
     probes = {name: kinds[f"Probe{name}"] for name in ("Stall", "Booth", "Rack", "Vlan", "Port")}
     assert {name: kind.key_is_matched for name, kind in probes.items() if kind.human_friendly_id} == {

@@ -1,4 +1,4 @@
-"""A pass that gets past a write which a real Infrahub rejects."""
+"""A pass that gets past a write which a real Infrahub refuses."""
 
 from __future__ import annotations
 

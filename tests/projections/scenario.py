@@ -11,7 +11,7 @@ REFUSED = make_plan("run-refused", creates=1)
 
 
 async def record_runs(recording: Recorder) -> None:
-    """Record the four runs. ``REJECTED`` retries its second operation, and Infrahub turns down its third."""
+    """Record the four runs. ``REJECTED`` retries its second operation, and Infrahub refuses its third."""
     await recording.whole_run(APPLIED)
     await recording.commit(REJECTED)
     await recording.started(REJECTED)

@@ -252,7 +252,7 @@ async def test_hold_survives_a_failed_run_that_withdraws_what_it_needed(site: In
 
 
 async def reject_swapped_ids_while_a_write_fails(site: Installation) -> None:
-    """Let the rows a and b exchange their ids, and reject that. Infrahub turns down the new description of b."""
+    """Let the rows a and b exchange their ids, and reject that. Infrahub refuses the new description of b."""
     write_tracked(site, *make_tags("ab"))
     await site.sync()
     site.cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.INVALID_VALUE, contains="poison", count=None))

@@ -6,7 +6,7 @@ Runs, in order:
     CHG-1002  netbox  ada  changes the MTU of sw1, approved by grace
     CHG-1003  cmdb    bob  claims sw1, and disagrees about its note
     CHG-1004  netbox  eve  deletes sw3
-    CHG-1005  cmdb    bob  creates sw4, which Infrahub rejects
+    CHG-1005  cmdb    bob  creates sw4, which Infrahub refuses
     CHG-1006  netbox  ada  updates sw2, which somebody deletes at that moment
 """
 

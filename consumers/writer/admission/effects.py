@@ -186,7 +186,7 @@ class PlanEffects:
         self._new_nodes.update(create.operation_id for create in creates if create.operation_id not in self.existing)
 
     def _iter_keys(self, create: PlannedOperation) -> Iterator[Identity]:
-        """Yield the values by which the server would match a create or reject it as a duplicate."""
+        """Yield the values by which the server would match a create or refuse it as a duplicate."""
         kind = self._schema.kinds[create.kind]
         values = {name: attribute.default for name, attribute in kind.attributes.items()} | create.field_values
         keys = kind.uniqueness_constraints if kind.keyed_by_constraint_alone else [kind.human_friendly_id]

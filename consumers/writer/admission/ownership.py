@@ -381,7 +381,7 @@ def _report_delete(name: str, rival: str) -> Finding:
 
 def _report_create(name: str, operation_id: str, origin: str) -> Finding:
     return OwnershipConflictError(
-        f"{name} already exists, so Infrahub would reject its create in the middle of the run.",
+        f"{name} already exists, so Infrahub would refuse its create in the middle of the run.",
         checked=f"create {name} ({operation_id})",
         expected="a new object, because this kind has no human-friendly id to match on",
         found=origin,

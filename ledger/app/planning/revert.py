@@ -51,7 +51,7 @@ class RevertedRun:
 
 
 async def plan_revert(context: Context, run: str, target: Target = Target()) -> Plan:
-    """Save the plan that undoes a run. Whatever has changed since is left out as a conflict.
+    """Save the plan that undoes a run. Whatever has changed since is skipped as a conflict.
 
     A run on a branch that has been merged is undone on the default branch.
 

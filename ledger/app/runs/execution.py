@@ -72,7 +72,7 @@ async def wait_for_run(
 
     Raises:
         UnavailableError: The run is still open after the timeout, or no intake has consumed its commit.
-        RefusalError: The intake rejected the commit.
+        RefusalError: The intake refused the commit.
     """
     stop, detach = wait.stop or asyncio.Event(), wait.detach or asyncio.Event()
     loop = asyncio.get_running_loop()
@@ -194,7 +194,7 @@ async def _wait_for_intake(context: Context, receipt: Receipt, *cancel: asyncio.
             location = MessageLocation(topic, int(partition), int(offset))
             if reason := await ledger.get_message_refusal(location, receipt.message_body):
                 raise RefusalError(
-                    f"The intake rejected {subject}.",
+                    f"The intake refused {subject}.",
                     checked=subject,
                     expected="a valid commit",
                     found=reason,

@@ -138,7 +138,7 @@ async def resume_run(
     ledger = await context.get_ledger()
     destination = resolve_run_destination(context, row.binding, run, target)
     await require_single_binding(ledger, destination.binding, destination.alias_bindings)
-    commit = await ledger.get_run_commit(row.id, run_id)  # If there is none, the inbox rejects the command.
+    commit = await ledger.get_run_commit(row.id, run_id)  # If there is none, the inbox refuses the command.
     merged = policy.apply_to(Policy() if commit is None else commit.policy)
     stored = await ledger.submit_resume(
         row.id, run_id=run_id, actor=context.actor, reason=reason, policy=merged, command_id=command_id

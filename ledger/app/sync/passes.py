@@ -5,7 +5,7 @@ Suppose that a source has a new site, and has dropped a device whose delete need
 1. plans, which saves a *safe* plan that creates the site and a *held* plan that deletes the device;
 2. applies the safe plan;
 3. proposes a run that was approved earlier, if that had to wait for another proposal;
-4. returns to step 1 for another *round*, if a new plan can get further, such as past a rejected write;
+4. returns to step 1 for another *round*, if a new plan can get further, such as past a refused write;
 5. requests a decision on the held plan, unless an earlier pass has already requested the same.
 
 The steps only note what has happened, in a :class:`_Round`. From the rounds, :class:`_Report` derives everything that
@@ -117,7 +117,7 @@ async def run_sync(
     Args:
         context: The installation and the caller.
         source: The configuration or document.
-        options: How to plan. Deletes are held without ``prune``, and ``continue_on_error`` also covers rejected writes.
+        options: How to plan. Deletes are held without ``prune``, and ``continue_on_error`` also covers refused writes.
         prompts: Whom to show the plans and ask.
         reason: Why the plans are applied.
         policy: How the writer delivers the plans, and handles unknown outcomes and crashes. ``allow_deletes`` follows
@@ -371,7 +371,7 @@ class Pass:
         return has_failed_write and self.options.continue_on_error
 
     def _choose_retry_policy(self, earlier: Sequence[_Round]) -> RetryPolicy:
-        """Return which of the writes that have failed before the next plan leaves out."""
+        """Return which of the writes that have failed before the next plan skips."""
         if not self.options.continue_on_error:
             return RetryPolicy()
         backs_off = self._is_unattended  # Somebody at a terminal has probably just corrected the cause.

@@ -74,12 +74,12 @@ class _SavedPass(BaseModel):
     """A pass that had nothing to commit.
 
     Attributes:
-        postponed: The positions of the failed or unstable writes that were not due for a retry.
+        skipped_retries: The positions of the failed or unstable writes that were not due for a retry.
     """
 
     revisions: _Revisions
     destination: Revision
-    postponed: list[int]
+    skipped_retries: list[int]
     full_read_due_at: AwareDatetime
     plan: Plan
 
@@ -104,7 +104,7 @@ class PendingShortcut:
 
     path: Path
     revisions: _Revisions
-    postponed: list[int]
+    skipped_retries: list[int]
     watch: Watch
 
     def save(self, plan: Plan) -> None:
@@ -116,7 +116,7 @@ class PendingShortcut:
         saved = _SavedPass(
             revisions=self.revisions,
             destination=self.watch.revision,
-            postponed=self.postponed,
+            skipped_retries=self.skipped_retries,
             full_read_due_at=plan.full_read_due_at,
             plan=plan,
         )
@@ -173,7 +173,7 @@ class Shortcut:
                     saved.model_copy(update={"revisions": revisions}).write(path)
                 return saved.plan
             self.context.reporter.info(f"Planning, because {reason}.")
-        return PendingShortcut(path, revisions, await self._list_postponed(), watch)
+        return PendingShortcut(path, revisions, await self._list_skipped_retries(), watch)
 
     async def _read_revisions(self, source_revision: str, branch: Branch) -> _Revisions:
         ledger = await self.context.get_ledger()
@@ -217,8 +217,8 @@ class Shortcut:
         ledger = await self.context.get_ledger()
         if await has_unrecorded_endings(ledger, reader.branches):  # Planning records them.
             return "a proposal or a branch has ended"
-        # A write that is left out is always a problem, so a plan without problems saves these queries.
-        if saved.plan.findings and saved.postponed != await self._list_postponed():
+        # A write that is skipped is always a problem, so a plan without problems saves these queries.
+        if saved.plan.findings and saved.skipped_retries != await self._list_skipped_retries():
             return "a retry is due"
         if self.may_release and saved.plan.held_part is not None:
             return "changes are held"
@@ -250,7 +250,7 @@ class Shortcut:
         run = await get_run(self.context, plan.held_part.duplicate_of)
         return run.state is not RunState.WAITING or run.is_pending
 
-    async def _list_postponed(self) -> list[int]:
+    async def _list_skipped_retries(self) -> list[int]:
         ledger = await self.context.get_ledger()
         row = await ledger.get_binding(self.source.destination.binding)
         if row is None:
@@ -260,7 +260,7 @@ class Shortcut:
         unstable = await ledger.list_unstable_writes(row.id, self.source.sync_target)
         attempts = [write.attempts for write in failed] + [write.attempts for write in unstable]
         now = self.context.clock()
-        return sorted(item.position for item in attempts if self.retry_policy.leaves_out(item, now))
+        return sorted(item.position for item in attempts if self.retry_policy.skips(item, now))
 
 
 async def _read_source_revision(context: Context, source: ResolvedSource) -> str | None:

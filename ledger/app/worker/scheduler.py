@@ -195,8 +195,8 @@ async def run_pass(context: Context, entry: SyncSettings, wait: WaitOptions = Wa
     except ApplyLedgerError as error:
         await record_failure(context, source.sync_target, describe_error(error))
         return PassEnd.FINISHED
-    was_held_up = result.outcome == "declined"  # Nobody is asked, so the sync is paused or has a run in the queue.
-    return PassEnd.REPEAT if was_held_up else PassEnd.FINISHED
+    is_declined = result.outcome == "declined"  # Nobody is asked, so the sync is paused or has a run in the queue.
+    return PassEnd.REPEAT if is_declined else PassEnd.FINISHED
 
 
 async def _require_own_source(context: Context, name: str, target: SyncTarget) -> None:

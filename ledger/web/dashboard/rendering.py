@@ -202,12 +202,12 @@ STATES: Mapping[str, State] = {
     "delete": State("bad", "delete", "The object is removed from the destination"),
     "conflict": State("warn", "conflict", "A value differs from that of its owner"),
     "protected": State("warn", "protected", "The plan overwrites a protected value"),
-    "skip": State("quiet", "skipped", "Left out of the plan"),
-    "kept": State("quiet", "kept", "Not in the source. It stays at the destination."),
+    "skip": State("quiet", "skipped", "Not in the plan"),
+    "kept": State("quiet", "not deleted", "Not in the source. It stays at the destination."),
     # Operations
     "skipped": State("quiet", "skipped", "A delete that is recorded but not executed"),
     "unknown": State("warn", "unknown", "The write was not confirmed, so it may have happened"),
-    "write_rejected": State("bad", "rejected", "Infrahub answered with an error, which does not rule out a write"),
+    "write_refused": State("bad", "refused", "Infrahub answered with an error, which does not rule out a write"),
     "not_attempted": State("quiet", "not attempted", "No request was sent"),
     # Destinations
     "live": State("busy", "writing", "A process holds the lease"),

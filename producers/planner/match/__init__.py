@@ -2,5 +2,5 @@
 
 ``references`` turns the extracted records into rows, with the help of ``identities`` and ``peers``. ``twins`` and
 ``duplicates`` deal with rows that share an identity. ``matcher`` then pairs rows with nodes, with the help of
-``row_ids`` and ``renames``. On a branch, ``missing_nodes`` leaves out the rows whose objects it lacks.
+``row_ids`` and ``renames``. On a branch, ``missing_nodes`` skips the rows whose objects it lacks.
 """

@@ -4,7 +4,7 @@ The row of device sw1 has no match if the destination lacks its node. Two causes
 
 * A person has deleted the node. The plan creates it again, and ``drift`` reports that this undoes an edit.
 * The destination is a branch, and the node was created on the default branch after the fork. Infrahub would refuse the
-  create in the middle of the run, or the merge would duplicate the object. The row is left out until a rebase.
+  create in the middle of the run, or the merge would duplicate the object. The row is skipped until a rebase.
 
 Such a node is also in the way of a row that is renamed to its key.
 """
@@ -64,7 +64,7 @@ def find_recreated_nodes(context: PlanningContext, drafts: Sequence[Draft]) -> d
 
 
 def block_default_only_rows(context: PlanningContext, matches: Matches, problems: Problems) -> None:
-    """Leave out the rows whose objects only the default branch has.
+    """Skip the rows whose objects only the default branch has.
 
     This source's claims show the objects that it has mapped there. Those of other sources and of people are searched
     for by key.
@@ -84,7 +84,7 @@ def block_default_only_rows(context: PlanningContext, matches: Matches, problems
 
 
 def block_renames_to_taken_keys(context: PlanningContext, drafts: Sequence[Draft], problems: Problems) -> None:
-    """Leave out the updates that give an object the key of one that only the default branch has."""
+    """Skip the updates that give an object the key of one that only the default branch has."""
     if context.find_taken_keys is None:
         return
     searches: list[tuple[Row, NodeKey]] = []

@@ -143,7 +143,7 @@ class _Resolver:
     def resolve_peers(self, record: SourceRecord) -> dict[str, tuple[ObjectRef, ...]]:
         """Return the distinct, sorted peers of each relationship, and record the problem of each bad reference.
 
-        An optional list keeps its good peers. Any other relationship is left out if it has a bad one.
+        An optional list keeps its good peers. Any other relationship is skipped if it has a bad one.
         """
         peer_kinds = self._context.mapping.kinds[record.kind].peer_kinds
         peers = {}
@@ -154,7 +154,7 @@ class _Resolver:
             results = [self._resolve(_Link(record, field, item, peer_kinds[field.name])) for item in references]
             refs = [ref for ref in results if ref is not None]
             is_complete = len(refs) == len(references)
-            # With no peer left, the field must be left out: an empty tuple would remove the existing links.
+            # With no peer left, the field must be omitted: an empty tuple would remove the existing links.
             if is_complete or (refs and self._context.can_drop_link(record.kind, field.name)):
                 peers[field.name] = tuple(sorted(set(refs)) if len(refs) > 1 else refs)
         return peers
@@ -210,7 +210,7 @@ class _Resolver:
                 self._mark_referenced(self._context.destination.nodes[parent_id], referrer)
 
     def _skip(self, link: _Link, reason: str, because: SourceRecord | None) -> None:
-        """Leave out a link that has no error of its own, and the row too if it cannot do without the link."""
+        """Skip a link that has no error of its own, and the row too if it cannot do without the link."""
         if self._context.can_drop_link(link.record.kind, link.field.name):
             self._problems.skip_link(link.record, link.field.name, reason, because=because)
         else:

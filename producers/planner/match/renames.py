@@ -107,11 +107,11 @@ def _can_displace(context: PlanningContext, node: NodeRecord, reserved: Containe
 
 def skip_row_behind(row: Row, skipped: SourceRecord, problems: Problems) -> None:
     """Skip a row that wants the key of a node which belongs to a skipped row."""
-    problems.skip(row.record, f"its key still belongs to {skipped.label}, which is left out", because=skipped)
+    problems.skip(row.record, f"its key still belongs to {skipped.label}, which is skipped", because=skipped)
 
 
 def block_ambiguous_row(row: Row, nodes: Sequence[NodeRecord], problems: Problems) -> None:
-    """Leave out a row for which there is no telling which node it describes."""
+    """Skip a row for which there is no telling which node it describes."""
     error = PlanningError(
         f"{row.label} could be {' or '.join(node.label for node in nodes)}.",
         next_action="rename or delete the wrong object in Infrahub",

@@ -6,7 +6,7 @@ reference still means a row, and decides which rows *wait*:
 
 * Row 1 keeps syncing, because the ledger knows its id. Row 2 waits. If the ledger knew neither, both would.
 * The ports of row 2 wait with it, and so do their own children.
-* Any other link to a waiting row is left out. So is the row that has the link, if it cannot do without.
+* Any other link to a waiting row is skipped. So is the row that has the link, if it cannot do without.
 
 A reference by name does not say which twin it means, so it counts as one to a waiting row.
 
@@ -67,7 +67,7 @@ class _Separator:
 
     def separate(self) -> tuple[list[Row], list[SourceRecord]]:
         """Return the result of :func:`separate_twins`."""
-        # Leaving out links can reveal more twins: equal addresses on the eth0 of each sw1 look identical until then.
+        # Skipping links can reveal more twins: equal addresses on the eth0 of each sw1 look identical until then.
         # This ends, because every round but the last makes more rows wait.
         while True:
             waiting_before = len(self._waiting)

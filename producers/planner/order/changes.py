@@ -48,7 +48,7 @@ class OrderedChanges:
         recorded: The deletes that are only recorded.
         delete_plan: The deletes that are executed or blocked.
         needs: Which operations cannot be applied without which others.
-        untouched: The nodes that stay as they are, claims included, because a change to them is left out.
+        untouched: The nodes that stay as they are, claims included, because a change to them is skipped.
         holds: Those of the deletes that make room for a write.
         blocked_replacements: The rows that are skipped, in this round or an earlier one, because the node that they
             replace cannot be deleted.
@@ -108,7 +108,7 @@ def order_changes(
     # The deletes of the candidates are executed or blocked. The others are only recorded.
     recorded = [delete for delete in diff.deletes if delete.node.id not in prune.candidates]
 
-    # All drafts are checked once. If a write or a delete is left out later, so is whatever waits for it.
+    # All drafts are checked once. If a write or a delete is skipped later, so is whatever waits for it.
     assumed_gone = _find_assumed_gone(context, diff, prune, problems)
     key_index = check_collisions(context, diff.matches, diff.drafts, assumed_gone, problems)
     dependencies = find_dependencies(context, diff, assumed_gone, problems)
@@ -256,7 +256,7 @@ def _find_writes_after_blocked_deletes(
 
 
 def _explain_missing_release(name: str, holder: str) -> str:
-    return f"{name} must first be released by {holder}, which is left out"
+    return f"{name} must first be released by {holder}, which is skipped"
 
 
 def _diagnose_cycle(cycle: Sequence[Draft], matches: Matches, dependencies: Dependencies) -> Iterator[_CircularNeed]:

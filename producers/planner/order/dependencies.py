@@ -1,6 +1,6 @@
 """What must be released before each write (ADR 0023).
 
-Infrahub checks every single write. It rejects one that takes a unique value from another object, or that links to a
+Infrahub checks every single write. It refuses one that takes a unique value from another object, or that links to a
 peer which has no room for another link. Such a write must wait for the update or the delete that releases it:
 
 * If device a gets the serial number that b has now, a waits for the update that gives b another one.

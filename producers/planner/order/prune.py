@@ -103,7 +103,7 @@ def plan_prune(context: PlanningContext, diff: Diff, prune: Prune, problems: Pro
         return None
 
     # A node that a skipped row may describe stays, and needs no mention unless it is displaced. That one remains a
-    # root, so that ``explain_kept`` blocks its delete and the plan says why the rename is left out.
+    # root, so that ``explain_kept`` blocks its delete and the plan says why the rename is skipped.
     roots = (prune.candidates - skipped) | (prune.replaced & diff.matches.displaced)
     return plan_deletes(context, prune.graph, roots, explain_kept, diff.list_planned_drafts(problems))
 

@@ -53,7 +53,7 @@ def order_after_templates(context: PlanningContext, computed: ComputedPlan) -> C
     """Return a plan in which each create from a template needs and follows all changes to that template.
 
     This takes the finished plan, because a document's deletes are planned apart from its writes. A circular create,
-    which the caller should have left out, raises ``PlanningError``.
+    which the caller should have skipped, raises ``PlanningError``.
     """
     template_needs = _list_template_needs(context, computed.matches, computed.drafts, computed.operations)
     plan = replace(computed, needs=[*computed.needs, *template_needs]) if template_needs else computed

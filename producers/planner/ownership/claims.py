@@ -9,7 +9,7 @@ can add to the claim on its peer: a site that lists device sw1 claims the ``site
 A problem is no evidence that the source has dropped something, so two things are claimed again:
 
 * If a row has a bad link in a field, the links that stay in that field (:func:`_list_staying_peers`).
-* If the plan leaves out a change to a node, all that its row has claimed so far (:func:`_carry_over`).
+* If the plan skips a change to a node, all that its row has claimed so far (:func:`_carry_over`).
   Such a node is called *untouched*.
 """
 
@@ -34,7 +34,7 @@ def build_claim_changes(
 ) -> list[ClaimChange] | None:
     """Return the claims that are new, different or released, or that take over a field. None if ownership is unknown.
 
-    The claims on the ``untouched`` nodes stay as they are, because the plan leaves out a change to those nodes.
+    The claims on the ``untouched`` nodes stay as they are, because the plan skips a change to those nodes.
     """
     claims = context.claims
     if not claims.is_known:
@@ -206,7 +206,7 @@ def _list_staying_peers(
 ) -> list[PeerPointer]:
     """Return the peers that this source has claimed in a field with a bad link, and that stay linked.
 
-    Any of them may be the link that was left out of the row, so the source must not release it.
+    Any of them may be the link that was skipped in the row, so the source must not release it.
     """
     if item.node is None:
         return []

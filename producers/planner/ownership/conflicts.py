@@ -1,7 +1,7 @@
 """Conflicts: take the values that other sources own out of the desired objects.
 
 A *conflict* is a value of this source that differs from that of the field's owner. It is *lost* unless this source has
-precedence or forces it. A lost value is left out of the plan, and the rest of its object is still written.
+precedence or forces it. A lost value is skipped, and the rest of its object is still written.
 
 A link is owned on each of its single ends, and is lost if it loses on either. A site that lists device sw1 therefore
 conflicts with a source that gives sw1 another site. A link without a single end, like a tag, never conflicts.
@@ -73,8 +73,8 @@ def settle_conflicts(
             if conflict.details.is_lost and conflict.peer is not None:
                 lost_links[item.id, conflict.row_field, matches.get_id(conflict.peer)].add(conflict.end)
         item = _attach_conflicts(context, matches, item, conflicts)
-        item = _leave_out_blocked_nulls(context, item)
-        settled[item.id] = _leave_out_lost_values(item, conflicts, problems)
+        item = _skip_nulls_of_claimed_fields(context, item)
+        settled[item.id] = _skip_lost_values(item, conflicts, problems)
     return Settlement(settled, dict(forced), dict(lost_links))
 
 
@@ -170,23 +170,23 @@ def _attach_conflicts(
     return replace(item, conflicts=(*item.conflicts, *reported))
 
 
-# Leaving out what the source may not write
+# Skipping what the source may not write
 
 
-def _leave_out_blocked_nulls(context: PlanningContext, item: DesiredObject) -> DesiredObject:
+def _skip_nulls_of_claimed_fields(context: PlanningContext, item: DesiredObject) -> DesiredObject:
     """Return an object without the nulls that would clear a value or a single peer of another source."""
     claims = context.claims
     for name in list_writable(item, item.values):
-        if item.values[name] is None and claims.is_held_by_others(item.id, name):
+        if item.values[name] is None and claims.is_claimed_by_others(item.id, name):
             item = _leave_unchanged(item, name)
     for name in list_writable(item, item.peers):
         is_null = not item.peers[name] and item.kind.relationships[name].cardinality == "one"
-        if is_null and (claims.is_held_by_others(item.id, name) or claims.get_other_peers(item.id, name)):
+        if is_null and (claims.is_claimed_by_others(item.id, name) or claims.get_other_peers(item.id, name)):
             item = _leave_unchanged(item, name)
     return item
 
 
-def _leave_out_lost_values(item: DesiredObject, conflicts: Sequence[_Conflict], problems: Problems) -> DesiredObject:
+def _skip_lost_values(item: DesiredObject, conflicts: Sequence[_Conflict], problems: Problems) -> DesiredObject:
     """Return an object without the values that have lost, or skip its row if it cannot be created without one."""
     lost_by_field: dict[str, list[_Conflict]] = defaultdict(list)
     for conflict in conflicts:

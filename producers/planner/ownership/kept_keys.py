@@ -1,7 +1,7 @@
 """Kept keys: the names of the objects that a source renames, but may not.
 
 Suppose that the source renames device ``old`` to ``new``, but another source owns its name, or ``on_drift`` or
-``create_only`` keeps it. Any other field would be left out of the write. An operation finds its object and its peers by
+``create_only`` keeps it. Any other field would be skipped in the write. An operation finds its object and its peers by
 their names, however, so the plan must go on calling the device ``old``, and its interface ``(old, eth0)``.
 
 That takes two steps:

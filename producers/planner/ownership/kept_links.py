@@ -139,7 +139,9 @@ class LinkAdjuster:
         peer_end = self._find_single_peer_end(node, name, peer)
         if self._moves.takes_away(peer_end, node):
             return False
-        if peer.id in listed_by_others or (peer_end is not None and self._context.claims.is_held_by_others(*peer_end)):
+        if peer.id in listed_by_others or (
+            peer_end is not None and self._context.claims.is_claimed_by_others(*peer_end)
+        ):
             return True
         is_mapped_kind = peer.kind in self._context.mapping.kinds[node.kind].peer_kinds[name]
         if not is_mapped_kind and not self._is_removed_by_peer(node, name, peer):

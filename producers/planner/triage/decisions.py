@@ -1,7 +1,7 @@
 """Earlier decisions: what a pass does about the changes that are waiting, or that a person has rejected (ADR 0036).
 
 Suppose that the delete of device sw1 was held in an earlier pass. For as long as the source asks for it, it stays held
-(:func:`find_lasting_holds`) or, if a person has rejected it, is left out (:func:`find_rejected`). Once the row of sw1
+(:func:`find_lasting_holds`) or, if a person has rejected it, is skipped (:func:`find_rejected`). Once the row of sw1
 is back, the next plan *withdraws* the change, which ends the request or the rejection (:func:`find_withdrawals`).
 """
 
@@ -24,7 +24,7 @@ HeldItem = HeldChange | HeldClaim
 """A write or a claim of an earlier request."""
 
 _Fate = Literal["ended", "replaced", "kept"]
-"""An item has *ended* if the source has abandoned it or it is now safe. It is *replaced* if the held plan has it."""
+"""An item has *ended* if the source has withdrawn it or it is now safe. It is *replaced* if the held plan has it."""
 
 
 class EarlierChanges(NamedTuple):
@@ -61,7 +61,7 @@ def collect_earlier_changes(ledger: LedgerState) -> EarlierChanges:
 
 
 def find_rejected(wanted: WantedPlan, earlier: EarlierChanges) -> dict[TargetId, str]:
-    """Return why each wanted change that was rejected is left out, by target."""
+    """Return why each wanted change that was rejected is skipped, by target."""
     reasons = {}
     for change in earlier.forbidden:
         repeat = wanted.find_repeat(change)
@@ -115,10 +115,10 @@ def _judge_write(
 ) -> _Fate:
     repeat = wanted.find_repeat(change)
     if repeat is None:
-        return "ended" if wanted.is_abandoned_if_absent(change) else "kept"
+        return "ended" if wanted.is_withdrawn_if_absent(change) else "kept"
     if repeat.target in safe_targets:
         return "ended"
-    return "replaced" if repeat.target in held_targets else "kept"  # It is wanted, but this pass leaves it out.
+    return "replaced" if repeat.target in held_targets else "kept"  # It is wanted, but this pass skips it.
 
 
 def _judge_claim(wanted: WantedPlan, claim: HeldClaim, held_targets: Set[TargetId]) -> _Fate:
@@ -128,7 +128,7 @@ def _judge_claim(wanted: WantedPlan, claim: HeldClaim, held_targets: Set[TargetI
 
 
 def _judge_doubted_rename(wanted: WantedPlan, rename: HeldChange, unsettled: Set[str]) -> _Fate:
-    return "ended" if rename.target not in unsettled and wanted.is_abandoned_if_absent(rename) else "kept"
+    return "ended" if rename.target not in unsettled and wanted.is_withdrawn_if_absent(rename) else "kept"
 
 
 def _find_unsettled_nodes(wanted: WantedPlan, safe_targets: Set[TargetId]) -> set[str]:
@@ -140,8 +140,8 @@ def _find_unsettled_nodes(wanted: WantedPlan, safe_targets: Set[TargetId]) -> se
     changing = wanted.content.targets
     misleading = distrusted & find_nodes_with_reassigned_ids(wanted.context, wanted.computed.matches)  # sw9 has id 17.
     awaiting_new_id = distrusted & changing  # The run that records it may yet fail.
-    held_or_left_out = changing - safe_targets
-    return misleading | awaiting_new_id | held_or_left_out
+    held_or_skipped = changing - safe_targets
+    return misleading | awaiting_new_id | held_or_skipped
 
 
 def _withdraw_without_losing_holds(ended: list[HeldItem], replaced: list[HeldItem]) -> Withdrawals:

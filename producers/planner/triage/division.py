@@ -1,8 +1,8 @@
-"""Triage: decide which of the wanted changes are applied now, which wait for a person, and which are left out.
+"""Triage: decide which of the wanted changes are applied now, which wait for a person, and which are skipped.
 
 The pipeline plans as if nothing were held, and this last stage divides that plan. Suppose that it creates device sw1,
 updates sw2 and deletes sw3. If Infrahub has just refused the update and an approval rule covers deletes, the create is
-applied now, the delete is held, and the update is left out as a problem. Whatever needs a change shares its fate
+applied now, the delete is held, and the update is skipped as a problem. Whatever needs a change shares its fate
 (ADR 0035).
 """
 
@@ -21,7 +21,7 @@ from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
 from ledger.plan.model import collect_removed
 from ledger.plan.report import Problem
-from ledger.plan.split import find_dependants, leave_out, split_at_holds
+from ledger.plan.split import find_dependants, skip_with_dependants, split_at_holds
 from producers.errors import PlanningError
 from producers.planner.model import ComputedPlan, PlanningContext
 from producers.planner.problem_report import Occurrence, group_occurrences
@@ -35,7 +35,7 @@ from producers.planner.triage.decisions import (
 from producers.planner.triage.guards import find_guard_holds
 from producers.planner.triage.parts import PlanPart, divide_changes
 from producers.planner.triage.proposals import ProposalQueue
-from producers.planner.triage.retries import find_retries, keep_new_row_ids, postpone_retries
+from producers.planner.triage.retries import find_retries, keep_new_row_ids, order_retries_last
 from producers.planner.triage.selection import Selection
 from producers.planner.triage.wanted import WantedPlan
 
@@ -66,7 +66,7 @@ def triage_changes(
     queue = ProposalQueue(wanted, selection)
 
     # Guards and rules judge the full plan first, so that --only and max_deletes get nothing past them. For example, the
-    # creates of a wrong export stay held although its deletes are left out.
+    # creates of a wrong export stay held although its deletes are skipped.
     content, problems = _judge_full_plan(wanted, earlier, queue, request, selection)
     if selection is not None:
         content = selection.narrow_changes(content)
@@ -74,28 +74,28 @@ def triage_changes(
 
     excess = _find_excess_deletes(context, content)
     problems += _group_problems(content, excess.values(), excess)
-    content = _leave_out_as_problems(content, excess)
+    content = _skip_as_problems(content, excess)
 
-    report = queue.postpone(content)
+    report = queue.skip_unready(content)
     return Triage(divide_changes(wanted, report, earlier), problems, report.warnings)
 
 
 def _judge_full_plan(
     wanted: WantedPlan, earlier: EarlierChanges, queue: ProposalQueue, request: PlanRequest, selection: Selection | None
 ) -> tuple[PlanContent, list[Problem]]:
-    """Leave out what was rejected, is on its way or keeps failing, and give the other changes their holds."""
-    content = leave_out(wanted.content, find_rejected(wanted, earlier))
-    content = leave_out(content, queue.find_queued())
+    """Skip what was rejected, is on its way or keeps failing, and give the other changes their holds."""
+    content = skip_with_dependants(wanted.content, find_rejected(wanted, earlier))
+    content = skip_with_dependants(content, queue.find_queued())
 
     # A pass reports only the failures of the changes that it was asked to make.
     attempted = content if selection is None else selection.narrow_changes(content)
     retries = find_retries(attempted, request)
-    problems = _group_problems(attempted, retries.reported, retries.left_out)
-    content = _leave_out_as_problems(content, retries.left_out)
-    content = postpone_retries(content, retries.due)
+    problems = _group_problems(attempted, retries.reported, retries.skipped)
+    content = _skip_as_problems(content, retries.skipped)
+    content = order_retries_last(content, retries.due)
 
     holds = _find_holds(wanted, earlier, content)
-    if retries.left_out:  # Their writes are left out, but their nodes still get the new ids of their rows.
+    if retries.skipped:  # Their writes are skipped, but their nodes still get the new ids of their rows.
         content = keep_new_row_ids(wanted.context, content, attempted, holds.keys())
     changes = [replace(change, holds=holds.get(change.target, ())) for change in content.changes]
     return replace(content, changes=changes), problems
@@ -105,7 +105,7 @@ def _judge_full_plan(
 
 
 def _find_holds(wanted: WantedPlan, earlier: EarlierChanges, content: PlanContent) -> dict[TargetId, list[Hold]]:
-    """Return the holds of each change that has any. Some are those of changes that are already left out."""
+    """Return the holds of each change that has any. Some are those of changes that are already skipped."""
     context = wanted.context
     holds = [
         *find_guard_holds(context, content),
@@ -142,7 +142,7 @@ def _find_rule_holds(context: PlanningContext, content: PlanContent) -> list[tup
     return holds
 
 
-# What is left out
+# What is skipped
 
 
 def _find_excess_deletes(context: PlanningContext, content: PlanContent) -> dict[TargetId, Occurrence]:
@@ -168,15 +168,15 @@ def _find_excess_deletes(context: PlanningContext, content: PlanContent) -> dict
 
 
 def _group_problems(
-    content: PlanContent, reported: Iterable[Occurrence], left_out: Mapping[TargetId, Occurrence]
+    content: PlanContent, reported: Iterable[Occurrence], skipped: Mapping[TargetId, Occurrence]
 ) -> list[Problem]:
-    """Return one problem per root cause. It counts the dependants of the reported changes that are ``left_out``."""
-    dependants = Counter(left_out[needed].key for needed in find_dependants(content.changes, left_out).values())
-    return group_occurrences(reported, held_back=dependants)
+    """Return one problem per root cause. It counts the dependants of the reported changes that are ``skipped``."""
+    dependants = Counter(skipped[needed].key for needed in find_dependants(content.changes, skipped).values())
+    return group_occurrences(reported, dependants)
 
 
-def _leave_out_as_problems(content: PlanContent, occurrences: Mapping[TargetId, Occurrence]) -> PlanContent:
-    """Leave out some changes, given by target, and name the problem of each on its line."""
+def _skip_as_problems(content: PlanContent, occurrences: Mapping[TargetId, Occurrence]) -> PlanContent:
+    """Skip some changes, given by target, and name the problem of each on its line."""
     if not occurrences:
         return content
     changes = []
@@ -187,4 +187,4 @@ def _leave_out_as_problems(content: PlanContent, occurrences: Mapping[TargetId, 
         else:
             changes.append(change)
     reasons = {target: occurrence.finding.message for target, occurrence in occurrences.items()}
-    return leave_out(replace(content, changes=changes), reasons)
+    return skip_with_dependants(replace(content, changes=changes), reasons)

@@ -1,4 +1,4 @@
-"""Proposals: what a pass must leave out, because a source has only one open Proposed Change at a time (ADR 0042).
+"""Proposals: what a pass must skip, because a source has only one open Proposed Change at a time (ADR 0042).
 
 The changes of a source form a queue. Suppose that an update of device sw1 is proposed, a person has meanwhile approved
 the delete of sw2, and the source now adds sw3:
@@ -6,13 +6,13 @@ the delete of sw2, and the source now adds sw3:
 1. The open proposal, with sw1, comes first. It is never edited. It stays until a person merges or closes it, or a pass
    closes it because the source no longer asks for one of its changes, or because the pass writes sw1 directly.
 2. The approved run, with sw2, is *deferred*. The first pass after the end of the proposal proposes it.
-3. New changes, such as sw3, are *postponed* to a pass that has nothing ahead of it.
+3. New changes, such as sw3, are skipped until a pass that has nothing ahead of it.
 
 A delete also waits while another source claims its object in an open proposal. A deferred run with such a delete gives
-up its place in the queue until then. A pass that writes directly postpones only such deletes.
+up its place in the queue until then. A pass that writes directly skips only such deletes.
 
 Branch-agnostic writes cannot be proposed. They are held, and applied directly after the decision. A pass has only one
-held plan, so its other held changes are postponed meanwhile.
+held plan, so its other held changes are skipped meanwhile.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from ledger.lifecycle.proposals import Backlog, Proposal
 from ledger.plan.changes import PlanContent
 from ledger.plan.ids import TargetId
 from ledger.plan.model import PlannedOperation, collect_removed
-from ledger.plan.split import find_dependants, find_held, leave_out
+from ledger.plan.split import find_dependants, find_held, skip_with_dependants
 from producers.planner.model import PlanningContext
 from producers.planner.triage.selection import Selection
 from producers.planner.triage.wanted import WantedPlan
@@ -38,7 +38,7 @@ class QueueReport(NamedTuple):
     """What a pass means for the queue.
 
     Attributes:
-        ready: Its changes, without the postponed ones.
+        ready: Its changes, without the skipped ones.
         withdrawn: The proposed changes because of which it closes the open proposal.
         backlog: What is ahead of its changes.
     """
@@ -58,7 +58,7 @@ class _DeferredRun(NamedTuple):
 
 
 class ProposalQueue:
-    """The open proposal and the deferred runs of a source. A pass calls ``find_queued``, and later ``postpone``."""
+    """The open proposal and the deferred runs of a source. A pass calls ``find_queued``, and later ``skip_unready``."""
 
     def __init__(self, wanted: WantedPlan, selection: Selection | None) -> None:
         self._context = wanted.context
@@ -69,26 +69,26 @@ class ProposalQueue:
             proposed = [item for item in proposed if selection.selects(item.change)]
         self._outdated = [change for change in proposed if wanted.is_outdated(change)]
         # An outdated proposal is about to be closed, and a pass that writes directly does not wait for one.
-        self._blocking_proposal = ledger.proposal if self._is_proposing and not self._outdated else None
+        self._proposal_ahead = ledger.proposal if self._is_proposing and not self._outdated else None
         self._deferred = _list_deferred_runs(wanted)
         # The writer would refuse a run that has a rival, so no pass tries to propose it.
         self._next_run_id = next((run.run_id for run in self._deferred if run.rival is None), None)
 
     def find_queued(self) -> dict[TargetId, str]:
-        """Return why each change that is already on its way is left out, by target."""
+        """Return why each change that is already on its way is skipped, by target."""
         reasons = {}
         for run in self._deferred:
             for change in run.changes:
                 reasons[change.target] = f"it is approved in run {run.run_id}"
-        if proposal := self._blocking_proposal:
+        if proposal := self._proposal_ahead:
             for change in self._context.ledger.proposed:
                 reasons[change.target] = f"it has a change in the open proposal of run {proposal.run_id}"
         return reasons
 
-    def postpone(self, content: PlanContent) -> QueueReport:
-        """Leave out the changes that must wait for a later pass, and return the effect of the others."""
+    def skip_unready(self, content: PlanContent) -> QueueReport:
+        """Skip the changes that must wait for a later pass, and return the effect of the others."""
         ledger = self._context.ledger
-        ready = leave_out(content, self._find_postponed(content))
+        ready = skip_with_dependants(content, self._find_unready(content))
         written = ready.written_targets
 
         if self._outdated:
@@ -114,16 +114,16 @@ class ProposalQueue:
         )
         return QueueReport(ready, withdrawn, backlog, warnings)
 
-    def _find_postponed(self, content: PlanContent) -> dict[TargetId, str]:
-        """Apply each rule to the whole plan. If several postpone a change, the last one gives the reason."""
-        reasons = _postpone_contested_deletes(self._context, content)
+    def _find_unready(self, content: PlanContent) -> dict[TargetId, str]:
+        """Apply each rule to the whole plan. If several skip a change, the last one gives the reason."""
+        reasons = _skip_contested_deletes(self._context, content)
         if not self._is_proposing:
             return reasons
         in_held_plan = find_held(content.changes)
-        reasons |= _postpone_mixed_writes(self._context, content, in_held_plan)
-        if self._blocking_proposal or self._next_run_id:
-            return reasons | _postpone_until_next_proposal(content, in_held_plan)
-        return reasons | _postpone_until_merged(content, in_held_plan)
+        reasons |= _skip_mixed_writes(self._context, content, in_held_plan)
+        if self._proposal_ahead or self._next_run_id:
+            return reasons | _skip_until_next_proposal(content, in_held_plan)
+        return reasons | _skip_until_merged(content, in_held_plan)
 
 
 def _list_deferred_runs(wanted: WantedPlan) -> list[_DeferredRun]:
@@ -148,11 +148,11 @@ def _find_rival(context: PlanningContext, operations: Sequence[PlannedOperation]
     return None
 
 
-# The rules for postponing. Each returns its reasons by target. Whatever is not ``in_held_plan`` is in the safe plan.
+# The rules for skipping. Each returns its reasons by target. Whatever is not ``in_held_plan`` is in the safe plan.
 
 
-def _postpone_contested_deletes(context: PlanningContext, content: PlanContent) -> dict[TargetId, str]:
-    """Postpone each delete whose object will belong to another source if a proposal is merged."""
+def _skip_contested_deletes(context: PlanningContext, content: PlanContent) -> dict[TargetId, str]:
+    """Skip each delete whose object will belong to another source if a proposal is merged."""
     reasons = {}
     for delete in content.deletes:
         if rival := _find_rival(context, [delete]):
@@ -160,20 +160,20 @@ def _postpone_contested_deletes(context: PlanningContext, content: PlanContent) 
     return reasons
 
 
-def _postpone_until_next_proposal(content: PlanContent, in_held_plan: Set[TargetId]) -> dict[TargetId, str]:
-    """Postpone the writes of the safe plan. Its claims need no proposal, so they do not wait."""
+def _skip_until_next_proposal(content: PlanContent, in_held_plan: Set[TargetId]) -> dict[TargetId, str]:
+    """Skip the writes of the safe plan. Its claims need no proposal, so they do not wait."""
     return dict.fromkeys(content.written_targets - in_held_plan, "it waits for the next proposal")
 
 
-def _postpone_until_merged(content: PlanContent, in_held_plan: Set[TargetId]) -> dict[TargetId, str]:
-    """Postpone the held changes that need the safe plan, because the default branch lacks that until it is merged."""
+def _skip_until_merged(content: PlanContent, in_held_plan: Set[TargetId]) -> dict[TargetId, str]:
+    """Skip the held changes that need the safe plan, because the default branch lacks that until it is merged."""
     if content.written_targets <= in_held_plan:  # The safe plan writes nothing, so it is not proposed.
         return {}
     need_safe_plan = find_dependants(content.changes, content.targets - in_held_plan)
     return dict.fromkeys(need_safe_plan, "it is held, and needs a change that must be merged first")
 
 
-def _postpone_mixed_writes(
+def _skip_mixed_writes(
     context: PlanningContext, content: PlanContent, in_held_plan: Set[TargetId]
 ) -> dict[TargetId, str]:
     """Give the held plan to the branch-agnostic writes alone, unless all of them need an ordinary write first."""
@@ -182,9 +182,9 @@ def _postpone_mixed_writes(
         return {}
     unproposable = _add_inseparable(content, agnostic)
     ordinary = content.written_targets - unproposable
-    blocked = unproposable.intersection(find_dependants(content.changes, ordinary))
-    reasons = dict.fromkeys(blocked, "it is branch-agnostic, and needs a change that must be merged first")
-    can_any_go_now = bool(unproposable - blocked)
+    dependent = unproposable.intersection(find_dependants(content.changes, ordinary))
+    reasons = dict.fromkeys(dependent, "it is branch-agnostic, and needs a change that must be merged first")
+    can_any_go_now = bool(unproposable - dependent)
     if can_any_go_now:
         reasons |= dict.fromkeys(ordinary & in_held_plan, "it waits until the branch-agnostic changes are decided")
     return reasons

@@ -1,7 +1,7 @@
 """Take rejected values out of the updates that also change other fields, so that those keep flowing (ADR 0036).
 
 Suppose that a person has rejected a new serial for device sw1, and the source now changes its description too. Triage
-can only leave out the whole change to an object. This stage of the pipeline therefore removes the serial beforehand.
+can only skip the whole change to an object. This stage of the pipeline therefore removes the serial beforehand.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Writes that have failed or did not stay. A plan leaves them out as problems, or else tries them last.
+"""Writes that have failed or did not stay. A plan skips them as problems, or else tries them last.
 
 A run stops at its first failure, so this is what keeps one bad write from blocking all later ones. A write that is
-left out still records the new id of its row, so that the next pass matches the row correctly.
+skipped still records the new id of its row, so that the next pass matches the row correctly.
 """
 
 from __future__ import annotations
@@ -50,13 +50,13 @@ class RetryVerdicts:
     """What becomes of the changes that were tried before.
 
     Attributes:
-        reported: The problems to report: the failed writes that are left out, and every value that does not stay.
-        left_out: The problem of each change that is not tried now, by target.
-        due: The failed writes that are tried again. Pass them to :func:`postpone_retries`.
+        reported: The problems to report: the failed writes that are skipped, and every value that does not stay.
+        skipped: The problem of each change that is not tried now, by target.
+        due: The failed writes that are tried again. Pass them to :func:`order_retries_last`.
     """
 
     reported: Sequence[Occurrence]
-    left_out: Mapping[TargetId, Occurrence]
+    skipped: Mapping[TargetId, Occurrence]
     due: Sequence[Retry]
 
 
@@ -64,19 +64,19 @@ def find_retries(content: PlanContent, request: PlanRequest) -> RetryVerdicts:
     """Find the changes of a plan that have failed or did not stay, and apply the request's retry policy to them."""
     now, policy = request.clock(), request.retry_policy
     due, reported = [], []
-    left_out: dict[TargetId, Occurrence] = {}
+    skipped: dict[TargetId, Occurrence] = {}
     for retry in _match_failed_writes(content, request.ledger.failed_writes):
-        if policy.leaves_out(retry.attempts, now):
+        if policy.skips(retry.attempts, now):
             reported.append(retry.problem)
-            left_out[retry.target] = retry.problem
+            skipped[retry.target] = retry.problem
         else:
             due.append(retry)
     for retry in _match_unstable_writes(content, request.ledger.unstable_writes):
         reported.append(retry.problem)
         # A value that does not stay must not keep the object's other values out.
-        if retry.is_whole_change and policy.leaves_out(retry.attempts, now):
-            left_out.setdefault(retry.target, retry.problem)
-    return RetryVerdicts(reported, left_out, due)
+        if retry.is_whole_change and policy.skips(retry.attempts, now):
+            skipped.setdefault(retry.target, retry.problem)
+    return RetryVerdicts(reported, skipped, due)
 
 
 def _match_failed_writes(content: PlanContent, writes: Sequence[FailedWrite]) -> list[Retry]:
@@ -148,9 +148,9 @@ def _describe_repeats(line: CoverageLine, write: UnstableWrite) -> Occurrence:
     return Occurrence(build_repeat_key(line.kind, write.field), name, finding)
 
 
-def postpone_retries(content: PlanContent, retries: Sequence[Retry]) -> PlanContent:
+def order_retries_last(content: PlanContent, retries: Sequence[Retry]) -> PlanContent:
     """Move retries to the end of the plan, the longest untried first, so that each gets its turn."""
-    planned = content.targets  # A retry may be missing, because it needs a change that is left out.
+    planned = content.targets  # A retry may be missing, because it needs a change that is skipped.
     # By the log position of the last attempt. Several share one if a denied write stands for their whole kind.
     targets_by_attempt: dict[int, list[TargetId]] = defaultdict(list)
     for retry in retries:
@@ -191,7 +191,7 @@ def _iter_operations(changes: Sequence[Change]) -> Iterator[PlannedOperation]:
 def keep_new_row_ids(
     context: PlanningContext, content: PlanContent, attempted: PlanContent, held: Set[TargetId]
 ) -> PlanContent:
-    """Return ``content`` with a claim on the new row ids of each change that is in ``attempted`` but was left out.
+    """Return ``content`` with a claim on the new row ids of each change that is in ``attempted`` but was skipped.
 
     Which row describes a node does not depend on a write. The old id would lead another row to the node. The ids of
     ``held`` changes are not recorded, because they may be the very thing that is in doubt.

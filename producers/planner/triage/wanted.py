@@ -3,7 +3,7 @@
 Suppose that an update of the serial of device sw1 is waiting, was rejected or is proposed. There are three cases:
 
 1. The row still has that serial, so the new plan *repeats* the change.
-2. The row has its old serial again. The plan lacks the change, so the source has *abandoned* it.
+2. The row has its old serial again. The plan lacks the change, so the source has *withdrawn* it.
 3. The row is invalid. The plan lacks the change too, but that proves nothing: the source may still want it.
 
 :class:`WantedPlan` only tells these cases apart. ``decisions`` and ``proposals`` act on them.
@@ -24,7 +24,7 @@ from producers.planner.skipped import find_skipped_nodes
 
 
 class WantedPlan:
-    """The full plan of a pass, before anything is held or left out by triage.
+    """The full plan of a pass, before anything is held or skipped by triage.
 
     Attributes:
         computed: How the plan came about.
@@ -44,13 +44,13 @@ class WantedPlan:
         return change
 
     def is_outdated(self, earlier: HeldChange) -> bool:
-        """Return whether the source has abandoned a change or a part of it. Asking for further fields does neither."""
+        """Return whether the source has withdrawn a change or a part of it. Asking for further fields does neither."""
         repeat = self.find_repeat(earlier)
         if repeat is None:
-            return self.is_abandoned_if_absent(earlier)
+            return self.is_withdrawn_if_absent(earlier)
         return not earlier.is_contained_in(repeat)
 
-    def is_abandoned_if_absent(self, earlier: HeldChange) -> bool:
+    def is_withdrawn_if_absent(self, earlier: HeldChange) -> bool:
         """Return True if lacking a change would be case 2, and False if it would be case 3."""
         if earlier.change.action == "create":
             return self._could_plan_create(earlier.change)

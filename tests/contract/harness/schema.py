@@ -32,7 +32,7 @@ def ensure_probe_kinds(url: str, token: str) -> None:
     """Load the probe kinds if the default branch lacks any of their fields. This takes about ten seconds.
 
     Raises:
-        RuntimeError: The server rejects the schema.
+        RuntimeError: The server refuses the schema.
     """
     served = {name: _fields(raw) for name, (_, raw) in _probe_kinds(url, token).items()}
     document = yaml.safe_load(PROBE_FILE.read_text(encoding="utf-8"))

@@ -217,7 +217,7 @@ def reject_write(scene: Scene) -> Event | None:
         return None
     item.description = scene.model.invent("forbidden")
     scene.servers.infrahub.faults.add(FaultRule(answer=FaultAnswer.INVALID_VALUE, contains="forbidden", count=None))
-    return Event(f"{item} is described as {item.description}, which Infrahub rejects")
+    return Event(f"{item} is described as {item.description}, which Infrahub refuses")
 
 
 def change_token(scene: Scene) -> Event:

@@ -75,7 +75,7 @@
     const applied = sources.map((source, index) =>
       buildDataset(source, source, `series-${index % SERIES_COLOURS}`, (counts) => counts.applied));
     const failed = sources.flatMap((source) => [
-      buildDataset(`${source}, failed or rejected`, source, "failure", (counts) => counts.failed + counts.rejected),
+      buildDataset(`${source}, failed or refused`, source, "failure", (counts) => counts.failed + counts.rejected),
       buildDataset(`${source}, unknown`, source, "doubt", (counts) => counts.unknown),
     ]);
     drawChart("applied-chart", applied, { showTimes: false, maxTicks: 5 });

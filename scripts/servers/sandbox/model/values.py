@@ -204,7 +204,7 @@ def _validate_datetime(value: str) -> str:
     """Validate a timestamp and return it unchanged. Any text that contains a duration is accepted."""
     if value and not _DURATION.search(value):
         if "W" in value or (value.isdigit() and len(value) != len("20260101")):
-            raise ValueError(value)  # Python accepts week dates and some numbers that Infrahub rejects.
+            raise ValueError(value)  # Python accepts week dates and some numbers that Infrahub refuses.
         datetime.fromisoformat(re.sub(r"\[[^\[\]]+\]$", "", value.upper()))
     return value
 
