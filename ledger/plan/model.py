@@ -402,3 +402,4 @@ def get_step_values(step: PlannedOperation, main: PlannedOperation) -> dict[str,
 
 
 CoverageAction = Literal["create", "update", "remove", "skip", "none"]
+"""What a plan does to an object, as its coverage report says."""
