@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import pkgutil
 import runpy
 from collections.abc import Iterator
 from unittest import mock
@@ -63,8 +62,3 @@ async def test_single_string_rejects_one_object(cli: CommandLine) -> None:
         approval = await app.reject(result.plan.run, reason="A typo", only="ab", token=token)
         remainder = await app.review(str(approval.remainder))
     assert {operation.identity["name"] for operation in remainder.plan.operations} == {"a", "b"}
-
-
-@pytest.mark.parametrize("name", ["plans.Plan", "planning.plan_revert", "drift.find_conflicts"])
-def test_name_that_has_moved_can_still_be_imported_as_released(name: str) -> None:
-    assert callable(pkgutil.resolve_name(f"ledger.app.{name}"))

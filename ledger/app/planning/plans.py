@@ -26,7 +26,6 @@ from ledger.app.destinations import (
 from ledger.app.lookup import read_manifest, require_kind
 from ledger.app.planning.inputs import ResolvedSource, Source, check_source, report_warnings, resolve_source
 from ledger.app.planning.ownership import read_ownership, warn_about_misspelt_source
-from ledger.app.planning.revert import plan_revert
 from ledger.app.policy import predict_policy, warn_about_max_deletes
 from ledger.app.runs.branches import explaining_unknown_branch, notice_endings
 from ledger.core.binding import DestinationBinding
@@ -53,9 +52,6 @@ from producers.planner.result import Plan
 from producers.planner.run import reduce_gc_frequency
 from producers.planner.sync import make_plan
 from producers.run_directory import RUN_FILE, STDIN_COPY, read_run_record, update_run_record
-
-# Version 0.3.0 documents ``plan_revert`` as part of this module.
-__all__ = ["create_plan", "create_snapshot", "plan_revert", "plan_source", "read_ledger_state", "run_planner"]
 
 
 async def create_plan(context: Context, source: Source, options: PlanOptions = PlanOptions()) -> Plan:

@@ -29,11 +29,7 @@ from ledger.plan.saved import verify_stored_plan
 from ledger.review.context import PlanOrigin, ReviewContext
 from ledger.store.ledger import Ledger
 from producers.errors import RunDirectoryError
-from producers.planner.result import Plan
 from producers.run_directory import RUN_FILE, read_run_record
-
-# Version 0.3.0 documents ``Plan`` as part of this module.
-__all__ = ["Plan", "Review", "describe_outdated_request", "find_rejected_targets", "find_staleness", "review_plan"]
 
 
 @dataclass(frozen=True, slots=True)

@@ -24,7 +24,7 @@ from pydantic import Field
 from ledger.app.context import Context
 from ledger.app.destinations import Target, get_default_address, read_destination, resolve_run_destination
 from ledger.app.lookup import parse_url_option, require_kind, select_binding
-from ledger.app.reports.conflicts import NodeView, find_conflicts
+from ledger.app.reports.conflicts import NodeView
 from ledger.app.runs.branches import try_noticing_endings
 from ledger.app.settings import DestinationSettings
 from ledger.core.errors import ConfigurationError, UnavailableError
@@ -43,9 +43,6 @@ from ledger.infrahub.reader import InfrahubReader
 from ledger.ownership.rules import ObjectOwnership
 from ledger.store.history import FieldWrite, Node
 from ledger.store.ledger import Ledger
-
-# Version 0.3.0 documents ``find_conflicts`` as part of this module.
-__all__ = ["DriftView", "check_drift", "find_conflicts", "find_drift"]
 
 _BATCH_SIZE = 2000
 _RECENT_EVENTS = 200

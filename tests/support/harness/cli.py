@@ -226,8 +226,8 @@ def accept_test_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
     async def check(connection: Any, *, allow_unsafe_fsync: bool) -> None:
         await check_server(connection, allow_unsafe_fsync=True)
 
-    for module in ("database", "writer"):
-        monkeypatch.setattr(f"ledger.store.{module}.check_server", check)
+    for module in ("database.connections", "store.writer"):
+        monkeypatch.setattr(f"ledger.{module}.check_server", check)
 
 
 @dataclass(frozen=True)
