@@ -196,9 +196,9 @@ MUTANTS = (
     ),
     Mutant(
         "objects in use count toward a mass delete",
-        "producers/planner/triage/guards.py",
-        "if node.id in removed or node.id in released:",
-        "if node.id in removed:",
+        "producers/planner/triage/losses.py",
+        "losses[change.target].update(_iter_dropped_claims(context, change))",
+        "pass",
         "tests/ownership/test_prune.py::test_objects_in_use_count_toward_a_mass_delete",
     ),
     Mutant(

@@ -52,7 +52,7 @@ async def _withdraw_from_rejection(
 ) -> None:
     if approval.state != "rejected":
         return
-    rejected = {change.target for change in await ledger.list_changes(keeper.lease.binding_id, approval)}
+    rejected = await ledger.find_rejected_targets(keeper.lease.binding_id, approval)
     if rejected & targets:
         body = RejectionWithdrawn(withdrawn_by=by_run, remaining=len(rejected - targets))
         await keeper.record(body, run_id=approval.run_id, key=by_run)
@@ -82,7 +82,8 @@ async def _narrow(ledger: Ledger, binding_id: int, approval: Approval, targets: 
     original = await ledger.read_plan(binding_id, approval.run_id)
     content = await asyncio.to_thread(_remove_changes, original, targets)
     original_commit = await ledger.get_run_commit(binding_id, approval.run_id)
-    if original_commit is None or not writes_or_forces(content.changes):
+    needs_decision = writes_or_forces(content.changes) or any(change.loss for change in content.changes)
+    if original_commit is None or not needs_decision:
         await ledger.record_narrowing(binding_id, approval.run_id)
         return
 
@@ -118,6 +119,8 @@ def _select_holds(
     request = approval.request
     # The lines say nothing about a hold that the writer added. Admission adds it again if it still applies.
     causes = {hold.cause for hold in original.holds or () if may_apply(hold.cause, content.lines)}
+    if any(change.loss for change in content.changes):
+        causes.add("mass_delete")
     planner_holds = [hold for hold in request.holds if hold.cause != "approval_rule" and hold.cause in causes]
     if not request.needs_approver:
         return planner_holds or request.holds  # It goes on waiting even if only the changes that left were held.

@@ -133,7 +133,7 @@ class PlanFlags:
         bool, typer.Option("--continue-on-error", help="Skip and report invalid rows instead of failing.")
     ] = False
     allow_rowcount_drop: Annotated[
-        bool, typer.Option("--allow-rowcount-drop", help="Do not hold a prune of more than half of a kind.")
+        bool, typer.Option("--allow-rowcount-drop", help="Do not hold the loss of more than half of a kind.")
     ] = False
     concurrent_load: Annotated[
         bool, typer.Option("--concurrent-load/--no-concurrent-load", help="Read source and destination in parallel.")

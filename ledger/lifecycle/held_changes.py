@@ -24,8 +24,11 @@ from ledger.plan.read import PlanArtifact
 
 
 def fingerprint_plan(artifact: PlanArtifact) -> str:
-    """Return the SHA-256 hex digest of a verified plan's writes, observed values and forced conflicts."""
+    """Return the SHA-256 hex digest of a verified plan's writes, observed values, forced conflicts and losses."""
     fingerprints = sorted(change.fingerprint for change in artifact.content.writes)
+    fingerprints += sorted(
+        f"{change.target} {change.loss.fields}" for change in artifact.content.changes if change.loss
+    )
     forced = list_forced_fields(artifact.content.changes)
     return hashlib.sha256(canonical_json_bytes([fingerprints, forced])).hexdigest()
 
@@ -135,7 +138,7 @@ def split_rejections(rejected: Sequence[HeldChange]) -> tuple[list[HeldChange], 
 
 @dataclass(frozen=True, slots=True)
 class HeldClaim:
-    """A claim that waits for a decision in its own right, although nothing is written to its object."""
+    """A claim that waits for a decision in its own right or was rejected, although nothing is written to its object."""
 
     change: Change
     approval: Approval
@@ -145,15 +148,26 @@ class HeldClaim:
         """The key by which plans name the change."""
         return self.change.target
 
+    @property
+    def is_release(self) -> bool:
+        """Whether it was held because the source stops mapping the object."""
+        return self.change.loss is not None and not self.change.loss.fields
+
+    @property
+    def hold(self) -> Hold | None:
+        """The hold of its request on mass losses, if there is one."""
+        return next((hold for hold in self.approval.request.holds if hold.cause == "mass_delete"), None)
+
 
 def list_standalone_claims(changes: Sequence[Change]) -> list[Change]:
     """Return the claims of a held plan that need a decision of their own.
 
-    These are the forced claims on objects that it does not write. If it neither writes nor forces, they are all claims.
+    These are the forced claims and the held losses on objects that it does not write. If it neither writes nor forces,
+    they are all claims.
     """
     if not writes_or_forces(changes):
         return list(changes)
-    return [change for change in changes if change.forced and change.operation is None]
+    return [change for change in changes if (change.forced or change.loss) and change.operation is None]
 
 
 def list_held_claims(approval: Approval, artifact: PlanArtifact) -> list[HeldClaim]:

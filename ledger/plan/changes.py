@@ -18,7 +18,7 @@ from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
 
 from ledger.plan.canonical import Identity, canonical_json_bytes
-from ledger.plan.claims import ClaimChange
+from ledger.plan.claims import ClaimChange, HeldLoss
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.holds import HOLD_CAUSES, Hold, HoldCause
 from ledger.plan.ids import TargetId, get_node_target
@@ -83,6 +83,11 @@ class Change:
     def forced(self) -> Sequence[str]:
         """The fields that the change takes from their owners."""
         return self.claim.forced if self.claim else ()
+
+    @property
+    def loss(self) -> HeldLoss | None:
+        """What the change gives up without a write, if it is held for that."""
+        return self.claim.loss if self.claim else None
 
     @property
     def operation_line(self) -> CoverageLine | None:

@@ -143,6 +143,18 @@ class Restoration(StrictModel):
     former_ids: list[str] = Field(default_factory=list)
 
 
+class HeldLoss(StrictModel):
+    """What a source gives up with a claim that is held as part of a mass loss.
+
+    Attributes:
+        identity: The object's name in the review.
+        fields: The fields that it no longer claims. Empty if it releases the object.
+    """
+
+    identity: dict[str, Any]
+    fields: list[str] = Field(default_factory=list)
+
+
 class ClaimChange(StrictModel):
     """One line of ``plan/claims.jsonl``: the claim that replaces the source's previous one.
 
@@ -153,6 +165,7 @@ class ClaimChange(StrictModel):
         contested: The claimed fields that another source owned with a different value when the plan was made. The
             writer refuses the plan if it finds other conflicts than these. Every forced field is among them.
         needs: As ``CoverageLine.needs``, for an object that has no operation.
+        loss: What the claim gives up, if it is held for that and the object has no operation.
     """
 
     kind: str
@@ -162,6 +175,7 @@ class ClaimChange(StrictModel):
     contested: dict[str, OwnedValue] = Field(default_factory=dict)
     restore: Restoration | None = None
     needs: list[TargetIdText] = Field(default_factory=list)
+    loss: HeldLoss | None = None
 
     def line(self) -> bytes:
         """Return the canonical line with its newline."""

@@ -63,7 +63,7 @@ _WRITES: tuple[CoverageAction, ...] = ("create", "update", "remove")
 HOLD_CAUSES: Mapping[HoldCause, CauseTraits] = {
     # Causes with a waiver rank lowest, so that they never hide a hold which needs a person.
     "unconfirmed_delete": CauseTraits(rank=0, waiver="prune", scope=("remove",)),
-    "mass_delete": CauseTraits(rank=1, waiver="allow_rowcount_drop", scope=("create", "remove")),
+    "mass_delete": CauseTraits(rank=1, waiver="allow_rowcount_drop", scope=_WRITES),
     "incomplete_source": CauseTraits(rank=2, waiver=None, scope=("remove",)),
     "manual_edit": CauseTraits(rank=2, waiver=None, scope=("create", "update")),
     "similar_key": CauseTraits(rank=2, waiver=None, scope=_WRITES),

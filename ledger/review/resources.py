@@ -346,7 +346,23 @@ def print_holds(
             printer.add_line(text, 4)
         if len(changes) > len(visible):
             printer.add_line(Text(f"… {len(changes) - len(visible):,} more; --detail lists all"), 4)
+    _print_held_losses(printer, saved, ledger, detail=detail)
     printer.add_blank()
+
+
+def _print_held_losses(printer: Printer, saved: SavedPlan, ledger: ReviewContext, *, detail: bool) -> None:
+    lines = []
+    for claim in saved.claims or ():
+        if claim.loss is None:
+            continue
+        line = format_object(claim.kind, claim.loss.identity)
+        if claim.loss.fields:
+            line += f": {', '.join(map(escape_name, claim.loss.fields))}"
+        lines.append(f"{line}  rejected" if claim.node in ledger.rejected else line)
+    if lines:
+        printer.add_line(Text("The source releases these, so that other sources may overwrite them:", style="bold"), 2)
+    for bullet in _format_bullets(sorted(lines, key=split_numbers), detail=detail):
+        printer.add_line(bullet, 4)
 
 
 def _describe_wait(holds: Sequence[Hold], approval: Approval | None) -> str:

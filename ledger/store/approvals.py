@@ -6,6 +6,7 @@ import asyncio
 import json
 from collections.abc import Sequence
 from itertools import groupby
+from typing import TypeVar
 
 from pydantic import SecretStr
 
@@ -22,6 +23,9 @@ from ledger.lifecycle.held_changes import (
     list_held_claims,
 )
 from ledger.lifecycle.run import Run
+from ledger.plan.ids import TargetId
+
+_Held = TypeVar("_Held", HeldChange, HeldClaim)
 
 
 class ApprovalQueries(PlanQueries):
@@ -93,6 +97,16 @@ class ApprovalQueries(PlanQueries):
         approvals = await self.list_rejections(binding_id, source)
         return [change for approval in approvals for change in await self.list_changes(binding_id, approval)]
 
+    async def list_rejected_claims(self, binding_id: int, source: str) -> list[HeldClaim]:
+        """Return the claims with a loss that a source may not repeat, oldest rejection first."""
+        approvals = await self.list_rejections(binding_id, source)
+        return [claim for approval in approvals for claim in await self._list_losses(binding_id, approval)]
+
+    async def find_rejected_targets(self, binding_id: int, approval: Approval) -> set[TargetId]:
+        """Return the targets of the writes and losses of a rejected request that are still rejected."""
+        writes = {change.target for change in await self.list_changes(binding_id, approval)}
+        return writes | {claim.target for claim in await self._list_losses(binding_id, approval)}
+
     async def list_proposed_changes(self, run: Run) -> list[HeldChange]:
         """Return the changes of a proposed run, as those of a request that waits in Infrahub."""
         artifact = await self.read_plan(run.binding_id, run.run_id)
@@ -108,6 +122,14 @@ class ApprovalQueries(PlanQueries):
         """Return the changes of a request or, if it was rejected, those that are still rejected."""
         artifact = await self.read_plan(binding_id, approval.run_id)
         changes = await asyncio.to_thread(list_held_changes, approval, artifact)
+        return await self._select_remaining(binding_id, approval, changes)
+
+    async def _list_losses(self, binding_id: int, approval: Approval) -> list[HeldClaim]:
+        artifact = await self.read_plan(binding_id, approval.run_id)
+        claims = await asyncio.to_thread(list_held_claims, approval, artifact)
+        return await self._select_remaining(binding_id, approval, [claim for claim in claims if claim.change.loss])
+
+    async def _select_remaining(self, binding_id: int, approval: Approval, changes: list[_Held]) -> list[_Held]:
         if approval.rejection is not None and approval.rejection.targets:
             rejected = set(approval.rejection.targets)
             changes = [change for change in changes if change.target in rejected]

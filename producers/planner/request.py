@@ -100,6 +100,7 @@ class LedgerState:
         waiting: The source's changes that wait for a decision, oldest request first.
         waiting_claims: Those of them that change only the owners of an object.
         rejected: Its changes that a person has rejected.
+        rejected_claims: Its releases that a person has rejected.
         proposal: Its open Proposed Change.
         proposed: The changes of that proposal, unless it is a revert.
         proposed_claims: The nodes that other sources claim in their open proposals, each with its proposal.
@@ -118,6 +119,7 @@ class LedgerState:
     waiting: Sequence[HeldChange] = ()
     waiting_claims: Sequence[HeldClaim] = ()
     rejected: Sequence[HeldChange] = ()
+    rejected_claims: Sequence[HeldClaim] = ()
     proposal: Proposal | None = None
     proposed: Sequence[HeldChange] = ()
     proposed_claims: Mapping[str, Proposal] = field(default_factory=dict)

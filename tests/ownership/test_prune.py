@@ -172,8 +172,7 @@ async def test_objects_in_use_count_toward_a_mass_delete(lab: Lab) -> None:
     await lab.sync("a", {"Campus": {"ams": {}, "ber": {}, "unused": {}}})
     await lab.sync("b", {"Host": {"x": {"place": "ams"}, "y": {"place": "ber"}}})
     run = await lab.plan("a", {"Campus": {}}, prune=True)
-    assert run.held is not None
-    assert (list_writes(run), list_writes(run.held)) == ([], ["delete unused"])
+    assert (list_writes(run), [hold.cause for hold in run.holds]) == (["delete unused"], ["mass_delete"])
 
 
 @pytest.mark.slow

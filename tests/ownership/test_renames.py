@@ -158,13 +158,15 @@ async def test_skipped_row_without_a_match_keeps_only_an_unchanged_id(
 
 
 @pytest.mark.slow
-async def test_row_that_was_away_is_renamed_when_it_returns(lab: Lab) -> None:
+async def test_row_that_was_away_is_renamed_after_approval(lab: Lab) -> None:
     await lab.sync("a", numbered("x", "y"), config=TRACKED)
     await lab.sync("b", {"Host": {"y": {}}})
     before = lab.find("y").id
     await lab.sync("a", numbered("x"), config=TRACKED)
     await lab.sync("b", {"Host": {}})
-    assert count_changes(await lab.sync("a", numbered("x", "z"), config=TRACKED)) == {"update": 1}
+    run = await lab.plan("a", numbered("x", "z"), config=TRACKED)
+    assert (count_changes(run), list_causes(run)) == ({"update": 1}, ["reassigned_ids"])
+    await approve(lab, run)
     assert lab.find("z").id == before
 
 
@@ -385,3 +387,14 @@ async def test_plan_is_stale_if_another_source_renames_its_peer(lab: Lab) -> Non
     await lab.sync("a", numbered("new"), config=TRACKED)
     assert await lab.apply(early) is ExitCode.STALE
     assert lab.pipeline.count("LabCampus") == 0
+
+
+@pytest.mark.slow
+async def test_dropped_id_that_returns_with_another_key_is_held(lab: Lab) -> None:
+    await lab.sync("a", {"Host": {"old": {"id": 1}}}, config=TRACKED)
+    await lab.sync("a", {"Host": {}}, config=TRACKED)
+    reused: Inventory = {"Host": {"new": {"id": 1}}}
+    run = await lab.plan("a", reused, config=TRACKED)
+    assert list_causes(run) == ["reassigned_ids"]
+    await lab.sync("a", reused, config=TRACKED, rejected=await reject(lab, run))
+    assert lab.find("old").id != lab.find("new").id

@@ -16,7 +16,7 @@ CAUSES = set(get_args(HoldCause))
 ONLY_DELETES = {"unconfirmed_delete", "incomplete_source", "source_changed"}
 CAUSES_BY_ACTION = {
     "create": CAUSES - ONLY_DELETES,
-    "update": CAUSES - ONLY_DELETES - {"mass_delete"},
+    "update": CAUSES - ONLY_DELETES,
     "remove": CAUSES - {"manual_edit"},
 }
 
@@ -43,7 +43,7 @@ def test_both_causes_of_a_change_apply_whichever_it_records(action: CoverageActi
 
 
 def test_cause_ends_when_no_change_can_have_it() -> None:
-    assert not may_apply("mass_delete", [held("update", "approval_rule")])
+    assert not may_apply("incomplete_source", [held("update", "approval_rule")])
     assert not may_apply("reassigned_ids", [held("update", "approval_rule")])
     assert not may_apply("manual_edit", [held("update", None)])
 

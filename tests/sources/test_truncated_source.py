@@ -32,7 +32,7 @@ async def apply_ten_tags(pipeline: Pipeline) -> None:
 async def test_missing_rows_are_only_recorded_without_a_prune(pipeline: Pipeline) -> None:
     await apply_ten_tags(pipeline)
     before, written = pipeline.content(), len(pipeline.mutations())
-    run = await pipeline.plan(tags(0), [TAGS], ownership=await pipeline.read_ownership())
+    run = await pipeline.plan(tags(0), [TAGS], allow_rowcount_drop=True, ownership=await pipeline.read_ownership())
     assert (run.counts["remove"], run.manifest.holds, run.held) == (10, None, None)
     assert (await pipeline.apply(run, ledger_position=len(pipeline.log))).exit_code is ExitCode.DONE
     assert pipeline.operation_events()[10:] == ["operation.skipped"] * 10

@@ -152,10 +152,8 @@ def _warn_about_overridden_url(context: Context, loaded: LoadedConfiguration, bi
 
 def _check_document_options(options: PlanOptions) -> None:
     """Refuse the options that are about rows and mappings."""
-    given = {"--allow-rowcount-drop": options.allow_rowcount_drop, "--prune-adopted": options.prune_adopted}
-    for flag, is_given in given.items():
-        if is_given:
-            raise UsageError(f"{flag} does not apply to a document.", next_action=f"omit {flag}")
+    if options.prune_adopted:
+        raise UsageError("--prune-adopted does not apply to a document.", next_action="omit --prune-adopted")
 
 
 def _validate_source_name(name: str) -> None:

@@ -181,6 +181,7 @@ async def _add_earlier_runs(state: LedgerState, ledger: Ledger, row: BindingRow,
         waiting=[change for change in waiting if change.approval.request.reverts is None],
         waiting_claims=[claim for claim in waiting_claims if claim.approval.request.reverts is None],
         rejected=await ledger.list_rejected_changes(row.id, source.name),
+        rejected_claims=await ledger.list_rejected_claims(row.id, source.name),
     )
 
 

@@ -138,7 +138,7 @@ async def find_rejected_targets(ledger: Ledger, binding_id: int, approval: Appro
     """Return the changes of a run whose rejection still holds."""
     if approval.state != "rejected":
         return set()
-    return {change.target for change in await ledger.list_changes(binding_id, approval)}
+    return set(await ledger.find_rejected_targets(binding_id, approval))
 
 
 async def _warn_about_new_conflicts(ledger: Ledger, binding_id: int, plan: SavedPlan, reporter: Reporter) -> None:

@@ -25,10 +25,9 @@ from ledger.database.errors import DecisionForbiddenError
 from ledger.database.log import BindingRow
 from ledger.events.catalog import EventKind
 from ledger.lifecycle.approvals import Approval, Decision
-from ledger.plan.changes import join_records
+from ledger.plan.changes import Change
 from ledger.plan.describe import format_name, format_object, list_spellings
 from ledger.plan.ids import TargetId
-from ledger.plan.model import PlannedOperation
 from ledger.plan.read import PlanArtifact
 from ledger.store.ledger import Ledger
 
@@ -159,12 +158,14 @@ def _get_decider(context: Context, token: SecretStr | None) -> SecretStr | str:
 
 def _resolve_names(names: Sequence[str], plan: PlanArtifact, run: str) -> list[TargetId]:
     """Return the target of the one change that each name stands for."""
-    changes_by_name: dict[str, list[PlannedOperation]] = defaultdict(list)
-    for change in join_records(plan.operations).changes:
-        operation = change.merge_operations()
-        label = format_object(operation.kind, operation.identity)
-        for spelling in {change.target, label, *list_spellings(operation.kind, format_name(operation.identity))}:
-            changes_by_name[spelling].append(operation)
+    changes_by_name: dict[str, list[Change]] = defaultdict(list)
+    for change in plan.content.changes:
+        named = change.merge_operations() if change.operation else change.loss
+        if named is None:
+            continue
+        label = format_object(change.kind, named.identity)
+        for spelling in {change.target, label, *list_spellings(change.kind, format_name(named.identity))}:
+            changes_by_name[spelling].append(change)
 
     targets = []
     for name in names:
@@ -176,7 +177,7 @@ def _resolve_names(names: Sequence[str], plan: PlanArtifact, run: str) -> list[T
                 "an object in a cascade goes with the one whose delete removes it",
             )
         if len(matches) > 1:
-            choices = ", ".join(f"{item.target} ({item.action} {item.kind})" for item in matches)
+            choices = ", ".join(f"{item.target} ({item.action or 'release'} {item.kind})" for item in matches)
             raise UsageError(
                 f"The plan has {len(matches):,} changes to objects named {name!r}.",
                 next_action=f"use one of these instead: {shorten_text(choices, 1000)}",

@@ -157,6 +157,7 @@ def _hold_reassigned_ids(context: PlanningContext, matches: Matches, renames: Se
         return StageHolds()
     former_addresses = find_former_addresses(context, matches)
     mass_rename = _explain_mass_rename(context, matches, by_id)
+    missed = _find_missed_nodes(context)
     writes: dict[SourceRecord, Hold] = {}
     deletes: dict[str, Hold] = {}
     for rename in by_id:
@@ -167,6 +168,8 @@ def _hold_reassigned_ids(context: PlanningContext, matches: Matches, renames: Se
             sign = mass_rename
         elif _is_in_chain(matches, rename):
             sign = f"keys of {kind} pass from row to row, as they do when a source reassigns its ids"
+        elif rename.node.id in missed and _has_new_key(context, rename):
+            sign = f"the id of a dropped row of {kind} is back with another key, as when a source reuses its ids"
         else:
             continue
         hold = Hold(cause="reassigned_ids", reason=f"{sign} (reject the renames to match these rows by key)")
@@ -174,6 +177,23 @@ def _hold_reassigned_ids(context: PlanningContext, matches: Matches, renames: Se
         for node in (rename.node, *rename.holders):
             deletes.setdefault(node.id, hold)
     return StageHolds(writes, deletes)
+
+
+def _find_missed_nodes(context: PlanningContext) -> set[str]:
+    """Return the nodes whose rows an earlier pass has missed, even if their delete or release was not applied."""
+    ledger = context.ledger
+    node_ids = set(context.claims.dropped)
+    for held in [*ledger.waiting, *ledger.rejected, *ledger.proposed]:
+        node_ids.update(item.id for item in held.change.cascade)
+    node_ids.update(held.target for held in [*ledger.waiting_claims, *ledger.rejected_claims] if held.is_release)
+    return node_ids
+
+
+def _has_new_key(context: PlanningContext, rename: Rename) -> bool:
+    """Return False if a row is back with the key that it was dropped with, and only its node was renamed since."""
+    state = context.claims.get(rename.node.id)
+    dropped = state.dropped_rows.get(context.source) if state else None
+    return dropped is None or dropped.identity != rename.row.source_ref.identity
 
 
 def _explain_mass_rename(context: PlanningContext, matches: Matches, renames: Sequence[Rename]) -> str | None:

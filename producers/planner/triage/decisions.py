@@ -35,12 +35,14 @@ class EarlierChanges(NamedTuple):
         waiting_claims: The claims that wait for one, although nothing is written to their objects.
         forbidden: The rejected changes that a plan must not repeat.
         doubted_renames: The other rejections. They forbid nothing, but make rows with reassigned ids match by key.
+        rejected_claims: The rejected losses of objects to which nothing was to be written.
     """
 
     waiting: Sequence[HeldChange] = ()
     waiting_claims: Sequence[HeldClaim] = ()
     forbidden: Sequence[HeldChange] = ()
     doubted_renames: Sequence[HeldChange] = ()
+    rejected_claims: Sequence[HeldClaim] = ()
 
 
 class Withdrawals(NamedTuple):
@@ -54,7 +56,7 @@ class Withdrawals(NamedTuple):
 def collect_earlier_changes(ledger: LedgerState) -> EarlierChanges:
     """Return all waiting and rejected changes of the source."""
     forbidden, doubted_renames = split_rejections(ledger.rejected)
-    return EarlierChanges(ledger.waiting, ledger.waiting_claims, forbidden, doubted_renames)
+    return EarlierChanges(ledger.waiting, ledger.waiting_claims, forbidden, doubted_renames, ledger.rejected_claims)
 
 
 # Changes that the source asks for again
@@ -67,6 +69,10 @@ def find_rejected(wanted: WantedPlan, earlier: EarlierChanges) -> dict[TargetId,
         repeat = wanted.find_repeat(change)
         if repeat is not None and change.forbids(repeat):
             reasons[repeat.target] = f"{repeat.action} {change.approval.describe_rejection()}"
+    for claim in earlier.rejected_claims:
+        repeat = wanted.find_repeated_loss(claim)
+        if repeat is not None and repeat.operation is None:  # Nobody has decided on a write, so that is held again.
+            reasons[repeat.target] = f"release {claim.approval.describe_rejection()}"
     return reasons
 
 
@@ -79,11 +85,15 @@ def find_lasting_holds(
     """
     renewed = {(target, hold.cause) for target, hold in new_holds}
     options = wanted.context.options
+    repeats = [(wanted.find_repeat(change), change.hold) for change in [*earlier.waiting, *earlier.forbidden]]
+    for claim in [*earlier.waiting_claims, *earlier.rejected_claims]:
+        repeats.append((wanted.find_repeated_loss(claim), claim.hold))
     holds = []
-    for change in [*earlier.waiting, *earlier.forbidden]:
-        repeat, hold = wanted.find_repeat(change), change.hold
+    for repeat, hold in repeats:
         if repeat is None or hold is None:
             continue
+        if hold.cause == "mass_delete" and repeat.action == "update" and repeat.target not in wanted.losses:
+            continue  # The lost value is back, and the rest of the update was never in doubt.
         if not options.waives(hold.cause) and (repeat.target, hold.cause) not in renewed:
             holds.append((repeat.target, hold))
     return holds
@@ -98,8 +108,8 @@ def find_withdrawals(wanted: WantedPlan, earlier: EarlierChanges, safe: PlanCont
     by_fate: dict[_Fate, list[HeldItem]] = defaultdict(list)
     for change in [*earlier.waiting, *earlier.forbidden]:
         by_fate[_judge_write(wanted, change, safe_targets, held_targets)].append(change)
-    for claim in earlier.waiting_claims:
-        by_fate[_judge_claim(wanted, claim, held_targets)].append(claim)
+    for claim in [*earlier.waiting_claims, *earlier.rejected_claims]:
+        by_fate[_judge_claim(wanted, claim, safe_targets, held_targets)].append(claim)
     unsettled = _find_unsettled_nodes(wanted, safe_targets) if earlier.doubted_renames else set()
     for rename in earlier.doubted_renames:
         by_fate[_judge_doubted_rename(wanted, rename, unsettled)].append(rename)
@@ -121,10 +131,15 @@ def _judge_write(
     return "replaced" if repeat.target in held_targets else "kept"  # It is wanted, but this pass skips it.
 
 
-def _judge_claim(wanted: WantedPlan, claim: HeldClaim, held_targets: Set[TargetId]) -> _Fate:
+def _judge_claim(
+    wanted: WantedPlan, claim: HeldClaim, safe_targets: Set[TargetId], held_targets: Set[TargetId]
+) -> _Fate:
     if not wanted.could_plan_claim(claim):  # The source may still want it.
         return "kept"
-    return "replaced" if claim.target in held_targets else "ended"
+    if claim.target in held_targets:
+        return "replaced"
+    is_skipped = wanted.find_repeated_loss(claim) is not None and claim.target not in safe_targets
+    return "kept" if is_skipped else "ended"
 
 
 def _judge_doubted_rename(wanted: WantedPlan, rename: HeldChange, unsettled: Set[str]) -> _Fate:

@@ -33,6 +33,7 @@ from producers.planner.triage.decisions import (
     find_rejected,
 )
 from producers.planner.triage.guards import find_guard_holds
+from producers.planner.triage.losses import hold_mass_losses, record_held_loss
 from producers.planner.triage.parts import PlanPart, divide_changes
 from producers.planner.triage.proposals import ProposalQueue
 from producers.planner.triage.retries import find_retries, keep_new_row_ids, order_retries_last
@@ -98,6 +99,7 @@ def _judge_full_plan(
     if retries.skipped:  # Their writes are skipped, but their nodes still get the new ids of their rows.
         content = keep_new_row_ids(wanted.context, content, attempted, holds.keys())
     changes = [replace(change, holds=holds.get(change.target, ())) for change in content.changes]
+    changes = [record_held_loss(wanted.context, change, wanted.losses) for change in changes]
     return replace(content, changes=changes), problems
 
 
@@ -108,6 +110,7 @@ def _find_holds(wanted: WantedPlan, earlier: EarlierChanges, content: PlanConten
     """Return the holds of each change that has any. Some are those of changes that are already skipped."""
     context = wanted.context
     holds = [
+        *hold_mass_losses(context, wanted.computed.matches, content, wanted.losses),
         *find_guard_holds(context, content),
         *_collect_stage_holds(wanted.computed),
         *_find_rule_holds(context, content),

@@ -21,6 +21,7 @@ from ledger.plan.ids import NodeId, TargetId, get_create_target, get_node_target
 from producers.planner.extract.records import ObjectRef
 from producers.planner.model import ComputedPlan, End, PlanningContext
 from producers.planner.skipped import find_skipped_nodes
+from producers.planner.triage.losses import Loss, find_losses
 
 
 class WantedPlan:
@@ -29,12 +30,14 @@ class WantedPlan:
     Attributes:
         computed: How the plan came about.
         content: Its changes, with their needs.
+        losses: What those changes delete, release or clear.
     """
 
     def __init__(self, context: PlanningContext, computed: ComputedPlan, content: PlanContent) -> None:
         self.context = context
         self.computed = computed
         self.content = content
+        self.losses = find_losses(context, computed, content)
 
     def find_repeat(self, earlier: HeldChange) -> Change | None:
         """Return the change of this plan that repeats an earlier one, at least in part."""
@@ -42,6 +45,15 @@ class WantedPlan:
         if change is None or not earlier.overlaps(change):
             return None
         return change
+
+    def find_repeated_loss(self, earlier: HeldClaim) -> Change | None:
+        """Return the change of this plan that gives up at least a part of what an earlier claim gave up."""
+        change = self._writes.get(earlier.target) or self._changes.get(earlier.target)
+        if change is None or earlier.change.loss is None:
+            return None
+        fields = [None, *earlier.change.loss.fields]  # To lose the object is to lose each of its fields.
+        lost = {Loss(earlier.change.kind, earlier.target, name) for name in fields}
+        return change if lost & self.losses.get(change.target, set()) else None
 
     def is_outdated(self, earlier: HeldChange) -> bool:
         """Return whether the source has withdrawn a change or a part of it. Asking for further fields does neither."""
@@ -101,6 +113,10 @@ class WantedPlan:
         return has_row or node_id in matches.referenced or self.context.claims.is_used_by_others(node_id)
 
     # Indexes. Most passes have no earlier change, and build none of them.
+
+    @cached_property
+    def _changes(self) -> dict[TargetId, Change]:
+        return {change.target: change for change in self.content.changes}
 
     @cached_property
     def _writes(self) -> dict[TargetId, Change]:

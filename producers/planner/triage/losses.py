@@ -1,0 +1,195 @@
+"""The guard against mass loss: a source that loses most of a kind has probably made a bad export (ADR 0036).
+
+Suppose that a source maps eight devices. It *loses* a device if the plan deletes or releases it, and it loses a field
+of one if the plan clears the field or stops claiming it. If six devices are lost, or the serials of six, every change
+that causes one of those losses is held. Three lost serials and three lost descriptions are not added up.
+
+A release writes nothing, but passes the fields to any other source that claims them, which then overwrites them.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Set
+from dataclasses import replace
+from typing import Any, NamedTuple
+
+from ledger.plan.changes import Change, PlanContent
+from ledger.plan.claims import Claim, HeldLoss
+from ledger.plan.holds import Hold
+from ledger.plan.ids import TargetId
+from ledger.plan.model import NODE_ID, collect_removed
+from producers.planner.model import ComputedPlan, Draft, Matches, PlanningContext
+
+MIN_MASS_LOSS = 5
+"""The number of objects from which a loss is doubted. A prune is doubted however few objects it deletes."""
+
+
+class Loss(NamedTuple):
+    """The loss of one field of an object or, if ``field`` is None, of the object itself."""
+
+    kind: str
+    node_id: str
+    field: str | None = None
+
+
+Losses = Mapping[TargetId, Set[Loss]]
+"""The losses in which each change has a part. A change that loses nothing is not listed."""
+
+
+# What a plan loses
+
+
+def find_losses(context: PlanningContext, computed: ComputedPlan, content: PlanContent) -> Losses:
+    """Return what the changes of a full plan lose."""
+    removed = collect_removed(content.deletes)
+    losses: dict[TargetId, set[Loss]] = defaultdict(set)
+    for change in content.changes:
+        if change.target not in removed:
+            losses[change.target].update(_iter_dropped_claims(context, change))
+        elif context.is_sync:  # A document spells out what it deletes.
+            members = [item for item in change.cascade if item.id in context.destination.nodes]
+            losses[change.target].update(Loss(item.kind, item.id) for item in members)
+    for draft in computed.drafts:
+        losses[draft.operation.target].update(_iter_cleared_fields(draft))
+    for change in content.changes:
+        _share_lost_links(context, change, losses)
+    return {target: lost for target, lost in losses.items() if lost}
+
+
+def _iter_dropped_claims(context: PlanningContext, change: Change) -> Iterator[Loss]:
+    previous = context.claims.get_own_claim(change.target)
+    if change.claim is None or previous is None or _is_gone(context, change.kind, change.target):
+        return
+    if context.claims.is_release(change.claim):
+        yield Loss(change.kind, change.target)
+        return
+    kind = context.schema.kinds[change.kind]
+    claim = change.claim.claim or Claim()
+    for name, value in previous.values.items():
+        if name in kind.attributes and _is_cleared(value, claim.values.get(name)):
+            yield Loss(change.kind, change.target, name)
+    previous_peers = previous.peers | {name: [peer_id] for name, peer_id in previous.links.items()}
+    for name, peer_ids in previous_peers.items():
+        is_dropped = name not in claim.links and not claim.peers.get(name)
+        if is_dropped and any(peer_id in context.destination.nodes for peer_id in peer_ids):
+            yield Loss(change.kind, change.target, name)
+
+
+def _iter_cleared_fields(draft: Draft) -> Iterator[Loss]:
+    """Yield the fields that an update empties, whether or not the source has claimed them."""
+    if draft.node is None:
+        return
+    wanted = {**draft.desired.values, **draft.desired.peers}
+    for name in draft.changed:
+        current = draft.node.get_pointers(name) if name in draft.desired.peers else draft.node.values.get(name)
+        if _is_cleared(current, wanted[name]):
+            yield Loss(draft.node.kind, draft.node.id, name)
+
+
+def _share_lost_links(context: PlanningContext, change: Change, losses: dict[TargetId, set[Loss]]) -> None:
+    """Let both ends of a link be held together. If a site's row lists a device, the link is claimed on the device."""
+    previous = context.claims.get_own_claim(change.target) if losses[change.target] else None
+    if previous is None:
+        return
+    for name, peer_id in previous.links.items():
+        link = Loss(change.kind, change.target, name)
+        if link not in losses[change.target]:
+            continue
+        peer = TargetId(peer_id)
+        if peer in change.needs:  # The change to the site removes the link.
+            losses[peer].add(link)
+        elif change.operation is None and peer in context.destination.nodes:
+            release = Loss(context.destination.nodes[peer].kind, peer)
+            if release in losses[peer]:
+                losses[change.target].add(release)
+
+
+def _is_cleared(before: Any, after: Any) -> bool:
+    empty: tuple[Any, ...] = (None, "", (), [], {})
+    return before not in empty and after in empty
+
+
+def _is_gone(context: PlanningContext, kind: str, node_id: str) -> bool:
+    """Return whether a claimed node no longer exists. One whose kind has left the mapping was merely not read."""
+    if node_id in context.destination.nodes:
+        return False
+    return kind in context.mapping.kinds or kind not in context.schema.kinds or not context.claims.is_mapped(node_id)
+
+
+# Which losses are held
+
+
+def hold_mass_losses(
+    context: PlanningContext, matches: Matches, content: PlanContent, losses: Losses
+) -> list[tuple[TargetId, Hold]]:
+    """Hold the changes of ``content`` that have a part in a mass loss, and the creates of a kind that is lost.
+
+    New rows do not make up for missing ones: a wrong export or a wrong key replaces every object with another.
+    """
+    if context.options.allow_rowcount_drop:
+        return []
+    lost_nodes: dict[tuple[str, str | None], set[str]] = defaultdict(set)
+    for change in content.changes:
+        for loss in losses.get(change.target, ()):
+            lost_nodes[loss.kind, loss.field].add(loss.node_id)
+    doubts = _doubt_losses(context, matches, content, lost_nodes)
+
+    holds = []
+    for change in content.changes:
+        subjects = {(loss.kind, loss.field) for loss in losses.get(change.target, ())}
+        if change.action == "create":
+            subjects.add((change.kind, None))
+        holds += [(change.target, hold) for subject, hold in doubts.items() if subject in subjects]
+    return holds
+
+
+def _doubt_losses(
+    context: PlanningContext,
+    matches: Matches,
+    content: PlanContent,
+    lost_nodes: Mapping[tuple[str, str | None], Set[str]],
+) -> dict[tuple[str, str | None], Hold]:
+    """Return a hold for each kind, and each field of a kind, of which too much is lost."""
+    pruned_kinds = set()
+    if context.is_sync and context.options.prune_mode:
+        pruned_kinds = {kind for delete in content.deletes for kind in delete.affected_kinds}
+    doubts = {}
+    for (kind, field), lost in lost_nodes.items():
+        is_prune = field is None and kind in pruned_kinds
+        if len(lost) < MIN_MASS_LOSS and not is_prune:
+            continue
+        known = _find_mapped_nodes(context, kind) if field is None else _find_used_nodes(context, matches, kind)
+        total = len(known.union(lost))
+        if 2 * len(lost) > total:
+            what = "more than half" if field is None else f"the {field} of more than half"
+            reason = f"the source has lost {what} of its {kind} objects ({len(lost):,} of {total:,})"
+            doubts[kind, field] = Hold(cause="mass_delete", reason=reason)
+    return doubts
+
+
+def _find_mapped_nodes(context: PlanningContext, kind: str) -> set[str]:
+    """Return the nodes that the source has mapped so far, except those that it has only because of a rejection."""
+    rejected: set[str] = {item.id for held in context.ledger.rejected for item in held.change.cascade}
+    rejected.update(held.target for held in context.ledger.rejected_claims if held.is_release)
+    nodes = context.destination.nodes.values()
+    return {node.id for node in nodes if node.kind == kind and context.claims.is_mapped(node.id)} - rejected
+
+
+def _find_used_nodes(context: PlanningContext, matches: Matches, kind: str) -> set[str]:
+    """Return the nodes that have a row, or any claim of the source."""
+    node_ids = (node.id for node in context.destination.nodes.values() if node.kind == kind)
+    return {node_id for node_id in node_ids if node_id in context.claims.own or matches.get_row(node_id)}
+
+
+def record_held_loss(context: PlanningContext, change: Change, losses: Losses) -> Change:
+    """Return a change whose claim says what it loses, if this guard holds it and it has no write to show that."""
+    is_held = any(hold.cause == "mass_delete" for hold in change.holds)
+    if not is_held or change.operation is not None or change.claim is None:
+        return change
+    previous = context.claims.get_own_claim(change.target) or Claim()
+    ref = context.destination.get_ref(change.target)
+    fields = [loss.field for loss in losses[change.target] if loss.node_id == change.target and loss.field]
+    identity = previous.identity or (ref.identity if ref else {NODE_ID: change.target})
+    loss = HeldLoss(identity=identity, fields=sorted(fields))
+    return replace(change, claim=change.claim.model_copy(update={"loss": loss}))
