@@ -7,6 +7,7 @@ import re
 import threading
 import uuid
 from collections.abc import Callable, Mapping
+from copy import deepcopy
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import Any
@@ -23,7 +24,7 @@ from scripts.servers.sandbox.model.merge_checks import (
 from scripts.servers.sandbox.model.model import SchemaModel, read_model
 from scripts.servers.sandbox.model.overlap import ReadSnapshot
 from scripts.servers.sandbox.model.records import Node
-from scripts.servers.sandbox.store.proposed_changes import ProposedChanges
+from scripts.servers.sandbox.store.proposed_changes import ProposedChange, ProposedChanges
 from scripts.servers.sandbox.store.writes import BranchWriter
 
 DEFAULT_BRANCH = "main"
@@ -53,6 +54,16 @@ class BranchEvent:
     branch: str
     occurred_at: str
     proposal_id: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Backup:
+    """The contents of a store at one moment."""
+
+    branches: dict[str, BranchStore]
+    proposed_changes: list[ProposedChange]
+    events: list[BranchEvent]
+    used_ids: set[str]
 
 
 class SandboxStore:
@@ -110,6 +121,24 @@ class SandboxStore:
     def default_branch(self) -> BranchStore:
         """The ``main`` branch."""
         return self.branches[DEFAULT_BRANCH]
+
+    def back_up(self) -> Backup:
+        """Return a copy of all branches, Proposed Changes and events."""
+        with self.lock:
+            return self._copy(Backup(self.branches, self.proposed_changes.items, self.events, self.used_ids))
+
+    def restore(self, backup: Backup) -> None:
+        """Go back to a backup, with its ids and update times. The clock goes on, and no id is generated twice."""
+        with self.lock:
+            restored = self._copy(backup)
+            self.branches = restored.branches
+            self.proposed_changes.items = restored.proposed_changes
+            self.events = restored.events
+            self.used_ids = restored.used_ids
+
+    def _copy(self, backup: Backup) -> Backup:
+        shared = [self.model, *self.model.kinds.values()]  # The schema is large, and is not part of a backup.
+        return deepcopy(backup, {id(item): item for item in shared})
 
     def create_branch(self, name: str, *, description: str = "", sync_with_git: bool = False) -> BranchStore:
         """Fork the default branch.
