@@ -120,3 +120,23 @@ async def test_twin_from_another_entry_waits(lab: Lab) -> None:
     loaded = write_config(lab.pipeline.folder, rows, mapping, name="a", track_renames=True)
     run = await lab.pipeline.plan_loaded(loaded, ownership=await lab.read_ownership(), continue_on_error=True)
     assert list_changes(run) == ["update sw1"]
+
+
+async def test_newcomer_stays_off_the_node_of_a_filtered_twin(lab: Lab) -> None:
+    await lab.sync("a", build_north(), **TRACKED)
+    host = entry("LabHost", "Host", ["name"], mapped("name"), mapped("note"))
+    host["filters"] = [{"field": "note", "operation": "==", "value": "south"}]
+    mapping = [host, entry("LabPort", "Port", ["host", "name"], mapped("host", reference="LabHost"), mapped("name"))]
+    rows: dict[str, list[dict[str, Any]]] = {
+        "Host": [{"id": 1, "name": "sw1", "note": "north"}, {"id": 2, "name": "sw1", "note": "south"}],
+        "Port": list(build_twins()["Port"].values()),
+    }
+
+    async def plan(*, track_renames: bool) -> Plan:
+        loaded = write_config(lab.pipeline.folder, rows, mapping, name="a", track_renames=track_renames)
+        return await lab.pipeline.plan_loaded(loaded, ownership=await lab.read_ownership(), continue_on_error=True)
+
+    waiting = await plan(track_renames=True)
+    assert list_changes(waiting) == []
+    assert not waiting.claims_count  # A release would let the next pass adopt the node.
+    assert list_changes(await plan(track_renames=False)) == ["create sw1 / eth9", "update sw1"]

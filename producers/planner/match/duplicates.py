@@ -14,7 +14,7 @@ from itertools import islice
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.errors import DestinationIdentityCollisionError
 from producers.errors import InvalidRowError
-from producers.planner.extract.records import describe_typed_value
+from producers.planner.extract.records import ExcludedRow, describe_typed_value
 from producers.planner.model import PlanningContext, Row
 from producers.planner.problems import Problems
 
@@ -92,6 +92,16 @@ def report_twins(waiting: Sequence[Row], twins: Sequence[Row], problems: Problem
     respelled = _list_respelled_identifiers(twins)
     for row in waiting:
         _report_twin(row, twins, respelled, problems)
+
+
+def report_filtered_twin(row: Row, twin: ExcludedRow, problems: Problems) -> None:
+    """Add an error to a new row whose name leads to the node of a row that a filter excludes."""
+    error = InvalidRowError(
+        f"{row.label} was synced from another row, which {twin.describe_filter()} now excludes.",
+        next_action="rename or delete that object in Infrahub, or let the new row take it over by syncing once with "
+        "track_renames: false",
+    )
+    problems.add_error(row.record, error, _SAME_IDENTITY)
 
 
 def waits_for_twin(row: Row, problems: Problems) -> bool:

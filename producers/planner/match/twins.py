@@ -5,6 +5,7 @@ stages know an object only by its name, so they would give those ports to the no
 reference still means a row, and decides which rows *wait*:
 
 * Row 1 keeps syncing, because the ledger knows its id. Row 2 waits. If the ledger knew neither, both would.
+* Row 2 also waits if a filter excludes row 1, because the node is still that of row 1.
 * The ports of row 2 wait with it, and so do their own children.
 * Any other link to a waiting row is skipped. So is the row that has the link, if it cannot do without.
 
@@ -17,13 +18,13 @@ theirs, so that the nodes with those names do not look dropped.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Hashable, Iterable, Iterator, Sequence
+from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property
 
-from producers.planner.extract.records import ObjectRef, SourceRecord
+from producers.planner.extract.records import ExcludedRow, ObjectRef, SourceRecord
 from producers.planner.extract.references import Reference, RowId
-from producers.planner.match.duplicates import encode_content, report_twins
+from producers.planner.match.duplicates import encode_content, report_filtered_twin, report_twins
 from producers.planner.match.peers import PeerIndex
 from producers.planner.match.row_ids import find_nodes_with_distrusted_ids
 from producers.planner.model import PlanningContext, Row
@@ -41,9 +42,32 @@ def separate_twins(
     Returns:
         The rows, without their links to waiting rows, and the records that have lost their identity.
     """
-    if len({row.ref for row in rows}) == len(rows):
+    filtered_twins = _find_filtered_twins(context, index, rows)
+    if not filtered_twins and len({row.ref for row in rows}) == len(rows):
         return rows, []
-    return _Separator(context, index, rows, problems).separate()
+    return _Separator(context, index, rows, problems).separate(filtered_twins)
+
+
+def _find_filtered_twins(context: PlanningContext, index: PeerIndex, rows: Sequence[Row]) -> dict[Row, ExcludedRow]:
+    """Return the new rows whose name leads to the node of a row that still exists, but that a filter excludes."""
+    if not (context.sync.track_renames and context.sync.excluded_rows):
+        return {}
+    # One entry can exclude a row that another entry maps. Such a row speaks for its node itself.
+    exempt = {node_id for record in index.records for node_id in context.get_tracked_nodes(record)}
+    exempt.update(find_nodes_with_distrusted_ids(context))
+    twins = {}
+    for row in rows:
+        if row.record.row_id is None or context.get_tracked_nodes(row.record):
+            continue
+        for node in context.destination.find(row.ref):
+            claim = context.claims.get_own_claim(node.id)
+            if claim is None or node.id in exempt:
+                continue
+            for endpoint, row_id in claim.rows.items():
+                excluded = context.sync.excluded_rows.get((row.kind, RowId(row_id)))
+                if excluded is not None and excluded.entry.endpoint == endpoint:
+                    twins[row] = excluded
+    return twins
 
 
 class _Separator:
@@ -65,8 +89,14 @@ class _Separator:
         self._unidentified: set[SourceRecord] = set()
         self._lost_names: set[ObjectRef] = set()
 
-    def separate(self) -> tuple[list[Row], list[SourceRecord]]:
+    def separate(self, filtered_twins: Mapping[Row, ExcludedRow]) -> tuple[list[Row], list[SourceRecord]]:
         """Return the result of :func:`separate_twins`."""
+        for row, excluded in filtered_twins.items():
+            if not self._is_derived(row.record):
+                report_filtered_twin(row, excluded, self._problems)
+                self._wait([row])
+                self._unidentified.add(row.record)
+
         # Skipping links can reveal more twins: equal addresses on the eth0 of each sw1 look identical until then.
         # This ends, because every round but the last makes more rows wait.
         while True:
@@ -79,7 +109,8 @@ class _Separator:
 
         rows, unidentified = [], []
         for record, row in self._rows.items():
-            if self._waiting.get(record, row).record is not record:  # It only repeats a waiting row.
+            repeats_waiting_row = record in self._waiting and self._waiting[record].record is not record
+            if repeats_waiting_row:
                 continue
             if record in self._unidentified:
                 unidentified.append(record)
