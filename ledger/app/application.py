@@ -172,7 +172,7 @@ class Application:
         return await review_plan(self._context, run)
 
     async def revert(self, run: str, target: Target = Target()) -> Plan:
-        """Save the plan that undoes a run, without applying it. Whatever has changed since is left out as a conflict.
+        """Save the plan that undoes a run, without applying it. Whatever has changed since is skipped as a conflict.
 
         A run on a branch that has been merged is undone on the default branch.
 

@@ -682,9 +682,11 @@ def new_event(
     The kind follows from the class of ``body``. Give ``kind`` only if several kinds share that class.
 
     Raises:
-        TypeError: ``kind`` is needed but missing, or does not match ``body``.
+        TypeError: ``kind`` is needed but missing, or does not match ``body`` and ``run_id``.
     """
     kind = _resolve_kind(body, kind)
+    if run_id is not None and EVENT_KINDS[kind].role is EventRole.BINDING:
+        raise TypeError(f"{kind} has the role BINDING, so it cannot belong to a run.")
     event_id = derive_event_id(kind, url=url, branch=branch, key=key, run_id=run_id)
     return NewEvent(event_id, kind, body.canonical_bytes(), run_id)
 
