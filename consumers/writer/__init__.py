@@ -17,6 +17,8 @@ run, ordinal, attempt, outcome
 marker, in doubt, settle period
     The record that an operation is in flight. If its outcome is unknown, the operation is in doubt, and no write is
     sent for a while, because Infrahub may still be working on that one.
+check, effect
+    The read that follows the settle period, in ``recovery``, and what it finds: seen, not seen or unclear.
 stale, fresh
     A plan is stale once its source has applied a later one, and fresh while the destination has what it observed.
 hold, request, remainder

@@ -7,6 +7,7 @@ ledger, the marker remains and the next writer records the operation as unknown 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Literal
 
@@ -22,6 +23,7 @@ from ledger.core.errors import ApplyLedgerError, Finding, Remedy
 from ledger.core.text import sanitize_message
 from ledger.database.errors import SettlePeriodError, StoreError
 from ledger.events.catalog import (
+    MAY_HAVE_WRITTEN,
     WRITER_ACTOR,
     WRITER_CANCELLED,
     WRITER_DIED,
@@ -31,7 +33,7 @@ from ledger.events.catalog import (
     OperationUnknown,
 )
 from ledger.events.commit import Policy
-from ledger.infrahub.errors import OutcomeUnknownError, ProvenUnwrittenError
+from ledger.infrahub.errors import DestinationReadError, OutcomeUnknownError, ProvenUnwrittenError
 from ledger.plan.model import PartialUpdate, PlannedOperation
 from ledger.plan.validate import find_unsent_nulls
 
@@ -59,9 +61,13 @@ class ApplyLoop:
     """Applies the remaining operations of an admitted plan, after ``run.started`` or ``run.resumed`` is recorded."""
 
     def __init__(
-        self, plan: AdmittedPlan, log: RunLog, control: RunControl, guard: LeaseGuard, policy: Policy, inbox_id: int
+        self, plan: AdmittedPlan, log: RunLog, control: RunControl, guard: LeaseGuard, policy: Policy, inbox_id: int, check_writes: Callable[[], Awaitable[None]]
     ) -> None:
-        """Set up the loop. ``guard`` is the destination's, and ``inbox_id`` is the command being executed."""
+        """Set up the loop. ``guard`` is the destination's, and ``inbox_id`` is the command being executed.
+
+        ``check_writes`` checks the recorded unknown outcomes. See :func:`consumers.writer.recovery.checks.check_writes`.
+        """
+        self._check_writes = check_writes
         self._plan = plan
         self._log = log
         self._control = control
@@ -74,6 +80,7 @@ class ApplyLoop:
         self._peers = plan.destination.new_peer_resolver()
         self._started_at = read_clock()
         self._may_have_sent = False  # Whether the attempt in flight may have sent a write. An exception records this.
+        self._is_sure_refusal = False  # Whether the response to that attempt shows that its request has ended.
 
     async def run(self) -> None:
         """Send operations until the plan is complete, an operation fails or the run is stopped.
@@ -119,13 +126,13 @@ class ApplyLoop:
         await self._end_applied()
 
     async def _apply(self, operation: PlannedOperation, ordinal: int) -> Outcome:
-        """Attempt an operation as often as the policy allows, and return the last outcome, which is still queued."""
+        """Attempt an operation as often as the policy allows, and return the last outcome. It may still be queued."""
         operation_id = operation.operation_id
         while True:
             attempt = AttemptKey(operation_id, ordinal, self._history.count_attempts(operation_id) + 1)
             await self._begin(attempt, operation)  # One transaction: the last outcome and the new marker.
             outcome = await self._send(operation)
-            self._log.add_outcome(attempt, outcome)
+            self._log.add_outcome(attempt, outcome, is_sure_refusal=self._is_sure_refusal)
             if _has_met_merge(outcome):
                 await self._log.flush()
                 await self._wait_for_merge()
@@ -134,12 +141,28 @@ class ApplyLoop:
             unknown_outcomes = self._history.count_unknown_since_start(operation_id)
             has_attempts_left = unknown_outcomes < self._settings.max_converge_attempts
             will_retry = self._policy.on_unknown == "converge" and has_attempts_left and _can_retry(outcome)
+            is_settled = isinstance(outcome, OperationUnknown) and (self._is_sure_refusal or not outcome.sent)
             if not will_retry:
+                if is_settled:  # Any other check would delay the end of the run, and is left to the next writer.
+                    with suppress(StopRequested, ShutdownRequested, *TRANSIENT_READ_ERRORS):
+                        await self._try_checking_write()
                 return outcome
-            await self._log.flush()
-            if isinstance(outcome, OperationUnknown) and not outcome.sent:
+            if not await self._try_checking_write():
+                return outcome
+            if is_settled:
                 # There is no settle period to wait for, but a server that is down needs time to come back.
                 self._keeper.extend_settle_period(self._settings.converge_wait * 2 ** (unknown_outcomes - 1))
+
+    async def _try_checking_write(self) -> bool:
+        """Record an unknown outcome and check it. Return False if the read is turned away, as with an invalid token."""
+        await self._log.flush()
+        try:
+            await self._check_writes()
+        except TRANSIENT_READ_ERRORS:
+            raise
+        except DestinationReadError:
+            return False
+        return True
 
     def _complete_update(self, operation: PlannedOperation) -> PlannedOperation:
         """Add what an update's line does not contain: the node that this run created, and the observed values."""
@@ -155,6 +178,7 @@ class ApplyLoop:
     async def _begin(self, attempt: AttemptKey, operation: PlannedOperation) -> None:
         """Wait until the operation may be sent, and store its in-flight marker."""
         self._may_have_sent = False
+        self._is_sure_refusal = False
         while True:
             await self._wait_until_settled()
             if operation.is_executed_delete:
@@ -228,6 +252,7 @@ class ApplyLoop:
             with telemetry.span(operation.action, attributes=attributes):
                 node_id = await self._plan.destination.apply_planned_operation(operation=operation, peers=self._peers)
         except (ProvenUnwrittenError, OutcomeUnknownError) as failure:
+            self._is_sure_refusal = isinstance(failure, OutcomeUnknownError) and failure.is_sure_refusal
             return classify_failure(failure, self._plan.artifact.describe_origin(operation))
         problem = find_response_problem(operation, node_id)
         if problem is not None:
@@ -295,7 +320,6 @@ class ApplyLoop:
 # An operation counts as failed only if it is proven unwritten. An unexpected exception is recorded as unknown and then
 # propagates: reporting it as a refusal would wrongly blame the destination.
 
-_MAY_HAVE_WRITTEN = "The destination may have written part or all of this operation."
 _CHECK_THEN_RESUME = "check the object at the destination, then resume the run; sending the operation again is safe"
 
 
@@ -316,7 +340,7 @@ def classify_failure(failure: ProvenUnwrittenError | OutcomeUnknownError, origin
         return OperationFailed(error=code, message=message, next_action=failure.next_action, remedy=failure.remedy)
     return OperationUnknown(
         error=code,
-        message=f"{message} {_MAY_HAVE_WRITTEN}" if failure.sent else message,
+        message=f"{message} {MAY_HAVE_WRITTEN}" if failure.sent else message,
         sent=failure.sent,
         rejected=failure.rejected,
         http_status=failure.http_status,
@@ -365,5 +389,5 @@ def _has_met_merge(outcome: Outcome) -> bool:
 def _build_unknown(
     error: str, reason: str, *, sent: bool = True, next_action: str = _CHECK_THEN_RESUME
 ) -> OperationUnknown:
-    message = f"{reason} {_MAY_HAVE_WRITTEN}" if sent else reason
+    message = f"{reason} {MAY_HAVE_WRITTEN}" if sent else reason
     return OperationUnknown(error=error, message=message, sent=sent, next_action=next_action)

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from datetime import UTC, datetime
 
-from ledger.events.catalog import CRASH_ERRORS, TERMINAL_KINDS, EventKind, NewEvent, OperationApplied, StoredEvent
+from ledger.events.catalog import CRASH_ERRORS, TERMINAL_KINDS, EventKind, NewEvent, OperationApplied, StoredEvent, WriteObserved
 from ledger.events.loaded import LoadedEvent, parse_body
 from ledger.lifecycle.run import Attempt, Run, RunStep
 from ledger.lifecycle.run_fold import apply_event
@@ -22,7 +22,8 @@ class RunHistory:
         run: The state of the run.
         node_ids: The applied operations, each with the node id that it returned.
         skipped: The skipped operations.
-        in_doubt: The operations with an unknown outcome and no later success.
+        in_doubt: The operations with an unknown outcome and no later success, whatever a check has found.
+        seen: The first check that has seen the effect of each operation.
         last_ordinal: The ordinal of the last outcome.
     """
 
@@ -32,6 +33,7 @@ class RunHistory:
         self.node_ids: dict[str, str] = {}
         self.skipped: set[str] = set()
         self.in_doubt: set[str] = set()
+        self.seen: dict[str, WriteObserved] = {}
         self.last_ordinal: int | None = None
 
     @property
@@ -87,6 +89,8 @@ class RunHistory:
             self.skipped.add(event.operation_id)
         elif event.kind == EventKind.OPERATION_UNKNOWN:
             self.in_doubt.add(event.operation_id)
+        elif isinstance(body, WriteObserved) and body.effect == "seen":
+            self.seen.setdefault(event.operation_id, body)
 
     def add_queued(self, event: NewEvent) -> None:
         """Update the state with an event that is not stored yet. Its position only orders it within the run."""

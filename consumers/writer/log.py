@@ -25,6 +25,7 @@ from ledger.events.catalog import (
     OutcomeBody,
     RunEnded,
     RunStopped,
+    WriteObserved,
     new_event,
     new_outcome,
 )
@@ -70,11 +71,21 @@ class RunLog:
         """
         await run_to_completion(self._append(attempt, ()))
 
-    def add_outcome(self, attempt: AttemptKey, outcome: OutcomeBody) -> None:
+    def add_outcome(self, attempt: AttemptKey, outcome: OutcomeBody, *, is_sure_refusal: bool = False) -> None:
         """Queue the outcome of an attempt. A request that may still be running starts a settle period."""
+        self._queue_for_attempt(attempt, outcome)
+        self.in_flight = None
+        if isinstance(outcome, OperationUnknown) and outcome.sent and not is_sure_refusal:
+            self._settle = self.keeper.settings.settle_seconds
+
+    def add_observation(self, attempt: AttemptKey, observation: WriteObserved) -> None:
+        """Queue what the check of an unknown outcome has found."""
+        self._queue_for_attempt(attempt, observation)
+
+    def _queue_for_attempt(self, attempt: AttemptKey, body: OutcomeBody | WriteObserved) -> None:
         lease = self.keeper.lease
         event = new_outcome(
-            outcome,
+            body,
             url=lease.url,
             branch=lease.branch,
             run_id=self.history.run_id,
@@ -83,9 +94,6 @@ class RunLog:
             attempt=attempt.number,
         )
         self._queue(event)
-        self.in_flight = None
-        if isinstance(outcome, OperationUnknown) and outcome.sent:
-            self._settle = self.keeper.settings.settle_seconds
 
     async def skip(self, operation_id: str, ordinal: int) -> None:
         """Queue the outcome of a recorded delete, which is never sent. Consecutive ones share an append."""

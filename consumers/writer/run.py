@@ -39,6 +39,7 @@ from consumers.writer.lease import LeaseGuard
 from consumers.writer.log import RunLog
 from consumers.writer.narrowing import narrow_rejected, record_withdrawals
 from consumers.writer.policy import record_policy, record_schema
+from consumers.writer.recovery.checks import check_writes
 from consumers.writer.refusals import describe_exception, raise_unless_plans_fault, record_refusal
 from consumers.writer.session import WriterSession
 from consumers.writer.settings import Failpoint
@@ -189,6 +190,7 @@ class _Run:
         self._keeper.hooks.on_failpoint(Failpoint.BEFORE_ADMISSION)
         async with AsyncExitStack() as resources:
             try:
+                await check_writes(self._session, self._control, self._log)  # Admission relies on what this finds.
                 raw = await self._read_plan(resources)
                 destination = await self._control.read(partial(self._open_destination, resources))
                 base = await self._prepare_branch(destination)
@@ -331,7 +333,8 @@ class _Run:
     async def _apply(self, plan: AdmittedPlan, base: BindingRow | None) -> RunOutcome:
         await record_schema(self._ledger, self._keeper, plan.schema, plan.artifact)
         await self._record_start(base)
-        loop = ApplyLoop(plan, self._log, self._control, self._guard, self._policy, self._command.inbox_id)
+        check = partial(check_writes, self._session, self._control, self._log, plan.artifact)
+        loop = ApplyLoop(plan, self._log, self._control, self._guard, self._policy, self._command.inbox_id, check)
         try:
             await loop.run()
         except ShutdownRequested:

@@ -1,7 +1,7 @@
 """The worker: a long-running process that serves several bindings.
 
-It claims a binding only while that has commands to execute. Whichever worker is first takes the next one, so several
-workers share the load without coordinating.
+It claims a binding only while that has commands to execute or writes to check. Whichever worker is first takes the next
+one, so several workers share the load without coordinating.
 """
 
 from __future__ import annotations
@@ -16,8 +16,10 @@ from dataclasses import replace
 import structlog
 
 from consumers.writer.commands import prepare_queue
-from consumers.writer.control import Signals, wait_for_any
+from consumers.writer.control import ShutdownRequested, Signals, wait_for_any
 from consumers.writer.lease import LeaseExpiringError, LeaseLostError, read_clock
+from consumers.writer.recovery.checks import check_leftover_writes
+from consumers.writer.recovery.outages import OutageRecovery
 from consumers.writer.refusals import RETRY_LATER_ERRORS
 from consumers.writer.run import RunOutcome, execute_command
 from consumers.writer.session import WriterSession
@@ -81,6 +83,7 @@ class Worker:
             tasks.create_task(listener.run_until(finished))
             tasks.create_task(self._send_heartbeats(ledger, finished))
             for item in self._supervisors:
+                tasks.create_task(self._continue_runs(item, ledger, finished))
                 if item.writer.settings.covers_branches:
                     tasks.create_task(self._serve_branches(item, ledger, listener, stop))
             await asyncio.gather(*(item.run_until(ledger, listener, stop) for item in self._supervisors))
@@ -109,6 +112,14 @@ class Worker:
                             self._branch_supervisors[binding] = supervisor
                             tasks.create_task(serve(supervisor))
                 await wait_unless_stopped(stop, default.writer.settings.poll_interval)
+
+    async def _continue_runs(self, supervisor: _Supervisor, ledger: Ledger, stop: asyncio.Event) -> None:
+        writer = supervisor.writer
+        recovery = OutageRecovery(ledger, writer.binding, writer.settings)
+        while not stop.is_set() and supervisor.permanent_error is None:
+            with suppress(ApplyLedgerError):  # The writers report a ledger that does not respond, or was edited.
+                await recovery.continue_runs()
+            await wait_unless_stopped(stop, writer.settings.poll_interval)
 
     async def _send_heartbeats(self, ledger: Ledger, stop: asyncio.Event) -> None:
         """Tell other processes which bindings are served. Only the lease decides who writes."""
@@ -140,6 +151,8 @@ class _Supervisor:
         self._is_temporary = is_temporary
         # A temporary writer has nothing to publish: its first admission records the policy that it inherits.
         self._must_publish_policy = not is_temporary
+        self._next_check_at = 0.0
+        self._check_delay = writer.settings.poll_interval
         self._forward_progress = writer.hooks.on_progress
         writer.hooks = replace(writer.hooks, on_progress=self._note_progress)
 
@@ -179,9 +192,11 @@ class _Supervisor:
                 notified = listener.subscribe(row.id)
                 notified.clear()
                 has_work = self._must_publish_policy or bool(await ledger.list_open_commands(row.id))
-                if has_work and not row.has_live_lease:
+                has_checks = bool(await ledger.list_unchecked_writes(row.id))
+                is_check_due = has_checks and row.settle_for == 0 and read_clock() >= self._next_check_at
+                if (has_work or is_check_due) and not row.has_live_lease:
                     return True
-                if not has_work:
+                if not has_work and not has_checks:
                     failure = ""
                 if self._is_temporary and not failure:
                     return False
@@ -192,13 +207,15 @@ class _Supervisor:
         return False
 
     async def _work(self, session: WriterSession, stop: asyncio.Event) -> None:
-        """Execute commands until the inbox is empty."""
+        """Execute commands until the inbox is empty, and then make the checks that are due."""
         if self._must_publish_policy:
             await self._publish_policy(session)
         while not stop.is_set():
             session.keeper.raise_if_lost()
             commands = await prepare_queue(session.ledger, session.keeper)
             if not commands:
+                if session.keeper.seconds_to_settle <= 0:
+                    await self._check_writes(session, stop)
                 break
             started_at = read_clock()
             try:
@@ -211,6 +228,20 @@ class _Supervisor:
                 # Wait as long as the attempt took: a plan too large for memory must not be read without a pause.
                 delay = min(read_clock() - started_at, _MAX_RETRY_DELAY)
                 await wait_unless_stopped(stop, max(delay, self.writer.settings.poll_interval))
+
+    async def _check_writes(self, session: WriterSession, stop: asyncio.Event) -> None:
+        try:
+            with suppress(ShutdownRequested):
+                await check_leftover_writes(session, stop)
+        except (StoreError, LeaseLostError, LeaseExpiringError):
+            raise
+        except ApplyLedgerError as error:
+            self._report(error)
+            # Every claim appends an event, so the tries become rarer. A command does not wait for the next one.
+            self._next_check_at = read_clock() + self._check_delay
+            self._check_delay = min(2 * self._check_delay, _MAX_RESTART_DELAY)
+        else:
+            self._check_delay = self.writer.settings.poll_interval
 
     async def _publish_policy(self, session: WriterSession) -> None:
         try:

@@ -17,6 +17,7 @@ from pydantic import Field
 from ledger.audit.field_names import read_field_names
 from ledger.audit.state import ObjectState, find_outcomes_by_name, get_state
 from ledger.core.models import Position, View
+from ledger.events.catalog import Effect
 from ledger.ownership.rules import ObjectOwnership
 from ledger.plan.claims import rename_keys
 from ledger.plan.model import NODE_ID
@@ -59,8 +60,10 @@ class HistoryEntry(View):
         description="The merge that brought the write here, if it was made on a branch."
     )
     branch_position: Position = Field(description="The event of the outcome in the log of that branch, or 0.")
-    outcome: Outcome = Field(description="`failed` is proven to have written nothing, and `unknown` may have written.")
-    rejected: bool = Field(description="Whether the outcome is unknown because Infrahub answered with an error.")
+    outcome: Outcome = Field(description="`unknown` may have written. The others are proven, unless there is an `effect`.")
+    rejected: bool = Field(description="Whether the log has `unknown` because Infrahub answered with an error.")
+    effect: Effect | None = Field(description="What a check has found, if the log has `unknown`. It decides `outcome`.")
+    observed_position: Position | None = Field(description="The event of that check, in the log of the outcome.")
     action: Action = Field(description="`unlink` means that a peer of the object was deleted.")
     run_id: str
     operation_id: str
@@ -247,6 +250,8 @@ def _build_entry(
         branch_position=row.position if merge else 0,
         outcome=row.outcome,
         rejected=row.rejected,
+        effect=row.effect,
+        observed_position=row.observed_position,
         action=writes[0].action if writes else row.action,
         run_id=row.run_id,
         operation_id=row.operation_id,

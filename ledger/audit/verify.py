@@ -42,6 +42,7 @@ from ledger.events.catalog import (
     PolicyChanged,
     Precedence,
     StoredEvent,
+    WriteObserved,
     parse_kind,
 )
 from ledger.events.chain import ChainVerifier
@@ -53,6 +54,7 @@ from ledger.plan.changes import PlanRecords, join_records
 from ledger.plan.claims import ClaimChange
 from ledger.plan.errors import UnserializablePayloadValueError
 from ledger.plan.holds import Hold
+from ledger.plan.ids import OperationId
 from ledger.plan.manifest import artifact_digest, decode_manifest, parse_manifest
 from ledger.plan.model import PlannedOperation
 from ledger.plan.verify import check_stored_plan
@@ -83,6 +85,7 @@ _REQUIRED_RUN_STATES: dict[str, set[_RunState]] = {
     EventKind.OPERATION_SKIPPED: {_RunState.RUNNING},
     EventKind.OPERATION_FAILED: {_RunState.RUNNING},
     EventKind.OPERATION_UNKNOWN: {_RunState.RUNNING},
+    EventKind.WRITE_OBSERVED: {_RunState.RUNNING, _RunState.ENDED},
     EventKind.RUN_APPLIED: {_RunState.RUNNING},
     EventKind.RUN_FAILED: {_RunState.RUNNING},
     EventKind.RUN_INTERRUPTED: {_RunState.RUNNING},
@@ -128,7 +131,8 @@ class Check(StrEnum):
     PLANS = "plans"
     """Each stored plan is the one that was committed."""
     OUTCOMES = "outcomes"
-    """Outcomes follow the plan's operations in order, and an applied run has completed all of them."""
+    """Outcomes follow the plan's operations in order, and an applied run has completed all of them. Each
+    observation is about one unknown outcome."""
     APPROVALS = "approvals"
     """A held plan started only after it was approved, and by a second person if an approval rule applied. No
     plan bypassed a required Proposed Change."""
@@ -453,6 +457,7 @@ class _LogVerifier:
         plan = await asyncio.to_thread(_check_plan, run, run.commit, files, report)
         if files is not None and plan is not None:
             _check_outcomes(run, plan.operations, report)
+            _check_observations(run, plan.operations, report)
             holds = parse_manifest(decode_manifest(files.manifest)).holds or ()
             if not await self._was_admitted_elsewhere(run.commit):
                 await asyncio.to_thread(_check_approvals, run, run.commit, plan, holds, report)
@@ -555,6 +560,25 @@ def _check_outcomes(run: _RunEvents, operations: Sequence[PlannedOperation], rep
     if last_event.kind == EventKind.RUN_APPLIED and ordinal < len(operations):
         message = f"Run {run.id} ends as applied after only {ordinal:,} of {len(operations):,} operations."
         report.add_problem(Check.OUTCOMES, last_event.position, message)
+
+
+def _check_observations(run: _RunEvents, operations: Sequence[PlannedOperation], report: VerifyReport) -> None:
+    """Report each observation that is not the only one of an unknown outcome, or that sees another node than planned."""
+    planned_ids = {operation.operation_id: operation.destination_id for operation in operations}
+    unchecked: dict[int, tuple[str | None, int | None, int | None]] = {}  # By position.
+    for event in run.events:
+        attempt = (event.operation_id, event.ordinal, event.attempt)
+        if event.kind == EventKind.OPERATION_UNKNOWN:
+            unchecked[event.position] = attempt
+        elif event.kind == EventKind.OPERATION_APPLIED:
+            unchecked.clear()
+        elif event.kind == EventKind.WRITE_OBSERVED and isinstance(body := parse_valid_body(event), WriteObserved):
+            if unchecked.pop(body.outcome_position, None) != attempt:
+                message = f"Run {run.id} has no unchecked unknown outcome for this observation."
+                report.add_problem(Check.OUTCOMES, event.position, message)
+            elif body.node_id and planned_ids.get(OperationId(str(event.operation_id))) not in (None, body.node_id):
+                message = f"It observes another node than the plan of run {run.id} writes."
+                report.add_problem(Check.OUTCOMES, event.position, message)
 
 
 def _check_approvals(

@@ -18,6 +18,7 @@ from ledger.cli.invocation import call_app
 from ledger.cli.options import BranchOption, OutputOption, UrlOption
 from ledger.cli.output import OutputFormat, format_time, print_line, print_table, stderr, write_document, write_records
 from ledger.core.text import escape_text
+from ledger.events.catalog import EFFECT_LABELS
 from ledger.plan.canonical import same_bytes
 from ledger.plan.describe import format_object, format_value
 from ledger.store.history import Node
@@ -201,10 +202,16 @@ def _describe_entry(entry: HistoryEntry) -> dict[str, Any]:
     return {
         **dict(entry),
         "recorded_at": format_time(entry.recorded_at),
-        "outcome": "refused" if entry.rejected else entry.outcome,
+        "outcome": _describe_outcome(entry),
         "approver": entry.approval.actor if entry.approval else None,
         "merged_at": format_time(entry.merge.merged_at) if entry.merge else None,
     }
+
+
+def _describe_outcome(entry: HistoryEntry) -> str:
+    if entry.effect is not None:
+        return EFFECT_LABELS[entry.effect]
+    return "refused" if entry.rejected else entry.outcome
 
 
 def _describe_field(field: FieldBlame) -> dict[str, Any]:

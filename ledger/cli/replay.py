@@ -214,7 +214,7 @@ def summarize_event(kind: str, body: object) -> str:
     if kind.startswith(("plan.", "run.", "rejection.")):
         commit = body.get("commit")
         return _format_values(commit if isinstance(commit, Mapping) else body, _ORIGIN_KEYS)
-    return _format_values(body, ("kind", "node_id", "error", "reason"))
+    return _format_values(body, ("kind", "effect", "node_id", "error", "reason"))
 
 
 def _format_values(body: Mapping[str, Any], keys: Sequence[str]) -> str:

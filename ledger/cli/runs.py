@@ -27,6 +27,7 @@ from ledger.cli.output import (
     write_rows,
 )
 from ledger.core.text import format_count, format_rate, shorten_text
+from ledger.events.catalog import EFFECT_LABELS
 from ledger.events.run_state import RunState
 from ledger.lifecycle.approvals import Approval
 from ledger.lifecycle.proposals import BRANCH_PREFIX
@@ -199,6 +200,10 @@ def _format_problems(run: Run) -> Iterator[Text]:
         yield Text(f"  {refusal}; earlier writes remain: {run.applied:,} applied", style="yellow")
     if run.failed_operation is not None:
         effect = "may have written" if run.may_have_partially_written else "proven to have written nothing"
+        if observed := run.unsettled[-1].effect:
+            effect = EFFECT_LABELS[observed]
+        elif run.may_have_partially_written:
+            effect += "; the next writer checks that"
         yield Text(f"  failed operation {run.failed_operation}: {effect}", style="red")
     if run.failure is not None:
         yield Text(shorten_text(f"  {run.failure.error}: {run.failure.message}"), style="red")
@@ -208,7 +213,8 @@ def _format_problems(run: Run) -> Iterator[Text]:
         attempts = []
         for attempt in operation.attempts:
             error = f"{attempt.error}, " if attempt.error else ""
-            attempts.append(f"attempt {attempt.attempt} {attempt.outcome} ({error}event {attempt.position:,})")
+            answer = f", {EFFECT_LABELS[attempt.effect]}" if attempt.effect else ""
+            attempts.append(f"attempt {attempt.attempt} {attempt.outcome} ({error}event {attempt.position:,}{answer})")
         yield Text(shorten_text(f"  operation {operation.ordinal:,} ({operation.operation_id}): {', '.join(attempts)}"))
     yield from _format_omitted(len(operations))
     if run.skipped:

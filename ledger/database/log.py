@@ -76,6 +76,27 @@ class AppendResult:
     head_hash: bytes
 
 
+@dataclass(frozen=True, slots=True)
+class UncheckedWrite:
+    """An ``operation.unknown`` event that has no ``write.observed`` yet.
+
+    Attributes:
+        sent_after: The time of the event that precedes the first attempt at the operation.
+        is_overtaken: Whether another run has started since, or a merge or a transfer has changed its source's claims.
+    """
+
+    position: int
+    run_id: str
+    operation_id: str
+    ordinal: int
+    attempt: int
+    recorded_at: datetime
+    sent: bool
+    rejected: bool
+    sent_after: datetime
+    is_overtaken: bool
+
+
 class BindingQueries:
     """The binding and event methods of ``Ledger``."""
 
@@ -170,6 +191,16 @@ class BindingQueries:
         """Return the UTC timestamp of the event at ``position``, or None."""
         timestamp: datetime | None = await self._session.fetch_value("recorded_at", binding_id, position)
         return timestamp
+
+    async def list_unchecked_writes(self, binding_id: int) -> list[UncheckedWrite]:
+        """Return the unknown outcomes that the next writer has to check, oldest first."""
+        return [UncheckedWrite(**row) for row in await self._session.fetch_all("unchecked_writes", binding_id)]
+
+    async def list_unchecked_bindings(self, url: str) -> list[BindingRow]:
+        """Return the bindings of a server that have such outcomes."""
+        rows = await self._session.fetch_all("unchecked_bindings", url)
+        bindings = [await self.get_binding_by_id(row["id"]) for row in rows]
+        return [binding for binding in bindings if binding is not None]
 
     # Checkpoints and verification
 

@@ -161,6 +161,44 @@ class OperationUnknown(Body):
     remedy: Remedy = Field(default=Remedy.RETRY, strict=False)
 
 
+MAY_HAVE_WRITTEN = "The destination may have written part or all of this operation."
+"""The last sentence in the message of an unknown outcome. Projections replace it with the answer of the check."""
+
+Effect = Literal["seen", "not_seen", "unclear"]
+"""What a check has found: the planned result, the earlier state, or neither."""
+
+EFFECT_LABELS: Mapping[Effect, str] = {"seen": "effect seen", "not_seen": "no effect seen", "unclear": "effect unclear"}
+
+
+class WriteObserved(Body):
+    """The writer has checked an attempt whose outcome is unknown. This is an observation, and no proof (G5, G6).
+
+    Attributes:
+        outcome_position: The position of that outcome.
+        reason: A clause that says what was found.
+        node_id: The node, if the effect is seen.
+        adopted: The object of a create is there, but neither its id nor its creator and time show that the run made it.
+        omitted_fields: As in :class:`OperationApplied`.
+    """
+
+    outcome_position: int
+    effect: Effect
+    reason: str
+    node_id: str | None = None
+    adopted: bool = False
+    omitted_fields: list[str] = []
+
+    @model_validator(mode="after")
+    def _require_node_if_seen(self) -> Self:
+        if (self.effect == "seen") != bool(self.node_id):
+            raise ValueError("a seen effect has a node id, and no other has")
+        return self
+
+    def describe(self) -> str:
+        """Return the answer as a sentence."""
+        return f"Checked afterwards: {EFFECT_LABELS[self.effect]} ({self.reason})."
+
+
 class RunStopped(Body):
     """A run was stopped between two operations."""
 
@@ -525,6 +563,7 @@ class EventKind(StrEnum):
     RUN_STARTED = "run.started"
     RUN_STOPPED = "run.stopped"
     SCHEMA_RECORDED = "schema.recorded"
+    WRITE_OBSERVED = "write.observed"
     WRITER_OPENED = "writer.opened"
 
 
@@ -537,6 +576,8 @@ class EventRole(Enum):
     """The run is in progress from here on."""
     OUTCOME = auto()
     """It is the result of one attempt at an operation."""
+    OBSERVATION = auto()
+    """It says what became of an attempt whose outcome is unknown. The run may have ended by then."""
     ENDING = auto()
     """The run is no longer queued or in progress, and has a new state."""
     STEP = auto()
@@ -574,6 +615,7 @@ EVENT_KINDS: Mapping[EventKind, KindDefinition] = {
     EventKind.OPERATION_SKIPPED: KindDefinition(OperationSkipped, EventRole.OUTCOME),
     EventKind.OPERATION_FAILED: KindDefinition(OperationFailed, EventRole.OUTCOME),
     EventKind.OPERATION_UNKNOWN: KindDefinition(OperationUnknown, EventRole.OUTCOME),
+    EventKind.WRITE_OBSERVED: KindDefinition(WriteObserved, EventRole.OBSERVATION, since="0.4.0"),
     EventKind.RUN_APPLIED: KindDefinition(RunEnded, EventRole.ENDING, RunState.APPLIED),
     EventKind.RUN_PROPOSED: KindDefinition(RunProposed, EventRole.ENDING, RunState.PROPOSED),
     EventKind.RUN_FAILED: KindDefinition(RunEnded, EventRole.ENDING, RunState.FAILED),
@@ -692,9 +734,9 @@ def new_event(
 
 
 def new_outcome(
-    body: OutcomeBody, *, url: str, branch: str, run_id: str, operation_id: str, ordinal: int, attempt: int
+    body: OutcomeBody | WriteObserved, *, url: str, branch: str, run_id: str, operation_id: str, ordinal: int, attempt: int
 ) -> NewEvent:
-    """Build the event for one attempt at an operation. Its kind follows from the class of ``body``."""
+    """Build an event about one attempt at an operation. Its kind follows from the class of ``body``."""
     kind = _resolve_kind(body)
     event_id = derive_event_id(kind, url=url, branch=branch, key=attempt, run_id=run_id, operation_id=operation_id)
     return NewEvent(event_id, kind, body.canonical_bytes(), run_id, operation_id, ordinal, attempt)

@@ -13,9 +13,10 @@ resends a write, and the writer waits for the settle period before it retries.
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass
+from datetime import datetime
 from typing import Any, Protocol
 
 import structlog
@@ -101,7 +102,7 @@ class InfrahubWriteSurface(PlannedWriteDestination):
 
     def new_peer_resolver(self) -> InfrahubPeerResolver:
         """Create an empty resolver for one apply."""
-        return InfrahubPeerResolver(self._gateway, self._schema, self._derive_id)
+        return InfrahubPeerResolver(self._gateway, self._schema, self.derive_id)
 
     async def apply_planned_operation(self, *, operation: PlannedOperation, peers: PeerResolver) -> str:
         """Write one operation. See :meth:`PlannedWriteDestination.apply_planned_operation`."""
@@ -121,15 +122,15 @@ class InfrahubWriteSurface(PlannedWriteDestination):
         peers.remember(operation.kind, operation.identity, node_id)
         return node_id
 
-    def _derive_id(self, operation_id: str) -> str:
+    def derive_id(self, operation_id: str) -> str:
+        """Return the client id of one of the run's creates."""
         binding = self._gateway.settings.binding
         return mutations.derive_client_id(binding, run_id=self._run_id, operation_id=operation_id)
 
     def _build_mutation(self, operation: PlannedOperation, kind: Kind, resolved: dict[str, Peers]) -> Mutation:
         payload = operation.payload or {}
-        upsert_cannot_match = kind.keyed_by_constraint_alone or is_placeholder(operation.identity)
-        if operation.action == "create" and upsert_cannot_match:
-            client_id = self._derive_id(operation.operation_id)
+        if mutations.needs_client_id(operation, kind):
+            client_id = self.derive_id(operation.operation_id)
             mutation = mutations.build_create(kind, payload, resolved, client_id=client_id)
         else:
             mutation = mutations.build_upsert(
@@ -160,7 +161,7 @@ class InfrahubWriteSurface(PlannedWriteDestination):
 
     async def _confirm_earlier_create(self, operation: PlannedOperation, exchange: Exchange) -> str:
         """Return the client id if an earlier attempt created exactly one object with it on this branch."""
-        client_id = self._derive_id(operation.operation_id)
+        client_id = self.derive_id(operation.operation_id)
         query = mutations.build_client_id_query(operation.kind)
         subject = f"the new {operation.kind}"
         try:
@@ -226,6 +227,7 @@ class InfrahubWriteSurface(PlannedWriteDestination):
             remedy=cause.remedy,
             sent=exchange.sent,
             rejected=cause in REFUSALS,
+            is_sure_refusal=exchange.is_sure_refusal,
             http_status=exchange.status,
             server_code=code and self._gateway.redact(code),
         )
@@ -329,6 +331,8 @@ class OpenDestination:
         request_timeout: The total time limit of one request, in seconds.
         with_lineage: Returns a write surface that also records a source and an owner.
         reader: Reads objects for the checks of freshness and ownership.
+        derive_id: Returns the client id of one of the run's creates, given its operation id.
+        read_own_creation: See :meth:`InfrahubReader.read_own_creation`.
         branches: The branches of its server.
     """
 
@@ -337,6 +341,8 @@ class OpenDestination:
     request_timeout: float
     with_lineage: Callable[[Lineage], PlannedWriteDestination]
     reader: NodeReader
+    derive_id: Callable[[str], str]
+    read_own_creation: Callable[[str, str], Awaitable[datetime | None]]
     branches: BranchClient
 
 
@@ -377,11 +383,15 @@ class InfrahubOpener:
         settings = self.lookup(binding)
         async with open_gateway(settings, guard=guard, factory=self.factory) as gateway:
             schema = await fetch_schema(gateway, self.schema_cache)
+            writes = InfrahubWriteSurface(gateway, schema, run_id=run_id)
+            reader = InfrahubReader(gateway, schema=schema)
             yield OpenDestination(
-                writes=InfrahubWriteSurface(gateway, schema, run_id=run_id),
+                writes=writes,
                 schema=schema,
                 request_timeout=settings.request_timeout,
                 with_lineage=lambda lineage: InfrahubWriteSurface(gateway, schema, run_id=run_id, lineage=lineage),
-                reader=InfrahubReader(gateway, schema=schema),
+                reader=reader,
+                derive_id=writes.derive_id,
+                read_own_creation=reader.read_own_creation,
                 branches=BranchClient(gateway),
             )

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from ledger.core.errors import ApplyLedgerError, Remedy, UnavailableError
 from ledger.core.exit_codes import ExitCode
+from ledger.infrahub.responses import ResponseCause
 
 
 class ProvenUnwrittenError(ApplyLedgerError):
@@ -38,6 +39,7 @@ class OutcomeUnknownError(ApplyLedgerError):
     Attributes:
         sent: False if the request provably never left. The outcome is still unknown, but needs no settle period (G5).
         rejected: True if Infrahub answered that it does not accept the write, which is no proof either (G5).
+        is_sure_refusal: True if the response shows that the request has ended, so that it needs no settle period.
         http_status: The status of the response, if there was one.
         server_code: The error code in the response, if there was one.
     """
@@ -51,6 +53,7 @@ class OutcomeUnknownError(ApplyLedgerError):
         next_action: str,
         sent: bool,
         rejected: bool = False,
+        is_sure_refusal: bool = False,
         remedy: Remedy = Remedy.RETRY,
         http_status: int | None = None,
         server_code: str | None = None,
@@ -58,12 +61,16 @@ class OutcomeUnknownError(ApplyLedgerError):
         super().__init__(message, next_action=next_action, remedy=remedy)
         self.sent = sent
         self.rejected = rejected
+        self.is_sure_refusal = is_sure_refusal
         self.http_status = http_status
         self.server_code = server_code
 
 
 class DestinationReadError(ApplyLedgerError):
     """The schema or objects of the destination could not be read."""
+
+    cause: ResponseCause | None = None
+    """The meaning of the response, if Infrahub has turned the read away."""
 
 
 class UnknownBranchError(DestinationReadError):

@@ -397,7 +397,10 @@ class InfrahubGateway:
         if exchange.is_transient:
             next_action = "check that the server is up and reachable, then try again"
             return DestinationUnavailableError(message, next_action=next_action)
-        return DestinationReadError(message, next_action=f"{classify(exchange).advice}, then try again")
+        cause = classify(exchange)
+        error = DestinationReadError(message, next_action=f"{cause.advice}, then try again")
+        error.cause = cause
+        return error
 
     @contextmanager
     def _reading(self, subject: str) -> Iterator[None]:

@@ -18,7 +18,7 @@ from ledger.infrahub.queries import parse_count
 from ledger.infrahub.responses import Expectation
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.manifest import Lineage
-from ledger.plan.model import PartialUpdate, PlannedOperation
+from ledger.plan.model import PartialUpdate, PlannedOperation, is_placeholder
 
 Form = Literal["Upsert", "Create", "Update"]
 Peers = str | list[str] | None
@@ -142,6 +142,11 @@ def _find_kept_peers(operation: PlannedOperation, field: str, ids: list[str]) ->
     observed = set(map(canonical_json_bytes, operation.observed.get(field) or ()))
     peers = zip(ids, operation.field_values[field], strict=True)
     return {node_id for node_id, peer in peers if canonical_json_bytes(peer) in observed}
+
+
+def needs_client_id(operation: PlannedOperation, kind: Kind) -> bool:
+    """Return whether an operation creates an object that an upsert cannot match."""
+    return operation.action == "create" and (kind.keyed_by_constraint_alone or is_placeholder(operation.identity))
 
 
 def derive_client_id(binding: DestinationBinding, *, run_id: str, operation_id: str) -> str:

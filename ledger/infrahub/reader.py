@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager
+from datetime import UTC, datetime
 from typing import Any
 
 from ledger.core.binding import DestinationBinding
@@ -162,6 +163,18 @@ class InfrahubReader:
         async with self._gateway.fetch(query, {"name": name}, f"the {kind} objects") as data:
             edges = queries.get_edges(data[kind])
             return Account(id=queries.get_id(edges[0]["node"]), name=name) if edges else None
+
+    async def read_own_creation(self, kind: str, node_id: str) -> datetime | None:
+        """Return when the token's account created a node, or None if Infrahub names another creator or none."""
+        await self._require_kind(kind)
+        edges = "edges { node { id } node_metadata { created_at created_by { id } } }"
+        query = f"query Creation($ids: [ID!]!) {{ AccountProfile {{ id }} {kind}(ids: $ids) {{ {edges} }} }}"
+        async with self._gateway.fetch(query, {"ids": [node_id]}, f"the creator of a {kind}") as data:
+            for edge in queries.get_edges(data[kind]):
+                creator = edge["node_metadata"]["created_by"]
+                if creator is not None and creator == data["AccountProfile"]:
+                    return datetime.fromisoformat(edge["node_metadata"]["created_at"]).astimezone(UTC)
+        return None
 
     async def read_protections(
         self, kind: str, fields: Mapping[str, Sequence[str]], *, exclude_owner: str | None

@@ -116,6 +116,18 @@ class Exchange:
         return self.ending is RequestEnd.REFUSED or self.shed
 
     @property
+    def is_sure_refusal(self) -> bool:
+        """Whether Infrahub has turned the request down, and so cannot still be working on it.
+
+        An error without a path precedes the mutation. Any other 4xx status can come from a proxy that gave up waiting.
+        """
+        if self.shed or self.status in (401, 403, 404):
+            return True
+        if self.status != 200 or self.body.shape is not Shape.ERRORS or _has_result(self.body.data):
+            return False
+        return all(not error.path or 400 <= (error.http_status or 0) < 500 for error in self.body.errors)
+
+    @property
     def is_transient(self) -> bool:
         """Whether a read is worth retrying: no response, a server error or a rate limit."""
         if self.status is None:

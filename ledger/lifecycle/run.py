@@ -15,7 +15,7 @@ from ledger.core.errors import Finding, Remedy
 from ledger.core.exit_codes import ExitCode
 from ledger.core.models import Position, View
 from ledger.core.text import format_count, shorten_text
-from ledger.events.catalog import START_KINDS, EventKind, Freshness, Truncation
+from ledger.events.catalog import START_KINDS, Effect, EventKind, Freshness, Truncation
 from ledger.events.commit import PlanCommit, Policy, format_utc
 from ledger.events.run_state import RUN_STATES, RunState
 from ledger.lifecycle.approvals import Approval
@@ -28,6 +28,9 @@ Timestamp = Annotated[
     datetime, PlainSerializer(lambda value: format_utc(value.astimezone(UTC)), return_type=str, when_used="json")
 ]
 
+OUTCOME_BY_EFFECT: dict[Effect, OutcomeName] = {"seen": "applied", "not_seen": "failed", "unclear": "unknown"}
+"""How an unknown outcome counts once it is checked."""
+
 
 class Attempt(View):
     """The outcome of one attempt at an operation."""
@@ -37,6 +40,9 @@ class Attempt(View):
     position: Position
     error: str | None = None
     rejected: bool = Field(default=False, description="Whether Infrahub refused the write. It stays `unknown`.")
+    effect: Effect | None = Field(
+        default=None, exclude_if=lambda effect: effect is None, description="What the check of an `unknown` has found."
+    )
 
 
 class OperationAttempts(View):
@@ -49,10 +55,28 @@ class OperationAttempts(View):
     @computed_field  # type: ignore[prop-decorator]
     @property
     def outcome(self) -> OutcomeName:
-        """The outcome over all attempts. A later failure does not resolve an unknown attempt (G5)."""
-        outcomes = {attempt.outcome for attempt in self.attempts}
-        decisive_first: tuple[OutcomeName, ...] = ("applied", "skipped", "unknown", "failed")
-        return next((outcome for outcome in decisive_first if outcome in outcomes), "not_attempted")
+        """The outcome over all attempts. One whose effect was seen counts as applied, and one without as failed."""
+        return _combine({OUTCOME_BY_EFFECT[item.effect] if item.effect else item.outcome for item in self.attempts})
+
+    @property
+    def proven_outcome(self) -> OutcomeName:
+        """The outcome by the responses alone, which no check changes (G5, G6)."""
+        return _combine({attempt.outcome for attempt in self.attempts})
+
+    @property
+    def effect(self) -> Effect | None:
+        """What the checks say about the operation. None if it needs none, or if one is pending."""
+        if self.proven_outcome != "unknown":
+            return None
+        effects = {attempt.effect for attempt in self.attempts if attempt.outcome == "unknown"}
+        decisive_first: tuple[Effect | None, ...] = ("seen", None, "unclear", "not_seen")
+        return next(effect for effect in decisive_first if effect in effects)
+
+
+def _combine(outcomes: set[OutcomeName]) -> OutcomeName:
+    """Return the outcome of several attempts. A later failure does not resolve an unknown attempt (G5)."""
+    decisive_first: tuple[OutcomeName, ...] = ("applied", "skipped", "unknown", "failed")
+    return next((outcome for outcome in decisive_first if outcome in outcomes), "not_attempted")
 
 
 class Failure(View):
@@ -70,6 +94,12 @@ class Failure(View):
     def is_about_write(self) -> bool:
         """Whether the write itself cannot succeed, as opposed to an outage that would stop the other writes too."""
         return self.remedy is Remedy.REPLAN or self.server_code == "PERMISSION_DENIED" or self.http_status == 403
+
+    @property
+    def is_outage(self) -> bool:
+        """Whether Infrahub was unreachable, overloaded or failing, as opposed to a refusal or a fault of the writer."""
+        is_turned_away = self.http_status in (401, 403, 404) or self.server_code not in (None, "UNDEFINED_ERROR")
+        return self.error == "OutcomeUnknownError" and self.remedy is Remedy.RETRY and not is_turned_away
 
 
 class RunStep(View):
@@ -345,32 +375,32 @@ class Run(View):
     @computed_field  # type: ignore[prop-decorator]
     @property
     def unsettled(self) -> list[OperationAttempts]:
-        """The operations that were attempted but have not succeeded. The last one stopped the run."""
-        return [operation for operation in self.attempts if operation.outcome in ("failed", "unknown")]
+        """The operations that were attempted but never confirmed. The last one stopped the run."""
+        return [operation for operation in self.attempts if operation.proven_outcome in ("failed", "unknown")]
 
     @computed_field  # type: ignore[prop-decorator]
     @property
     def failed(self) -> int:
-        """The number of operations that are proven to have written nothing."""
+        """The number of operations that are proven to have written nothing, or of which a check saw no effect."""
         return sum(operation.outcome == "failed" for operation in self.attempts)
 
     @computed_field  # type: ignore[prop-decorator]
     @property
     def unknown(self) -> int:
-        """The number of operations that may have written."""
+        """The number of operations that may have written: their check is pending, or could not tell."""
         return sum(operation.outcome == "unknown" for operation in self.attempts)
 
     @computed_field  # type: ignore[prop-decorator]
     @property
     def rejected(self) -> int:
         """The part of `unknown` whose latest attempt Infrahub refused."""
-        return sum(operation.attempts[-1].rejected for operation in self.unsettled)
+        return sum(operation.attempts[-1].rejected for operation in self.unsettled if operation.outcome == "unknown")
 
     @computed_field  # type: ignore[prop-decorator]
     @property
     def not_attempted(self) -> int:
         """The number of operations without an outcome."""
-        return max(0, self.planned - self.applied - self.skipped - len(self.unsettled))
+        return max(0, self.planned - self.applied - self.skipped - self.failed - self.unknown)
 
     @computed_field  # type: ignore[prop-decorator]
     @property
@@ -390,12 +420,12 @@ class Run(View):
     @property
     def failed_operation_wrote(self) -> Literal[False] | None:
         """False if it is proven to have written nothing. Null if that is unknown or nothing failed."""
-        return False if self.unsettled and self.unsettled[-1].outcome == "failed" else None
+        return False if self.unsettled and self.unsettled[-1].proven_outcome == "failed" else None
 
     @computed_field  # type: ignore[prop-decorator]
     @property
     def may_have_partially_written(self) -> bool:
-        """Whether the operation that stopped the run may have written."""
+        """Whether the operation that stopped the run may have written, by its response alone."""
         return self.failed_operation is not None and self.failed_operation_wrote is not False
 
     @computed_field  # type: ignore[prop-decorator]
@@ -468,7 +498,7 @@ class Run(View):
     def _measure_rate(self, until: datetime, *, min_seconds: float) -> float | None:
         if self.last_start is None:
             return None
-        sent = self.applied + len(self.unsettled) - self.resumed_from  # A skipped delete sends no request.
+        sent = self.applied + self.failed + self.unknown - self.resumed_from  # A skipped delete sends no request.
         seconds = (until - self.last_start.at).total_seconds()
         return sent / seconds if sent > 0 and seconds > min_seconds else None
 

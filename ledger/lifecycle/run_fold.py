@@ -34,6 +34,8 @@ from ledger.events.catalog import (
     RunStarted,
     RunStopped,
     StoredEvent,
+    WriteObserved,
+    MAY_HAVE_WRITTEN,
 )
 from ledger.events.loaded import LoadedEvent
 from ledger.events.run_state import RunState
@@ -67,6 +69,9 @@ def apply_event(run: Run, loaded: LoadedEvent) -> Run:
         changes["last_outcome_at"] = event.recorded_at
         changes |= _count_success(run, loaded)
         changes |= _add_attempt(run, event, body)
+    elif isinstance(body, WriteObserved):
+        changes |= _count_success(run, loaded)
+        changes |= _add_effect(run, event, body)
     else:
         changes["timeline"] = [*run.timeline, _build_step(event, body)]
         changes["approval"] = advance_approval(run.approval, event)
@@ -82,8 +87,12 @@ def apply_event(run: Run, loaded: LoadedEvent) -> Run:
 def _count_success(run: Run, loaded: LoadedEvent) -> Changes:
     if isinstance(loaded.body, OperationSkipped):
         return {"skipped": run.skipped + 1}
-    if not isinstance(loaded.body, OperationApplied):
+    is_seen = isinstance(loaded.body, WriteObserved) and loaded.body.effect == "seen"
+    if not is_seen and not isinstance(loaded.body, OperationApplied):
         return {}
+    latest = run.attempts[-1] if run.attempts else None
+    if latest is not None and latest.operation_id == loaded.event.operation_id and latest.effect == "seen":
+        return {}  # It was counted when an earlier attempt was seen.
 
     changes = {"applied": run.applied + 1}
     # A step is a further write to an object that another operation of the run counts.
@@ -94,7 +103,7 @@ def _count_success(run: Run, loaded: LoadedEvent) -> Changes:
             case "update":
                 changes["updated"] = run.updated + 1
             case "delete":
-                changes["deleted"] = run.deleted + loaded.body.removed
+                changes["deleted"] = run.deleted + len(loaded.lines.operation.get("cascade") or ())
     return changes
 
 
@@ -122,6 +131,21 @@ def _add_attempt(run: Run, event: StoredEvent, body: OutcomeBody) -> Changes:
         attempts=[*earlier.attempts, attempt] if earlier else [attempt],
     )
     return {"attempts": [*operations.values(), operation], "failure": failure}
+
+
+def _add_effect(run: Run, event: StoredEvent, body: WriteObserved) -> Changes:
+    if not run.attempts:
+        return {}  # The outcome is missing, which ``verify`` reports.
+    *earlier, operation = run.attempts  # A run never gets past an operation that is unchecked.
+    attempts = [
+        attempt.model_copy(update={"effect": body.effect}) if attempt.attempt == event.attempt else attempt
+        for attempt in operation.attempts
+    ]
+    changes: Changes = {"attempts": [*earlier, operation.model_copy(update={"attempts": attempts})]}
+    if run.failure is not None and run.failure.message is not None:
+        message = run.failure.message.replace(MAY_HAVE_WRITTEN, body.describe())
+        changes["failure"] = run.failure.model_copy(update={"message": message})
+    return changes
 
 
 # The lifecycle
@@ -174,7 +198,7 @@ def _change_state(run: Run, event: StoredEvent, body: Body) -> Changes:
             fields = body.model_dump(mode="json")
             ending = Ending(position=event.position, kind=event.kind, recorded_at=event.recorded_at, body=fields)
             return {"state": definition.state, "running": False, "ending": ending}
-        case EventRole.STEP | EventRole.OUTCOME | EventRole.BINDING:
+        case EventRole.STEP | EventRole.OUTCOME | EventRole.OBSERVATION | EventRole.BINDING:
             return {}
         case _:
             assert_never(definition.role)

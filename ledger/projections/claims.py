@@ -27,6 +27,7 @@ from ledger.projections.plan_lines import iter_claim_changes, iter_operations, s
 from ledger.projections.progress import RunProgress, build_claim, is_due, read_progress
 
 OWNERSHIP_KINDS = RUN_END_KINDS | {
+    EventKind.WRITE_OBSERVED,
     EventKind.OWNERSHIP_TRANSFERRED,
     EventKind.SCHEMA_RECORDED,
     EventKind.BRANCH_OPENED,

@@ -110,7 +110,7 @@ def _update_index(index: NodeIndex, outcomes: Iterable[Outcome]) -> list[_NodeWr
 
         if outcome.is_applied:
             index.set_display_name(node_id, name, outcome.position)
-            if not was_indexed and outcome.operation.action == "create":
+            if not was_indexed and outcome.operation.action == "create" and not outcome.is_adopted:
                 index.mark_created(node_id, outcome.position)
         elif not was_indexed:
             index.add_lookup_name(node_id, name, outcome.position)

@@ -2,6 +2,7 @@
 
 - The start of a run names the existing objects that its plan is about.
 - An outcome records the fields that its operation wrote (``field_writes`` and ``deletes``).
+- The check of an unknown outcome confirms those fields or removes them.
 - The end of a run, a transfer and a renamed field change who claims and owns them (``claims``).
 - The merge of a branch does all of that for the events in the branch's log (``branches``).
 """
@@ -10,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from itertools import groupby
 
 from ledger.events.catalog import (
@@ -22,6 +24,7 @@ from ledger.events.catalog import (
     OwnershipTransferred,
     RunStarted,
     SchemaRecorded,
+    WriteObserved,
 )
 from ledger.events.loaded import LoadedEvent
 from ledger.projections.branches import MergeReplay
@@ -29,7 +32,7 @@ from ledger.projections.claims import OWNERSHIP_KINDS, fold_renames, fold_run_en
 from ledger.projections.deletes import fold_delete
 from ledger.projections.field_writes import fold_writes
 from ledger.projections.names import Name, NodeIndex
-from ledger.projections.outcomes import parse_outcomes
+from ledger.projections.outcomes import Outcome, parse_outcomes
 from ledger.projections.page import PAGE_SIZE, Cursor, Page, Transaction, build_mismatch_error, follow_chain, read_page
 from ledger.projections.plan_lines import iter_claim_changes, iter_observed_updates
 from ledger.projections.progress import is_operation_id
@@ -42,14 +45,13 @@ async def fold_nodes(tx: Transaction, page: Page, merge: MergeReplay | None = No
     events = [loaded for loaded in page if loaded.event.kind in _FOLDED_KINDS and loaded.body is not None]
     for are_outcomes, group in groupby(events, lambda loaded: loaded.event.kind in OUTCOME_KINDS):
         if are_outcomes:
-            await _fold_outcomes(tx, list(group), merge)
+            await _fold_outcomes(tx, await asyncio.to_thread(parse_outcomes, tx.binding_id, list(group), merge))
         else:
             for loaded in group:
                 await _fold_event(tx, loaded, merge)
 
 
-async def _fold_outcomes(tx: Transaction, events: Sequence[LoadedEvent], merge: MergeReplay | None) -> None:
-    outcomes = await asyncio.to_thread(parse_outcomes, tx.binding_id, events, merge)
+async def _fold_outcomes(tx: Transaction, outcomes: Sequence[Outcome]) -> None:
     batches = groupby(outcomes, lambda outcome: (outcome.run_id, outcome.operation.is_executed_delete))
     for (_run_id, are_deletes), batch in batches:
         if are_deletes:
@@ -65,12 +67,34 @@ async def _fold_event(tx: Transaction, loaded: LoadedEvent, merge: MergeReplay |
     if isinstance(body, RunStarted):
         if loaded.manifest is not None:
             await _name_existing_nodes(tx, body.plan_checksum, effective_position)
+    elif isinstance(body, WriteObserved):
+        await _fold_observation(tx, body, event.position, merge)
     elif isinstance(body, OwnershipTransferred):
         await fold_transfer(tx, body, effective_position)
     elif event.kind in RUN_END_KINDS and event.run_id is not None:
         await fold_run_end(tx, event.run_id, event.position, merge)
     elif merge is None:
         await _fold_unmergeable_event(tx, body, event.position)
+
+
+async def _fold_observation(tx: Transaction, observed: WriteObserved, position: int, merge: MergeReplay | None) -> None:
+    """Replace the rows of an unknown outcome by those of an applied or a failed one. They keep its position and time."""
+    if observed.effect == "unclear":
+        return
+    log_binding_id = merge.binding_id if merge else tx.binding_id
+    page = await read_page(tx.session, log_binding_id, observed.outcome_position - 1, limit=1)
+    for unknown in parse_outcomes(tx.binding_id, page, merge):
+        await tx.session.fetch_all("fold_delete_unconfirmed", tx.binding_id, unknown.position, unknown.branch_position)
+        if observed.effect == "seen":
+            applied = replace(
+                unknown,
+                is_applied=True,
+                is_adopted=observed.adopted,
+                node_id=observed.node_id,
+                omitted_fields=observed.omitted_fields,
+            )
+            await _fold_outcomes(tx, [applied])
+            await fold_run_end(tx, unknown.run_id, position, merge)  # If the run is in progress, its end does this.
 
 
 async def _fold_unmergeable_event(tx: Transaction, body: Body | None, position: int) -> None:

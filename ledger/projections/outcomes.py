@@ -60,10 +60,11 @@ class Outcome:
         checksum: The checksum of its plan.
         name, peer_names: The name of its object, and those of the peers in each relationship that it writes.
         coverage: The operation's coverage line. A step has none, and neither has a plan from another tool.
-        is_applied: Whether the destination confirmed the write.
+        is_applied: Whether the destination confirmed the write, or a check has seen it.
         may_have_written: Whether it is applied or unknown, as opposed to failed or skipped.
         node_id: The node, if the event or the plan has its id. A create that is not applied has none.
         omitted_fields: The relationships that are null in the payload and were not sent. Known only if it is applied.
+        is_adopted: Whether it is a create whose object somebody else may have made.
     """
 
     binding_id: int
@@ -81,6 +82,7 @@ class Outcome:
     may_have_written: bool
     node_id: str | None
     omitted_fields: Sequence[str]
+    is_adopted: bool = False
 
     def build_row(
         self,

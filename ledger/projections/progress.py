@@ -10,6 +10,8 @@ without the address. The address follows when the run has been resumed and ends 
 
 An *attempt* lasts from the start or a resumption of a run to the next event that ends it. A *target* is how claims and
 operations name an object: by its node id, or by the id of the operation that creates it.
+
+A write that a check has seen counts as applied. If the run had ended by then, the check is an attempt of its own.
 """
 
 from __future__ import annotations
@@ -70,6 +72,7 @@ class RunProgress:
         has_claims: False for a plan from another tool.
         targets: The progress of each object that has an operation, by target.
         just_applied: The node id that each operation of this attempt wrote, by operation id.
+        adopted_node_ids: The nodes that a check has found for a create, but that somebody else may have made.
     """
 
     source: str
@@ -78,6 +81,7 @@ class RunProgress:
     is_first_attempt: bool
     targets: Mapping[str, TargetProgress]
     just_applied: Mapping[str, str]
+    adopted_node_ids: frozenset[str] = frozenset()
 
     def get(self, target: str) -> TargetProgress:
         """Return the progress of any object, even if the plan has no operation on it."""
@@ -89,8 +93,9 @@ class RunProgress:
 
     @cached_property
     def created_node_ids(self) -> set[str]:
-        """The nodes that the creates of any attempt wrote."""
-        return {item.written_node_id for item in self.targets.values() if item.written_node_id and item.is_created}
+        """The nodes that the creates of any attempt made."""
+        written = {item.written_node_id for item in self.targets.values() if item.written_node_id and item.is_created}
+        return written - self.adopted_node_ids
 
     @cached_property
     def removed_node_ids(self) -> set[str]:
@@ -133,6 +138,7 @@ async def read_progress(tx: Transaction, log_binding_id: int, run_id: str, posit
         is_first_attempt=position == ends[0],
         targets=await _read_targets(tx, artifact.checksum, applied, just_applied),
         just_applied=just_applied,
+        adopted_node_ids=frozenset(row["node_id"] for row in rows if row["is_adopted"]),
     )
 
 
@@ -145,6 +151,8 @@ async def list_attempt_ends(session: Session, binding_id: int, run_id: str) -> l
         elif is_running and event["kind"] in RUN_END_KINDS:
             ends.append(event["position"])
             is_running = False
+        elif not is_running and event["kind"] == EventKind.WRITE_OBSERVED:
+            ends.append(event["position"])
     return ends
 
 

@@ -16,9 +16,12 @@ from ledger.events.catalog import (
     OperationApplied,
     OperationFailed,
     OperationUnknown,
+    WriteObserved,
+    MAY_HAVE_WRITTEN,
+    OutcomeBody,
 )
 from ledger.events.loaded import LoadedEvent, PlanLines
-from ledger.lifecycle.run import Run
+from ledger.lifecycle.run import OUTCOME_BY_EFFECT, Run
 from ledger.lifecycle.run_fold import apply_event
 from ledger.plan.describe import format_name
 from ledger.projections.page import Page, Transaction
@@ -67,6 +70,23 @@ async def fold_runs(tx: Transaction, page: Page) -> None:
     if runs:
         await tx.session.fetch_all("save_runs", tx.binding_id, list(runs), encode_runs(runs.values()))
     await tx.insert("operation", await asyncio.to_thread(_build_operation_rows, tx.binding_id, page))
+    for loaded in page:
+        if isinstance(loaded.body, WriteObserved):
+            await _save_observation(tx, loaded.event.position, loaded.body)
+
+
+async def _save_observation(tx: Transaction, position: int, observation: WriteObserved) -> None:
+    await tx.session.fetch_all(
+        "save_observation",
+        tx.binding_id,
+        observation.outcome_position,
+        position,
+        observation.effect,
+        OUTCOME_BY_EFFECT[observation.effect],
+        observation.node_id,
+        MAY_HAVE_WRITTEN,
+        observation.describe(),
+    )
 
 
 async def advance_runs(session: Session, binding_id: int, runs: dict[str, Run], page: Page) -> None:
@@ -102,7 +122,8 @@ def decode_run(document: str) -> Run:
 
 
 def _build_operation_rows(binding_id: int, page: Page) -> list[_OperationRow]:
-    return [_build_operation_row(binding_id, loaded, loaded.lines) for loaded in page if loaded.body and loaded.lines]
+    outcomes = [loaded for loaded in page if isinstance(loaded.body, OutcomeBody)]
+    return [_build_operation_row(binding_id, loaded, loaded.lines) for loaded in outcomes if loaded.lines]
 
 
 def _build_operation_row(binding_id: int, loaded: LoadedEvent, lines: PlanLines) -> _OperationRow:

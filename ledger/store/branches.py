@@ -61,6 +61,6 @@ class BranchQueries:
         return [build_record(SoleWrite, row, value=json.loads(row["value"])) for row in rows]
 
     async def list_unserved_branches(self, url: str) -> list[DestinationBinding]:
-        """Return the branches of a server that have open commands, and that no worker serves by their own name."""
+        """Return the branches of a server with open commands or checks that no worker serves by their own name."""
         rows = await self._session.fetch_all("unserved_branches", url)
         return [DestinationBinding(url=url, branch=row["branch"]) for row in rows]

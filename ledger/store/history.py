@@ -11,6 +11,7 @@ from typing import Any, Literal, NamedTuple
 from pydantic import Field, computed_field
 
 from ledger.core.models import Position, View
+from ledger.events.catalog import Effect
 from ledger.database.connections import Record, Session, build_record
 from ledger.plan.canonical import object_key
 
@@ -152,6 +153,8 @@ class OutcomeRow:
     recorded_at: datetime
     outcome: Outcome
     rejected: bool
+    effect: Effect | None
+    observed_position: int | None
     action: Action
     run_id: str
     operation_id: str

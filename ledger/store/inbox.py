@@ -8,7 +8,7 @@ import json
 import uuid
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import datetime, timedelta
 from typing import Any, Literal
 
 import structlog
@@ -20,6 +20,7 @@ from ledger.core.models import Sha256, View
 from ledger.database.connections import Connection, Record, Timeouts, build_record, open_connection
 from ledger.database.errors import DRIVER_ERRORS, CommandRefusedError, StoreError, UnreadableValueError
 from ledger.database.log import BindingQueries, BindingRow
+from ledger.events.catalog import WRITER_ACTOR
 from ledger.events.catalog import EventKind, PlanRefused, derive_event_id, new_event
 from ledger.events.commit import MAX_ACTOR_BYTES, MAX_REASON_BYTES, PlanCommit, Policy
 from ledger.lifecycle.run import describe_command
@@ -80,6 +81,24 @@ class RefusedMessage(View):
     digest: Sha256
     reason: str
     recorded_at: datetime
+
+
+@dataclass(frozen=True, slots=True)
+class InterruptedRun:
+    """A run that an operation has ended, and whose writes are all checked.
+
+    Attributes:
+        outcome_binding_id: The binding whose log has the outcomes: that of the proposal's branch, or the run's own.
+        policy: The policy of its last commit or resume command.
+        continuations: The number of resume commands that workers have submitted for it.
+    """
+
+    binding_id: int
+    outcome_binding_id: int
+    run_id: str
+    ended_position: int
+    policy: Policy
+    continuations: int
 
 
 class InboxQueries(BindingQueries):
@@ -143,6 +162,13 @@ class InboxQueries(BindingQueries):
         """
         body = {"actor": actor, "policy": policy.model_dump(mode="json"), "reason": reason}
         return await self._submit(binding_id, command_id, "resume", run_id, body)
+
+    async def list_interrupted_runs(
+        self, url: str, branch: str | None, *, min_age: timedelta, max_age: timedelta
+    ) -> list[InterruptedRun]:
+        """Return those of one branch or of all, unless stopped, resumed, paused or followed by a run of their source."""
+        rows = await self._session.fetch_all("interrupted_runs", url, branch, min_age, max_age, WRITER_ACTOR)
+        return [build_record(InterruptedRun, row, policy=Policy.model_validate_json(row["policy"])) for row in rows]
 
     async def submit_stop(
         self, binding_id: int, *, run_id: str, actor: str, reason: str, command_id: uuid.UUID | None = None

@@ -204,6 +204,8 @@ class RunQueries(Projector, PlanQueries, WorkerQueries):
         if not copies:
             return run
         writes = {name: getattr(copies[0], name) for name in _WRITE_FIELDS}
+        if run.failure is not None and copies[0].failure is not None:  # A check may have followed delivery.failed.
+            writes["failure"] = run.failure.model_copy(update={"message": copies[0].failure.message})
         return run.model_copy(update={"branch_binding_id": binding_id, **writes})
 
     async def _fold_recent_events(self, binding_id: int | None) -> list[Run]:

@@ -46,8 +46,10 @@ where w.old <> w.new and not coalesce(w.peers @> 'null', false)
 limit $3;
 
 -- name: unserved_branches
--- The branches of the server with URL $1 that have open commands, and for which no live worker has an entry.
+-- The branches of the server with URL $1 that have open commands or checks, and for which no live worker has an entry.
 select b.branch from ledger.binding b
-where b.url = $1 and b.id in (select binding_id from ledger.inbox where state = 'open')
+where b.url = $1
+  and b.id in (select binding_id from ledger.inbox where state = 'open'
+               union all select binding_id from ledger.unchecked_write)
   and not exists (select from ledger.worker w
                   where w.expires_at >= clock_timestamp() and b.url || ' [' || b.branch || ']' = any(w.serves));

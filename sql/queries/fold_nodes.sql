@@ -86,6 +86,10 @@ where ctid = any(array(
     ) w
 ));
 
+-- name: fold_delete_unconfirmed
+-- Remove the rows of the unknown outcome at position $2 and branch position $3.
+delete from ledger.field_write where (binding_id, position, branch_position) = ($1, $2, $3) and not confirmed;
+
 -- name: last_applied_start
 -- The position at which the last run of source $2 started, or was merged, that was fully applied before position $3.
 select case when e.branch_position > 0 then e.position else (
@@ -96,9 +100,13 @@ where e.binding_id = $1 and e.kind = 'run.applied' and e.position < $3
 order by e.position desc limit 1;
 
 -- name: fold_read_successes
--- The operations of run $2 that were applied before position $3. This reads the log, which may be a merged branch's.
-select operation_id, body::json ->> 'node_id' as node_id, position from ledger.event
-where binding_id = $1 and run_id = $2 and position < $3 and kind = 'operation.applied';
+-- The operations of run $2 that were applied or seen up to position $3. This reads the log, which may be a branch's.
+select operation_id, body::json ->> 'node_id' as node_id, position,
+       kind = 'write.observed' and body::json ->> 'adopted' = 'true' as is_adopted
+from ledger.event
+where binding_id = $1 and run_id = $2 and position <= $3
+  and (kind = 'operation.applied' or kind = 'write.observed' and body::json ->> 'effect' = 'seen')
+order by position;
 
 -- name: fold_nodes_of_source
 -- The nodes that source $2 claims, created or has dropped, including those of the default branch $3 at position $4.

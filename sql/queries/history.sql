@@ -119,7 +119,7 @@ order by o.position;
 -- without rows in field_write comes with the lines of its plan. A proposed run was approved on the default branch $3.
 select o.position, o.recorded_at, o.outcome, o.rejected, o.action, o.run_id, o.operation_id, o.ordinal, o.attempt,
        o.source, r.actor, r.reason, o.error, o.message, o.node_id, o.kind, o.name, p.line, c.line as coverage,
-       approval.signoff as approval, resumption.signoff as resumption
+       o.effect, o.observed_position, approval.signoff as approval, resumption.signoff as resumption
 from ledger.operation o
 join ledger.run r using (binding_id, run_id)
 left join lateral (
@@ -258,5 +258,6 @@ select position from ledger.projection_cursor where binding_id = $1;
 -- name: last_writing_run
 -- The run of the last write after position $2. This reads the log, because the tables may be behind.
 select run_id from ledger.event
-where binding_id = $1 and kind = 'operation.applied' and position > $2
+where binding_id = $1 and position > $2
+  and (kind = 'operation.applied' or kind = 'write.observed' and body::json ->> 'effect' = 'seen')
 order by position desc limit 1;

@@ -31,6 +31,35 @@ from ledger.inbox where binding_id = $1 and command_id = $2;
 -- The body of a run's commit.
 select body from ledger.inbox where binding_id = $1 and run_id = $2 and kind = 'commit';
 
+-- name: interrupted_runs
+-- The fields of InterruptedRun for the server $1 and its branch $2, or all branches, from $4 ago until $3 ago. A delivered
+-- run is listed under the default branch, where it has failed. $5 is the writer's name as an actor.
+select r.binding_id, coalesce(own.id, r.binding_id) as outcome_binding_id, r.run_id, r.ended_position,
+       commands.policy::text, commands.continuations
+from ledger.run r
+left join ledger.binding own on (own.url, own.branch) = (r.url, r.details #>> '{proposal,branch}')
+cross join lateral (
+    select (array_agg(body::jsonb -> 'policy' order by inbox_id desc))[1] as policy,
+           count(*) filter (where kind = 'resume' and body::jsonb ->> 'actor' = $5) as continuations,
+           bool_or(kind = 'stop' or state = 'open' or position >= r.ended_position) as is_attended
+    from ledger.inbox where (binding_id, run_id) = (r.binding_id, r.run_id)
+) commands
+where r.url = $1 and r.branch = coalesce($2, r.branch) and r.branch <> 'apply-ledger-' || r.run_id collate "default"
+  and r.state in ('interrupted', 'failed') and r.ended_at between now() - $4::interval and now() - $3::interval
+  and not commands.is_attended
+  and r.ended_position > (select start_position from ledger.present_life where binding_id = r.binding_id)
+  and not exists (
+      select from ledger.unchecked_write where (binding_id, run_id) = (coalesce(own.id, r.binding_id), r.run_id))
+  and not exists (
+      select from ledger.run later
+      where (later.binding_id, later.source) = (r.binding_id, r.source) and later.position > r.ended_position
+        and greatest(later.committed_position, later.started_position) > r.ended_position)
+  -- A revert pauses the schedule itself.
+  and (r.reverts is not null or not exists (
+      select from ledger.schedule s
+      where (s.source, s.url, s.branch) = (r.source, r.url, r.branch) and s.paused_by is not null))
+order by r.ended_at;
+
 -- name: submit_checked
 -- Put a committer's commit, resume or stop into the inbox.
 select command_id, inbox_id, first, "position" from ledger.submit_checked($1, $2, $3, $4, $5);

@@ -47,14 +47,36 @@ order by e.position limit $5;
 select recorded_at from ledger.event where binding_id = $1 and position = $2;
 
 -- name: events_of_operation
--- The outcomes of one operation at positions ($2, $3].
+-- The outcomes and checks of one operation at positions ($2, $3].
 select b.url, b.branch, e.position, e.event_id, e.kind, e.schema_version, e.run_id, e.operation_id, e.ordinal,
        e.attempt, e.writer_epoch, e.recorded_at, e.body, e.prev_hash, e.hash
 from ledger.event e join ledger.binding b on b.id = e.binding_id
 where e.binding_id = $1 and e.run_id = $5 and e.operation_id = $6
-  and e.kind in ('operation.applied', 'operation.skipped', 'operation.failed', 'operation.unknown')
+  and e.kind in ('operation.applied', 'operation.skipped', 'operation.failed', 'operation.unknown', 'write.observed')
   and e.position > $2 and ($3::bigint is null or e.position <= $3)
 order by e.position limit $4;
+
+-- name: unchecked_writes
+-- The fields of UncheckedWrite for binding $1, oldest first.
+select w.position, w.run_id, w.operation_id, w.ordinal, w.attempt, w.recorded_at,
+       w.body::jsonb @> '{"sent": true}' as sent, w.body::jsonb @> '{"rejected": true}' as rejected,
+       (select recorded_at from ledger.event
+        where binding_id = $1 and run_id = w.run_id and position < (
+            select min(position) from ledger.event
+            where (binding_id, run_id, operation_id) = ($1, w.run_id, w.operation_id) and kind = 'operation.unknown')
+        order by position desc limit 1) as sent_after,
+       exists (
+           select from ledger.effective_event later
+           where later.binding_id = $1 and later.position > w.position and later.run_id is distinct from w.run_id
+             and later.kind in ('run.started', 'run.resumed', 'ownership.transferred')
+             and (later.run_id is not null and later.branch_position = 0 or later.body::json ->> 'source' = a.source)
+       ) as is_overtaken
+from ledger.unchecked_write w join ledger.artifact a using (binding_id, run_id)
+where w.binding_id = $1
+order by w.position;
+
+-- name: unchecked_bindings
+select id from ledger.binding where url = $1 and id in (select binding_id from ledger.unchecked_write) order by id;
 
 -- name: checkpoint_events
 -- The newest $3 checkpoints of a binding, up to position $2 if it is given.

@@ -57,8 +57,9 @@ select not exists (
 );
 
 -- name: attempt_events
--- The events of run $2 without its outcomes. The condition is that of the index event_run_lifecycle.
+-- The events of run $2 without its outcomes, as in the index event_run_lifecycle, and with only the checks that saw a write.
 select position, kind from ledger.event
 where binding_id = $1 and run_id = $2
   and kind not in ('operation.applied', 'operation.skipped', 'operation.failed', 'operation.unknown')
+  and (kind <> 'write.observed' or body::json ->> 'effect' = 'seen')
 order by position;

@@ -9,6 +9,12 @@ with deleted as (delete from ledger.run where binding_id = $1 and run_id = any($
 insert into ledger.run
 select * from jsonb_populate_recordset(null::ledger.run, $3) where (select count(*) from deleted) >= 0;
 
+-- name: save_observation
+-- Add the check at position $3 to the unknown outcome at position $2. In its message, $8 replaces the sentence $7.
+update ledger.operation
+set observed_position = $3, effect = $4, outcome = $5, node_id = coalesce($6, node_id), message = replace(message, $7, $8)
+where (binding_id, position) = ($1, $2);
+
 -- name: find_runs
 -- Up to $2 runs before the key ($3, $4, $5), newest first. $1 has the rows of the runs that have changed since the
 -- cursor, which replace the stored ones. The other parameters are the fields of RunFilter.
@@ -85,7 +91,8 @@ from ledger.plan_operation p
 cross join lateral (
     select max(node_id) as node_id, array_agg(outcome) as outcomes,
            jsonb_agg(jsonb_build_object(
-               'attempt', attempt, 'outcome', outcome, 'position', position, 'error', error, 'rejected', rejected)
+               'attempt', attempt, 'outcome', case when effect is null then outcome else 'unknown' end,
+               'position', position, 'error', error, 'rejected', rejected, 'effect', effect)
                order by position) as attempts
     from ledger.operation where binding_id = $1 and run_id = $2 and ordinal = p.ordinal
 ) o

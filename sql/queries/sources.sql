@@ -27,7 +27,7 @@ with later as (
 select $2 > 0 and not exists (select from ledger.event where (binding_id, position, hash) = ($1, $2, $3))
     or exists (
         select from later
-        where split_part(kind, '.', 1) not in ('plan', 'run', 'operation', 'approval')
+        where split_part(kind, '.', 1) not in ('plan', 'run', 'operation', 'write', 'approval')
            or not exists (select from unrelated_run where run_id = later.run_id));
 
 -- name: policy_at
@@ -64,6 +64,7 @@ with projected as (
     where a.binding_id = $1 and a.source = $2 and a.run_id is distinct from $3
       and e.position > (select start_position from ledger.present_life where binding_id = $1)
       and (e.kind = 'operation.applied'
+           or e.kind = 'write.observed' and e.body::json ->> 'effect' = 'seen'
            or e.kind = 'run.applied'
               and exists (select from ledger.plan p where p.checksum = a.plan_checksum and p.claims <> ''))
 ), recent_effect as (

@@ -19,6 +19,7 @@ from functools import partial
 from consumers.writer.delivery.merges import find_merge
 from consumers.writer.history import RunHistory
 from consumers.writer.lease import read_clock
+from consumers.writer.recovery.checks import check_leftover_writes
 from consumers.writer.session import BranchClaimer, WriterSession
 from ledger.core.errors import RefusalError, Remedy, UnavailableError
 from ledger.database.errors import LeaseHeldError
@@ -232,6 +233,7 @@ async def _close_lives(
     """
     for life in lives:
         await _stop_abandoned_run(session, life)
+        await _check_last_writes(session, life)
         await _reject_waiting_plans(session, life)
 
     # List the lives again: their heads may have moved, and the previous holder of the lease may have closed them.
@@ -268,6 +270,13 @@ async def _stop_abandoned_run(session: WriterSession, life: BranchLife) -> None:
                 log.add_stop(WRITER_ACTOR, _BRANCH_ENDED)
             if log.history.started:  # A run that has not started has nothing to end.
                 await log.finish([command.inbox_id])
+
+
+async def _check_last_writes(session: WriterSession, life: BranchLife) -> None:
+    """Make the checks that are left on a branch, because a merge brings along only what its log has by then."""
+    if await session.ledger.list_unchecked_writes(life.binding_id):
+        async with session.claim_branch(life.branch) as branch_session:
+            await check_leftover_writes(branch_session)
 
 
 async def _reject_waiting_plans(session: WriterSession, life: BranchLife) -> None:

@@ -27,6 +27,7 @@ from ledger.app.lookup import read_manifest, require_kind
 from ledger.app.planning.inputs import ResolvedSource, Source, check_source, report_warnings, resolve_source
 from ledger.app.planning.ownership import read_ownership, warn_about_misspelt_source
 from ledger.app.policy import predict_policy, warn_about_max_deletes
+from ledger.app.runs.checks import check_unknown_outcomes
 from ledger.app.runs.branches import explaining_unknown_branch, notice_endings
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
@@ -132,6 +133,7 @@ async def read_ledger_state(
     )
     try:
         ledger = await context.get_ledger()
+        await check_unknown_outcomes(context, source.destination)
         await notice_endings(context, source.destination, source.build_infrahub_settings(context.settings))
         row = await ledger.get_binding(binding)
         base = None if branch.base is None else await ledger.get_binding(binding.with_branch(branch.base))

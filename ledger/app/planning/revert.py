@@ -17,6 +17,7 @@ from ledger.app.destinations import (
 )
 from ledger.app.lookup import find_plan_origin, parse_run_id
 from ledger.app.policy import predict_policy, warn_about_max_deletes
+from ledger.app.runs.checks import check_unknown_outcomes
 from ledger.app.runs.branches import notice_endings
 from ledger.app.runs.submit import select_run_binding
 from ledger.core.errors import UnavailableError, UsageError
@@ -65,6 +66,7 @@ async def plan_revert(context: Context, run: str, target: Target = Target()) -> 
     await notice_endings(context, resolve_run_destination(context, committed.binding, run, target))
     reverted = await _locate_run(ledger, committed, run_id)
     destination = resolve_run_destination(context, reverted.in_effect_on.binding, run, target)
+    await check_unknown_outcomes(context, destination)
     configuration = _find_configuration(context, run, target)
     async with (
         read_destination(context.settings, destination) as reader,
@@ -124,24 +126,39 @@ async def save_revert_plan(
             f"Run {run_id} never started, so there is nothing to revert.",
             next_action="list the runs with `apply-ledger runs`",
         )
+    applied = _collect_own_writes(history)
+    in_doubt = {operation.operation_id for operation in history.run.unsettled if operation.outcome == "unknown"}
     stored = StoredRun(
         ledger,
         in_effect_on.id,
         parse_manifest(decode_manifest(artifact.manifest)),
-        applied=history.node_ids,
-        in_doubt=history.in_doubt,
+        applied=applied,
+        in_doubt=in_doubt,
         derive_id=lambda operation_id: derive_client_id(written_to.binding, run_id=run_id, operation_id=operation_id),
     )
     await ledger.wait_for_ownership(written_to.id)
-    around_run = await ledger.read_run_ownership(written_to.id, run_id, list(history.node_ids.values()))
+    around_run = await ledger.read_run_ownership(written_to.id, run_id, list(applied.values()))
     ownership = await OwnershipHistory.load(ledger, in_effect_on.id, artifact.source, around_run)
     state = LedgerState(position=ownership.now.position, revision=revision)
     request = replace(request, options=PlanOptions(continue_on_error=True), ledger=state)
     with open_run(artifact.source, request) as run:
         run.details.configuration = configuration
-        if history.in_doubt:
+        if any(observation.adopted for observation in history.seen.values()):
+            run.warnings.append("The run has adopted an object that somebody else may have created. It is not deleted.")
+        if in_doubt:
             run.warnings.append("One outcome of the run is unknown. If that write arrives late, revert the run again.")
         return await make_revert_plan(run, stored, ownership)
+
+
+def _collect_own_writes(history: RunHistory) -> dict[str, str]:
+    """Return the node of each operation that was applied or seen, without the creates that only adopted theirs."""
+    node_ids = dict(history.node_ids)
+    for operation_id, observation in history.seen.items():
+        if observation.adopted:
+            node_ids.pop(operation_id, None)
+        elif observation.node_id is not None:
+            node_ids.setdefault(operation_id, observation.node_id)
+    return node_ids
 
 
 async def _read_ended_run(ledger: Ledger, binding_id: int, run_id: str) -> RunHistory:

@@ -135,7 +135,7 @@ def _get_counter(kind: EventKind) -> tuple[str, str] | None:
             return "operations_total", kind.removeprefix("operation.")
         case EventRole.ENDING:
             return ("runs_total", str(definition.state)) if kind in RUN_END_KINDS else None
-        case EventRole.BINDING | EventRole.START | EventRole.STEP:
+        case EventRole.BINDING | EventRole.START | EventRole.OBSERVATION | EventRole.STEP:
             return None
         case _:
             assert_never(definition.role)

@@ -181,7 +181,7 @@ STATES: Mapping[str, State] = {
     "deferred": State("warn", "deferred", "Approved, and proposed once the source's open proposal has ended"),
     "stopped": State("warn", "stopped", "Stopped between two operations; every outcome is known"),
     "failed": State("bad", "failed", "An operation failed and is proven to have written nothing"),
-    "interrupted": State("bad", "interrupted", "Stopped at an operation that may have written"),
+    "interrupted": State("bad", "interrupted", "Stopped at an operation that Infrahub did not confirm"),
     "refused": State("bad", "refused", "The plan was refused, and this attempt wrote nothing"),
     "waiting": State("warn", "waiting for approval", "The plan is waiting for approval"),
     "rejected": State("bad", "rejected", "A person rejected the plan, or some of its changes"),
@@ -208,6 +208,9 @@ STATES: Mapping[str, State] = {
     "skipped": State("quiet", "skipped", "A delete that is recorded but not executed"),
     "unknown": State("warn", "unknown", "The write was not confirmed, so it may have happened"),
     "write_refused": State("bad", "refused", "Infrahub answered with an error, which does not rule out a write"),
+    "seen": State("good", "effect seen", "The write was not confirmed, but a check found the planned result"),
+    "not_seen": State("bad", "no effect seen", "The write was not confirmed, and a check found no trace of it"),
+    "unclear": State("warn", "effect unclear", "The write was not confirmed, and a check could not tell if it happened"),
     "not_attempted": State("quiet", "not attempted", "No request was sent"),
     # Destinations
     "live": State("busy", "writing", "A process holds the lease"),

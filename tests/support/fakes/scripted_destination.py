@@ -82,6 +82,10 @@ class _EmptyReader:
         return True
 
 
+async def _read_no_creation(_kind: str, _node_id: str) -> None:
+    return None
+
+
 class _OnlyBranch(BranchClient):
     """Shows a binding's branch as the default one, on a server without any other."""
 
@@ -147,12 +151,15 @@ class ScriptedDestination(PlannedWriteDestination):
         if self.before_open is not None:
             self.before_open()
         self.opened += 1
-        self.guard = guard
+        outer_guard, self.guard = self.guard, guard  # A check opens the destination while its run has it open.
         yield OpenDestination(
             writes=self if self.surface is None else self.surface,
             schema=self.schema,
             request_timeout=self.request_timeout,
             with_lineage=lambda _lineage: self,
             reader=_EmptyReader(),
+            derive_id=lambda operation_id: operation_id,
+            read_own_creation=_read_no_creation,
             branches=_OnlyBranch(binding),
         )
+        self.guard = outer_guard or guard

@@ -145,7 +145,7 @@ class WriteCheck:
         """Return the node that already has a create's key, by operation id."""
         keys: list[tuple[PlannedOperation, _Key]] = []
         for create in creates:
-            keys += [(create, key) for key in _list_create_keys(create, self._schema.kinds[create.kind])]
+            keys += [(create, key) for key in list_create_keys(create, self._schema.kinds[create.kind])]
         found = await lookup.find([(create.kind, key) for create, key in keys])
         existing: dict[str, str] = {}
         for (create, _), node_ids in zip(keys, found, strict=True):
@@ -170,7 +170,7 @@ class WriteCheck:
         if not removed:
             return nodes
         # Without the peers that the plan deletes, a field compares equal before and after those deletes.
-        return {node_id: _omit_peers(node, removed) for node_id, node in nodes.items()}
+        return {node_id: omit_peers(node, removed) for node_id, node in nodes.items()}
 
     # Objects that are gone, or already there
 
@@ -312,7 +312,7 @@ def _needs_check(operation: PlannedOperation, skip_creates_of: Container[str]) -
     return operation.action == "update"
 
 
-def _list_create_keys(create: PlannedOperation, kind: Kind) -> list[_Key]:
+def list_create_keys(create: PlannedOperation, kind: Kind) -> list[_Key]:
     """Return the key by which Infrahub would find a create's object, and the source's identity if that differs."""
     values = {name: attribute.default for name, attribute in kind.attributes.items()} | create.field_values
     for paths in get_candidate_keys(kind):
@@ -323,7 +323,8 @@ def _list_create_keys(create: PlannedOperation, kind: Kind) -> list[_Key]:
     return [create.identity]
 
 
-def _omit_peers(node: ObservedObject, peer_ids: Container[str]) -> ObservedObject:
+def omit_peers(node: ObservedObject, peer_ids: Container[str]) -> ObservedObject:
+    """Return a node without its links to some peers."""
     one = {name: None if peer and peer.id in peer_ids else peer for name, peer in node.one.items()}
     many = {name: tuple(peer for peer in peers if peer.id not in peer_ids) for name, peers in node.many.items()}
     return replace(node, one=one, many=many)

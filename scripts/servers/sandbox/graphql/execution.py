@@ -23,6 +23,7 @@ from scripts.servers.sandbox.store.store import MERGED, SandboxStore
 from scripts.servers.sandbox.store.writes import BranchWriter
 
 _ACTIONS = ("Create", "Update", "Upsert", "Delete")
+_ACCOUNT_ID = "00000000-0000-4000-8000-000000000001"
 _MAX_VARIABLE_ERRORS = 50
 
 GraphQLResult = dict[str, Any]
@@ -157,7 +158,10 @@ class Engine:
             return {item.key: resolve(item, request.plan.selector) for item in payload}
         verb = next(action for action in _ACTIONS if action in mutation.name)  # Infrahub matches anywhere in the name.
         writer = self.store.get_writer(request.branch.info.name, snapshot)
+        size = len(request.branch.nodes)
         node = self._write(writer, mutation.kind, verb, mutation.data)
+        if node is not None and len(request.branch.nodes) > size:
+            request.branch.nodes[node.id].created_by = _ACCOUNT_ID
         on_write(mutation, node)
         context = ReadContext(request.branch, request.variables)
         return {item.key: _resolve_payload_field(item, node, context, mutation) for item in payload}
@@ -187,6 +191,8 @@ class Engine:
             filters = context.get_arguments(_get_root_fields(self.schema.query_type)[name], root.selected.node)
             result = proposed_changes.list_proposed_changes(self.store.proposed_changes, filters)
             return proposed_changes.select_fields(result, root.selected, plan.selector)
+        if name == "AccountProfile":
+            return {"id": _ACCOUNT_ID}
         if name == "Relationship":
             definition = _get_root_fields(self.schema.query_type)[name]
             return {"count": context.branch.count_links(context.get_arguments(definition, root.selected.node)["ids"])}

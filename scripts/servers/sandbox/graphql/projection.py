@@ -200,7 +200,7 @@ class Projector:
             return lambda node, context, _since: project(node, context)
         keys = [(field.key, field.name) for field in self._selector.collect(part.selections, _NO_TYPES)]
         if part.name == "node_metadata":
-            return lambda node, _context, _since: {key: _get_node_time(node, name) for key, name in keys}
+            return lambda node, _context, _since: {key: _get_node_metadata(node, name) for key, name in keys}
         if part.name == "__typename":
             return lambda _node, _context, _since: "Edge"
         return lambda _node, _context, since: {key: _get_edge_property(name, since) for key, name in keys}
@@ -213,7 +213,9 @@ class Projector:
         return fields[name]
 
 
-def _get_node_time(node: Node, name: str) -> str | None:
+def _get_node_metadata(node: Node, name: str) -> Any:
+    if name == "created_by":
+        return node.created_by and {"id": node.created_by}
     if name == "updated_at":
         return node.get_update_time()
     return node.created_at if name == "created_at" else None

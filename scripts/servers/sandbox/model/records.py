@@ -16,6 +16,7 @@ class Node:
         peers: For each slot, the peer ids and the creation time of each edge, oldest first.
         extra_edges: For each slot and peer, the number of duplicate edges left by racing writes.
         linked_at: When an edge last changed, from either end. Queries report it as an update, but merges do not.
+        created_by: The id of the token's account if a mutation created it, and None if it was put into the store.
         copies: The number of objects that racing creates stored under this id.
         as_written: True for the copy returned by a mutation, in which a null does not fall back to the default.
     """
@@ -25,6 +26,7 @@ class Node:
         "changed_at",
         "copies",
         "created_at",
+        "created_by",
         "defaults",
         "extra_edges",
         "id",
@@ -48,6 +50,7 @@ class Node:
         self.copies = 1
         self.changed_at: dict[str, str | None] = {}
         self.created_at: str | None = timestamp
+        self.created_by: str | None = None
         self.updated_at: str | None = timestamp
         self.linked_at = ""
         self.unique_keys: tuple[tuple[Any, ...], ...] = ()
@@ -63,6 +66,7 @@ class Node:
         other.copies = self.copies
         other.changed_at = dict(self.changed_at)
         other.created_at = self.created_at
+        other.created_by = self.created_by
         other.updated_at = self.updated_at
         other.linked_at = self.linked_at
         other.unique_keys = self.unique_keys

@@ -1,0 +1,73 @@
+"""Continuing the runs that only an outage has interrupted.
+
+The worker submits an ordinary resume command, so the run passes admission again, under the policy that it had.
+"""
+
+from __future__ import annotations
+
+import uuid
+from contextlib import suppress
+from datetime import timedelta
+
+from consumers.writer.history import RunHistory, read_history
+from consumers.writer.settings import WriterSettings
+from ledger.core.binding import DestinationBinding
+from ledger.database.errors import CommandRefusedError
+from ledger.events.catalog import WRITER_ACTOR
+from ledger.events.commit import NAMESPACE
+from ledger.events.run_state import RunState
+from ledger.store.inbox import InterruptedRun
+from ledger.store.ledger import Ledger
+
+MAX_CONTINUATIONS = 3
+
+MAX_AGE = timedelta(days=1)
+"""Nobody expects a run that ended longer ago to start writing again, as it otherwise would after an upgrade."""
+
+
+class OutageRecovery:
+    """Continues the runs of one writer's binding, and of the branches that it covers. This needs no lease."""
+
+    def __init__(self, ledger: Ledger, binding: DestinationBinding, settings: WriterSettings) -> None:
+        self._ledger = ledger
+        self._binding = binding
+        self._settings = settings
+        self._judged: list[InterruptedRun] = []  # Judging a run reads its whole log, and the answer is final.
+
+    async def continue_runs(self) -> None:
+        """Submit a resume command for each run that may continue. Several workers submit the same command."""
+        runs = await self._ledger.list_interrupted_runs(
+            self._binding.url,
+            None if self._settings.covers_branches else self._binding.branch,
+            min_age=timedelta(seconds=self._settings.settle_seconds),  # An overloaded server gets this pause too.
+            max_age=MAX_AGE,
+        )
+        for run in runs:
+            if run in self._judged or run.continuations >= MAX_CONTINUATIONS:
+                continue
+            events = self._ledger.iter_events(run.outcome_binding_id, run_id=run.run_id)
+            if self._may_continue(run, await read_history(run.run_id, events)):
+                await self._resume(run)
+        self._judged = runs
+
+    def _may_continue(self, interrupted: InterruptedRun, history: RunHistory) -> bool:
+        run = history.run
+        if run.state is not RunState.INTERRUPTED or run.failure is None or not run.failure.is_outage:
+            return False
+        operation = run.unsettled[-1]
+        if operation.attempts[-1].rejected or any(attempt.effect == "unclear" for attempt in operation.attempts):
+            return False
+        # A run that has not used up its attempts was ended by a person.
+        allowed_attempts = self._settings.max_converge_attempts if interrupted.policy.on_unknown == "converge" else 1
+        return history.count_unknown_since_start(operation.operation_id) >= allowed_attempts
+
+    async def _resume(self, run: InterruptedRun) -> None:
+        with suppress(CommandRefusedError):  # A person was first.
+            await self._ledger.submit_resume(
+                run.binding_id,
+                run_id=run.run_id,
+                actor=WRITER_ACTOR,
+                reason=f"continued after an outage ({run.continuations + 1} of {MAX_CONTINUATIONS})",
+                policy=run.policy,
+                command_id=uuid.uuid5(NAMESPACE, f"continue {run.run_id} {run.ended_position}"),
+            )
