@@ -61,11 +61,18 @@ class ApplyLoop:
     """Applies the remaining operations of an admitted plan, after ``run.started`` or ``run.resumed`` is recorded."""
 
     def __init__(
-        self, plan: AdmittedPlan, log: RunLog, control: RunControl, guard: LeaseGuard, policy: Policy, inbox_id: int, check_writes: Callable[[], Awaitable[None]]
+        self,
+        plan: AdmittedPlan,
+        log: RunLog,
+        control: RunControl,
+        guard: LeaseGuard,
+        policy: Policy,
+        inbox_id: int,
+        check_writes: Callable[[], Awaitable[None]],
     ) -> None:
         """Set up the loop. ``guard`` is the destination's, and ``inbox_id`` is the command being executed.
 
-        ``check_writes`` checks the recorded unknown outcomes. See :func:`consumers.writer.recovery.checks.check_writes`.
+        ``check_writes`` checks the recorded unknown outcomes. See ``recovery.checks``.
         """
         self._check_writes = check_writes
         self._plan = plan

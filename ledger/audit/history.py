@@ -60,7 +60,9 @@ class HistoryEntry(View):
         description="The merge that brought the write here, if it was made on a branch."
     )
     branch_position: Position = Field(description="The event of the outcome in the log of that branch, or 0.")
-    outcome: Outcome = Field(description="`unknown` may have written. The others are proven, unless there is an `effect`.")
+    outcome: Outcome = Field(
+        description="`unknown` may have written. The others are proven, unless there is an `effect`."
+    )
     rejected: bool = Field(description="Whether the log has `unknown` because Infrahub answered with an error.")
     effect: Effect | None = Field(description="What a check has found, if the log has `unknown`. It decides `outcome`.")
     observed_position: Position | None = Field(description="The event of that check, in the log of the outcome.")

@@ -563,7 +563,7 @@ def _check_outcomes(run: _RunEvents, operations: Sequence[PlannedOperation], rep
 
 
 def _check_observations(run: _RunEvents, operations: Sequence[PlannedOperation], report: VerifyReport) -> None:
-    """Report each observation that is not the only one of an unknown outcome, or that sees another node than planned."""
+    """Report each observation that is not the only one of an unknown outcome, or sees another node than planned."""
     planned_ids = {operation.operation_id: operation.destination_id for operation in operations}
     unchecked: dict[int, tuple[str | None, int | None, int | None]] = {}  # By position.
     for event in run.events:

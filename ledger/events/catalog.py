@@ -734,7 +734,14 @@ def new_event(
 
 
 def new_outcome(
-    body: OutcomeBody | WriteObserved, *, url: str, branch: str, run_id: str, operation_id: str, ordinal: int, attempt: int
+    body: OutcomeBody | WriteObserved,
+    *,
+    url: str,
+    branch: str,
+    run_id: str,
+    operation_id: str,
+    ordinal: int,
+    attempt: int,
 ) -> NewEvent:
     """Build an event about one attempt at an operation. Its kind follows from the class of ``body``."""
     kind = _resolve_kind(body)

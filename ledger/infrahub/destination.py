@@ -43,7 +43,7 @@ from ledger.infrahub.settings import InfrahubSettings
 from ledger.plan.describe import SecretFields, format_object
 from ledger.plan.errors import UnserializablePayloadValueError
 from ledger.plan.manifest import Lineage
-from ledger.plan.model import NODE_ID, PartialUpdate, PlannedOperation, RemovedObject, is_placeholder
+from ledger.plan.model import NODE_ID, PartialUpdate, PlannedOperation, RemovedObject
 from ledger.plan.validate import find_unsent_nulls, validate_operation
 
 _log = structlog.get_logger(__name__)

@@ -46,7 +46,7 @@ class OutcomeUnknownError(ApplyLedgerError):
 
     exit_code = ExitCode.STOPPED_MAYBE_WRITTEN
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - one keyword for each attribute
         self,
         message: str,
         *,

@@ -10,6 +10,7 @@ from typing import Any, assert_never
 from ledger.core.text import format_count
 from ledger.events.catalog import (
     EVENT_KINDS,
+    MAY_HAVE_WRITTEN,
     ApprovalRequested,
     Body,
     BranchRemoved,
@@ -35,7 +36,6 @@ from ledger.events.catalog import (
     RunStopped,
     StoredEvent,
     WriteObserved,
-    MAY_HAVE_WRITTEN,
 )
 from ledger.events.loaded import LoadedEvent
 from ledger.events.run_state import RunState

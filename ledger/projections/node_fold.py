@@ -78,7 +78,7 @@ async def _fold_event(tx: Transaction, loaded: LoadedEvent, merge: MergeReplay |
 
 
 async def _fold_observation(tx: Transaction, observed: WriteObserved, position: int, merge: MergeReplay | None) -> None:
-    """Replace the rows of an unknown outcome by those of an applied or a failed one. They keep its position and time."""
+    """Replace the rows of an unknown outcome by those of an applied or a failed one, at the same position."""
     if observed.effect == "unclear":
         return
     log_binding_id = merge.binding_id if merge else tx.binding_id

@@ -13,12 +13,12 @@ from pydantic import ValidationError
 from ledger.core.errors import TamperingError
 from ledger.database.connections import Session
 from ledger.events.catalog import (
+    MAY_HAVE_WRITTEN,
     OperationApplied,
     OperationFailed,
     OperationUnknown,
-    WriteObserved,
-    MAY_HAVE_WRITTEN,
     OutcomeBody,
+    WriteObserved,
 )
 from ledger.events.loaded import LoadedEvent, PlanLines
 from ledger.lifecycle.run import OUTCOME_BY_EFFECT, Run

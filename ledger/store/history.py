@@ -11,8 +11,8 @@ from typing import Any, Literal, NamedTuple
 from pydantic import Field, computed_field
 
 from ledger.core.models import Position, View
-from ledger.events.catalog import Effect
 from ledger.database.connections import Record, Session, build_record
+from ledger.events.catalog import Effect
 from ledger.plan.canonical import object_key
 
 END_OF_LOG = 2**62

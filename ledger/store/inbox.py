@@ -20,8 +20,7 @@ from ledger.core.models import Sha256, View
 from ledger.database.connections import Connection, Record, Timeouts, build_record, open_connection
 from ledger.database.errors import DRIVER_ERRORS, CommandRefusedError, StoreError, UnreadableValueError
 from ledger.database.log import BindingQueries, BindingRow
-from ledger.events.catalog import WRITER_ACTOR
-from ledger.events.catalog import EventKind, PlanRefused, derive_event_id, new_event
+from ledger.events.catalog import WRITER_ACTOR, EventKind, PlanRefused, derive_event_id, new_event
 from ledger.events.commit import MAX_ACTOR_BYTES, MAX_REASON_BYTES, PlanCommit, Policy
 from ledger.lifecycle.run import describe_command
 from ledger.plan.canonical import canonical_json_text
@@ -166,7 +165,7 @@ class InboxQueries(BindingQueries):
     async def list_interrupted_runs(
         self, url: str, branch: str | None, *, min_age: timedelta, max_age: timedelta
     ) -> list[InterruptedRun]:
-        """Return those of one branch or of all, unless stopped, resumed, paused or followed by a run of their source."""
+        """Return those of one branch or all, unless stopped, resumed, paused or followed by a run of their source."""
         rows = await self._session.fetch_all("interrupted_runs", url, branch, min_age, max_age, WRITER_ACTOR)
         return [build_record(InterruptedRun, row, policy=Policy.model_validate_json(row["policy"])) for row in rows]
 

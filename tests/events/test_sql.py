@@ -25,8 +25,8 @@ KINDS_BY_SCHEMA_OBJECT: dict[str, AbstractSet[str]] = {
     "check_run_accepts": {kind for kind, state in STATE_AFTER.items() if not state.is_resumable},
 }
 KINDS_BY_QUERY: dict[str, AbstractSet[str]] = {
-    "events_of_operation": OUTCOME_KINDS,
-    "attempt_events": OUTCOME_KINDS,
+    "events_of_operation": OUTCOME_KINDS | {EventKind.WRITE_OBSERVED},
+    "attempt_events": OUTCOME_KINDS | {EventKind.WRITE_OBSERVED},
     "pending_approvals": START_KINDS | {kind for kind, state in STATE_AFTER.items() if state.is_unapproved},
     "approval_events": START_KINDS | APPROVAL_KINDS | {"plan.refused"},
 }

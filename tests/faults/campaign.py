@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import json
 import shutil
 import signal
 import sys
@@ -168,6 +169,7 @@ class Episode:
             [
                 FaultRule(nth=nth, answer=random.choice(_BAD_ANSWERS), write=True),
                 FaultRule(nth=nth, answer=random.choice(_BAD_ANSWERS), write=False),
+                FaultRule(nth=nth, answer=FaultAnswer.PERMISSION_DENIED),
                 FaultRule(nth=nth, answer=FaultAnswer.SHED_429, count=random.choice((1, 3))),
                 FaultRule(nth=nth, answer=FaultAnswer.DROP, operation="query", count=random.choice((1, 4))),
                 FaultRule(nth=nth, delay_before_answer=too_late),
@@ -235,6 +237,7 @@ async def run_episode(server: PostgresServer, dsn: str, seed: int, totals: Count
             violations = await episode.run()
             events = await real.events()
     totals.update(event.kind for event in events)
+    totals.update(json.loads(event.body)["effect"] for event in events if event.kind == "write.observed")
     totals["takeovers"] += sum(b"WriterDiedError" in event.body for event in events)
     if not violations:
         shutil.rmtree(root)

@@ -72,10 +72,17 @@ class Evidence:
 
     @property
     def outcomes(self) -> dict[AttemptKey, Event]:
+        return self._index_by_attempt("operation.")
+
+    @property
+    def observations(self) -> dict[AttemptKey, Event]:
+        return self._index_by_attempt("write.observed")
+
+    def _index_by_attempt(self, prefix: str) -> dict[AttemptKey, Event]:
         return {
             (str(event.run_id), event.ordinal, event.attempt or 0): event
             for event in self.events
-            if event.ordinal is not None
+            if event.ordinal is not None and event.kind.startswith(prefix)
         }
 
     @property
@@ -147,6 +154,8 @@ def find_violations(evidence: Evidence) -> list[str]:
         _check_accounting,
         _check_doubt_is_bounded,
         _check_outcomes_are_true,
+        _check_unknown_outcomes_are_checked,
+        _check_observations_are_true,
         _check_recorded_once,
         _check_end_state,
     ):
@@ -181,8 +190,15 @@ def _get_settled_at(evidence: Evidence, request: Request) -> float:
     outcome = evidence.outcomes.get(request.attempt)
     if outcome is None or outcome.kind != "operation.unknown":
         return request.decided_at
+    return _get_end_of_settling(evidence, outcome)
+
+
+def _get_end_of_settling(evidence: Evidence, outcome: Event) -> float:
+    is_refused = outcome.body["rejected"] or outcome.body["http_status"] == 429
+    if is_refused or not outcome.body["sent"]:
+        return outcome.at
     # After a crash, the settle period starts with the claim.
-    start = outcome.at if outcome.epoch == request.epoch else evidence.claimed_at[outcome.epoch]
+    start = evidence.claimed_at[outcome.epoch] if outcome.body["error"] == "WriterDiedError" else outcome.at
     return start + evidence.settle_seconds - _CLOCK_TOLERANCE
 
 
@@ -257,13 +273,61 @@ def _check_outcomes_are_true(evidence: Evidence) -> Iterator[str]:
                 yield f"G6: {attempt} is recorded as applied, but no request wrote node {outcome.body['node_id']}"
 
 
+def _check_unknown_outcomes_are_checked(evidence: Evidence) -> Iterator[str]:
+    observations = evidence.observations
+    for attempt, outcome in evidence.outcomes.items():
+        if outcome.kind != "operation.unknown":
+            continue
+        observation = observations.get(attempt)
+        if observation is None:
+            yield f"G4: {attempt} was never checked"
+        elif observation.at < _get_end_of_settling(evidence, outcome):
+            yield f"G4: {attempt} was checked before it had settled"
+        elif any(outcome.at < request.checked_at < observation.at for request in evidence.requests):
+            yield f"G4: another write was sent before {attempt} was checked"
+
+
+def _check_observations_are_true(evidence: Evidence) -> Iterator[str]:
+    """Compare each check with the journal. Its read lies between the end of the settle period and its event."""
+    outcomes = evidence.outcomes
+    for attempt, observation in evidence.observations.items():
+        effect, outcome = observation.body["effect"], outcomes[attempt]
+        if not outcome.body["sent"] and effect == "not_seen":
+            continue  # That no request arrived is checked with the outcome.
+        run_writes = [request for request in evidence.requests if request.attempt[0] == attempt[0] and request.written]
+        writes = [
+            write for write in run_writes if write.attempt[1] == attempt[1] and write.received_at < observation.at
+        ]
+        settled_at = _get_end_of_settling(evidence, outcome)
+        # A late write of another operation can undo this one.
+        may_be_undone = {
+            write.node_id
+            for write in run_writes
+            if write.attempt[1] != attempt[1] and write.decided_at > _get_settled_at(evidence, write)
+        }
+        was_there = any(write.decided_at < settled_at and write.node_id not in may_be_undone for write in writes)
+
+        if effect == "seen" and observation.body["node_id"] not in {write.node_id for write in writes}:
+            yield f"G6: {attempt} is recorded as seen, but no request had written that node"
+        if was_there and effect != "seen":
+            yield f"G5: {attempt} is recorded as {effect}, but it had been written"
+        if was_there and observation.body["adopted"]:
+            yield f"G6: {attempt} is recorded as adopted, but the run had created its object"
+        # Nobody edits these objects. Only the earlier values of an existing one are missing from the plans.
+        operation = evidence.get_operation(attempt)
+        lacks_earlier_values = operation.action == "update" and operation.created_by is None
+        is_written_during_read = bool(writes) and not was_there
+        if effect == "unclear" and not lacks_earlier_values and not is_written_during_read:
+            yield f"G4: {attempt} is recorded as unclear, because {observation.body['reason']}"
+
+
 def _check_recorded_once(evidence: Evidence) -> Iterator[str]:
     committed = sorted(str(event.run_id) for event in evidence.events if event.kind == "plan.committed")
     if committed != sorted(evidence.runs):
         yield f"G7: the log has commits of {committed}"
     attempts: dict[tuple[str | None, int], list[int | None]] = {}
     for event in evidence.events:
-        if event.ordinal is not None:
+        if event.ordinal is not None and event.kind != "write.observed":
             attempts.setdefault((event.run_id, event.ordinal), []).append(event.attempt)
     for operation, numbers in attempts.items():
         if numbers != list(range(1, len(numbers) + 1)):

@@ -6,6 +6,8 @@ import os
 import ssl
 import time
 import uuid
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any
 
@@ -20,6 +22,7 @@ TLS_CONTEXT = ssl.create_default_context()
 _CREATE = """mutation($name: String!) {
   BranchCreate(wait_until_completion: true, data: {name: $name, sync_with_git: false}) { ok }
 }"""
+_NEW_TOKEN = 'mutation { InfrahubAccountTokenCreate(data: {name: "test"}) { object { token { value } } } }'
 _DELETE = "mutation($name: String!) { BranchDelete(data: {name: $name}) { ok } }"
 
 
@@ -54,6 +57,27 @@ class LiveInfrahub:
         if response.status_code != 200 or document.get("errors"):
             raise AssertionError(f"HTTP {response.status_code}: {document}")
         return document["data"]
+
+    @contextmanager
+    def create_temporary(self, kind: str, **data: Any) -> Iterator[str]:
+        """Yield the id of a new object on main, and delete it afterwards."""
+        create = f"mutation($data: {kind}CreateInput!) {{ {kind}Create(data: $data) {{ object {{ id }} }} }}"
+        node_id = self.query(create, {"data": data})[f"{kind}Create"]["object"]["id"]
+        try:
+            yield node_id
+        finally:
+            self.query(f"mutation($id: String!) {{ {kind}Delete(data: {{id: $id}}) {{ ok }} }}", {"id": node_id})
+
+    @contextmanager
+    def create_account(self, name: str, **data: Any) -> Iterator[str]:
+        """Yield the API token of a temporary account."""
+        password = "a-password-of-the-tests-1"
+        with self.create_temporary("CoreAccount", name={"value": name}, password={"value": password}, **data):
+            with httpx.Client(base_url=self.url, trust_env=False, timeout=60, verify=TLS_CONTEXT) as client:
+                session = client.post("/api/auth/login", json={"username": name, "password": password}).json()
+                headers = {"authorization": f"Bearer {session['access_token']}"}
+                response = client.post("/graphql/main", json={"query": _NEW_TOKEN}, headers=headers).json()
+            yield response["data"]["InfrahubAccountTokenCreate"]["object"]["token"]["value"]
 
     def new_branch(self, prefix: str = "test") -> LiveBranch:
         """Create a uniquely named branch from main."""

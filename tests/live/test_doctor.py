@@ -7,7 +7,6 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-import httpx
 import pytest
 
 from tests.live.infrahub import LiveInfrahub
@@ -15,10 +14,6 @@ from tests.live.program import LiveProgram
 from tests.support.harness.cli import CONFIGURATION, run_main
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(300)]
-
-_NEW_ACCOUNT = "mutation($data: CoreAccountCreateInput!) { CoreAccountCreate(data: $data) { ok object { id } } }"
-_DELETE_ACCOUNT = "mutation($id: String!) { CoreAccountDelete(data: {id: $id}) { ok } }"
-_NEW_TOKEN = 'mutation { InfrahubAccountTokenCreate(data: {name: "doctor"}) { object { token { value } } } }'
 
 
 def _write_source(folder: Path, *rows: dict[str, Any]) -> Path:
@@ -44,20 +39,8 @@ def test_doctor_passes_on_healthy_server(live_program: LiveProgram) -> None:
 @pytest.fixture
 def unprivileged_token(live_infrahub: LiveInfrahub) -> Iterator[str]:
     """Yield the token of an account without roles."""
-    name, password = "doctor-without-roles", "a-password-of-the-tests-1"
-    data = {"name": {"value": name}, "password": {"value": password}}
-    account = live_infrahub.query(_NEW_ACCOUNT, {"data": data})["CoreAccountCreate"]["object"]["id"]
-    login = {"username": name, "password": password}
-    session = httpx.post(f"{live_infrahub.url}/api/auth/login", json=login, trust_env=False, timeout=60).json()
-    response = httpx.post(
-        f"{live_infrahub.url}/graphql/main",
-        json={"query": _NEW_TOKEN},
-        headers={"authorization": f"Bearer {session['access_token']}"},
-        trust_env=False,
-        timeout=60,
-    ).json()
-    yield str(response["data"]["InfrahubAccountTokenCreate"]["object"]["token"]["value"])
-    live_infrahub.query(_DELETE_ACCOUNT, {"id": account})
+    with live_infrahub.create_account("doctor-without-roles") as token:
+        yield token
 
 
 def test_doctor_reports_missing_permissions(live_program: LiveProgram, unprivileged_token: str) -> None:

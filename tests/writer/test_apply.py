@@ -154,7 +154,7 @@ async def test_converge_retries_after_the_settle_period(harness: Harness) -> Non
     assert (await harness.drain()).ending == "run.applied"
 
     assert await harness.outcomes(RUN) == [(0, "unknown", 1), (0, "applied", 2)]
-    lost, applied = [event for event in await harness.events(RUN) if event.operation_id]
+    lost, applied = [event for event in await harness.events(RUN) if event.kind.startswith("operation.")]
     assert (applied.recorded_at - lost.recorded_at).total_seconds() >= 0.19
 
 

@@ -19,7 +19,8 @@ from consumers.writer.writer import BindingWriter
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError
 from ledger.database.errors import LedgerUnavailableError
-from tests.support.fakes.scripted_destination import ScriptedDestination, refused
+from ledger.infrahub.errors import DestinationReadError
+from tests.support.fakes.scripted_destination import ScriptedDestination, refused, unknown
 from tests.support.plans.committed import tag
 from tests.support.waiting import until, until_true
 from tests.writer.harness import RUN, Harness
@@ -79,6 +80,21 @@ async def test_two_workers_apply_each_run_once(harness: Harness) -> None:
     assert len(harness.scripted.received) == 3
 
 
+async def test_idle_worker_checks_a_lost_write_once_it_can_and_continues_the_run(harness: Harness) -> None:
+    def refuse_token() -> None:
+        raise DestinationReadError("The token is invalid.", next_action="set a valid one")
+
+    [operation_id] = await harness.plan(tag("a"))
+    harness.scripted.answers[operation_id] = [unknown()]
+    await harness.create_writer().drain(RUN, actor="ada")
+    harness.scripted.before_open = refuse_token
+    async with serving(harness) as worker:
+        await until(lambda: "The token is invalid." in worker.problems.values())
+        harness.scripted.before_open = None
+        await wait_until_applied(harness)
+    assert (await harness.kinds(RUN))[3:6] == ["run.interrupted", "write.observed", "run.resumed"]
+
+
 async def test_binding_that_hangs_does_not_hold_up_another(harness: Harness) -> None:
     neighbour = create_neighbour(harness)
     (operation_id,) = await harness.plan(tag("a"))
@@ -99,7 +115,7 @@ async def test_worker_goes_on_after_a_failed_run_an_internal_error_and_a_lost_le
             await wait_until_applied(harness, "c")
             await until(lambda: not worker.problems)
 
-    assert [(await harness.kinds(name))[-1] for name in "ab"] == ["run.failed", "run.interrupted"]
+    assert [(await harness.kinds(name))[3] for name in "ab"] == ["run.failed", "run.interrupted"]
     assert await harness.outcomes("c") == [(0, "unknown", 1), (0, "applied", 2)]
     assert [entry["log_level"] for entry in logs if entry["event"] == "run ended"] == ["warning", "info"]
     assert any(entry.get("exc_info") is failures[1] for entry in logs)

@@ -20,9 +20,9 @@ from consumers.writer.settings import WriterTimeouts
 from ledger.database.log import UncheckedWrite
 from ledger.events.catalog import Effect, WriteObserved
 from ledger.infrahub.destination import OpenDestination
+from ledger.infrahub.errors import DestinationReadError
 from ledger.infrahub.mutations import needs_client_id
 from ledger.infrahub.nodes import ObservedObject, get_pointers, is_readable
-from ledger.infrahub.errors import DestinationReadError
 from ledger.infrahub.responses import ResponseCause
 from ledger.plan.model import group_steps
 from ledger.plan.read import PlanArtifact
@@ -181,7 +181,9 @@ class WriteComparison:
         readable = [name for name in values if is_readable(kind, name)]
         return {name for name in readable if not self._lookup.matches(node, name, values[name])}
 
-    def _report_match(self, node: ObservedObject, planned: Mapping[str, Any], *, adopted: bool = False) -> WriteObserved:
+    def _report_match(
+        self, node: ObservedObject, planned: Mapping[str, Any], *, adopted: bool = False
+    ) -> WriteObserved:
         """Report a node whose readable fields have their planned values."""
         kind = self._schema.kinds[node.kind]
         if not all(is_readable(kind, name) for name in planned):

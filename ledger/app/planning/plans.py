@@ -27,8 +27,8 @@ from ledger.app.lookup import read_manifest, require_kind
 from ledger.app.planning.inputs import ResolvedSource, Source, check_source, report_warnings, resolve_source
 from ledger.app.planning.ownership import read_ownership, warn_about_misspelt_source
 from ledger.app.policy import predict_policy, warn_about_max_deletes
-from ledger.app.runs.checks import check_unknown_outcomes
 from ledger.app.runs.branches import explaining_unknown_branch, notice_endings
+from ledger.app.runs.checks import check_unknown_outcomes
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
 from ledger.database.errors import LedgerUnavailableError

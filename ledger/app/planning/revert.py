@@ -17,8 +17,8 @@ from ledger.app.destinations import (
 )
 from ledger.app.lookup import find_plan_origin, parse_run_id
 from ledger.app.policy import predict_policy, warn_about_max_deletes
-from ledger.app.runs.checks import check_unknown_outcomes
 from ledger.app.runs.branches import notice_endings
+from ledger.app.runs.checks import check_unknown_outcomes
 from ledger.app.runs.submit import select_run_binding
 from ledger.core.errors import UnavailableError, UsageError
 from ledger.database.log import BindingRow

@@ -210,7 +210,9 @@ STATES: Mapping[str, State] = {
     "write_refused": State("bad", "refused", "Infrahub answered with an error, which does not rule out a write"),
     "seen": State("good", "effect seen", "The write was not confirmed, but a check found the planned result"),
     "not_seen": State("bad", "no effect seen", "The write was not confirmed, and a check found no trace of it"),
-    "unclear": State("warn", "effect unclear", "The write was not confirmed, and a check could not tell if it happened"),
+    "unclear": State(
+        "warn", "effect unclear", "The write was not confirmed, and a check could not tell if it happened"
+    ),
     "not_attempted": State("quiet", "not attempted", "No request was sent"),
     # Destinations
     "live": State("busy", "writing", "A process holds the lease"),

@@ -123,6 +123,7 @@ class _SchemaBuilder:
             GraphQLObjectType("Relationships", {"count": GraphQLField(GraphQLInt)}),
             {"ids": _build_string_list(), "limit": GraphQLArgument(GraphQLInt)},
         )
+        queries["AccountProfile"] = GraphQLField(ACCOUNT)
         mutations: dict[str, GraphQLField] = {}
         for kind in self._model.nodes():
             mutations.update(self._build_mutations(kind))
