@@ -187,7 +187,11 @@ async def test_lost_delete_is_in_doubt_until_it_is_confirmed(
     await scene.real.resume("second", ALLOW)
     await scene.real.writer().drain("second", actor="ada")
     (port,) = await scene.find("eth0")
-    assert [entry.outcome for entry in port.entries] == ["applied", "unknown", "applied"]
+    assert [(entry.outcome, entry.effect) for entry in port.entries] == [
+        ("applied", None),
+        ("applied", "seen"),
+        ("applied", None),
+    ]
     assert (await scene.blame(port)).claimed_by == []
     assert "Verification passed" in await command.run("verify")
 

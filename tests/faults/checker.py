@@ -291,7 +291,10 @@ def _check_observations_are_true(evidence: Evidence) -> Iterator[str]:
     """Compare each check with the journal. Its read lies between the end of the settle period and its event."""
     outcomes = evidence.outcomes
     for attempt, observation in evidence.observations.items():
-        effect, outcome = observation.body["effect"], outcomes[attempt]
+        effect, outcome = observation.body["effect"], outcomes.get(attempt)
+        if outcome is None:
+            yield f"G4: {attempt} was checked, but has no outcome"
+            continue
         if not outcome.body["sent"] and effect == "not_seen":
             continue  # That no request arrived is checked with the outcome.
         run_writes = [request for request in evidence.requests if request.attempt[0] == attempt[0] and request.written]

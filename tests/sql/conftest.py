@@ -75,7 +75,10 @@ async def _record_runs(lab: Lab) -> None:
     del netbox["sw3"]
     await sync("CHG-1004", "netbox", "eve", netbox, allow_deletes=True)
 
-    sandbox.faults.add(FaultRule(answer=FaultAnswer.UNAUTHORISED_401))
+    def hide_hosts() -> None:  # The check of the write then cannot tell.
+        sandbox.faults.add(FaultRule(answer=FaultAnswer.PERMISSION_DENIED, operation="query", kind="LabHost"))
+
+    sandbox.faults.add(FaultRule(answer=FaultAnswer.UNAUTHORISED_401), before=hide_hosts)
     await sync("CHG-1005", "cmdb", "bob", cmdb | {"sw4": {"note": "new"}})
 
     def delete_sw2() -> None:

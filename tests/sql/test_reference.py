@@ -38,7 +38,7 @@ def test_all_ten_questions_are_checked() -> None:
     assert len(QUERIES) == 10
 
 
-async def test_totals_count_only_proven_failures(reader: asyncpg.Connection) -> None:
+async def test_totals_leave_out_an_unclear_write(reader: asyncpg.Connection) -> None:
     assert QUERIES[TOTALS] == "select source, sum(applied), sum(failed) from ledger.run group by 1\n"
     assert sorted(map(tuple, await reader.fetch(QUERIES[TOTALS]))) == [("cmdb", 0, 0), ("netbox", 5, 1)]
 

@@ -156,6 +156,8 @@ async def test_history_and_blame_give_the_answer(
 async def test_step_that_links_new_objects_is_checked(lab: Lab, write: bool, effect: str) -> None:
     twins: Inventory = {"Host": BEFORE["Host"] | {"x": {"twin": "y"}, "y": {"twin": "x"}}}
     await interrupt(lab, twins, FaultRule(answer=FaultAnswer.DROP, write=write, nth=3))
+    if not write:
+        lab.edit("x", twin=None)  # The second create has set this link from its other end.
     assert await check(lab) == [effect]
 
 
