@@ -18,9 +18,11 @@ from pydantic import BaseModel, Field
 
 from ledger.core.schema import DestinationSchema
 from ledger.events.catalog import Precedence
+from ledger.ownership.baseline import Baseline
 from ledger.ownership.field_history import FieldHistory
 from ledger.plan.canonical import Identity, same_bytes
 from ledger.plan.claims import Claim, OwnedValue, Restoration, rename_keys
+from ledger.plan.manifest import DriftPolicies
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,9 +61,10 @@ class ObjectOwnership(BaseModel):
         created_by: The source that created the object, or None if it was not created through this ledger.
         orphan_of: The last source that mapped the object, if none maps it now.
         dropped_rows: For each source that has stopped mapping the object, its last claim. It asserts nothing. A
-            row that returns finds its node by it, and tells manual edits from its own values.
+            row that returns finds its node by it.
         former_identities: The identities that sources have replaced with another one.
         former_ids: The node ids that the object had before it was deleted and a revert created it again.
+        baseline_overrides: The baselines that differ from what is claimed. Read them with :meth:`get_baseline`.
     """
 
     kind: str
@@ -72,6 +75,7 @@ class ObjectOwnership(BaseModel):
     dropped_rows: dict[str, Claim] = Field(default_factory=dict)
     former_identities: list[Identity] = Field(default_factory=list)
     former_ids: list[str] = Field(default_factory=list)
+    baseline_overrides: Baseline = Field(default_factory=Baseline)
 
     @property
     def claimants(self) -> list[str]:
@@ -166,6 +170,30 @@ class ObjectOwnership(BaseModel):
             return None
         return Conflict(field, owner, self.get_value(field), source, value)
 
+    # Baselines
+
+    def get_baseline(self) -> Baseline:
+        """Return a copy of the last values that the ledger wrote or saw in agreement. Unclaimed nulls are left out."""
+        return self.combine_claims().overlay(self.baseline_overrides)
+
+    def set_baseline(self, baseline: Baseline) -> None:
+        """Replace the baselines. A field that is left out gets its claimed value."""
+        self.baseline_overrides = baseline.subtract(self.combine_claims())
+
+    def combine_claims(self) -> Baseline:
+        """Return the fields as the sources want them: the value of each owner, and the peers of all lists."""
+        combined = Baseline()
+        for field, owner in self.owners.items():
+            claim = self.claims[owner]
+            if field in claim.links:
+                combined.links[field] = claim.links[field]
+            else:
+                combined.values[field] = claim.values.get(field)
+        for claim in self.claims.values():
+            for field, peer_ids in claim.peers.items():
+                combined.change_peers(field, added=peer_ids)
+        return combined
+
     # Changes
 
     def set_claim(
@@ -181,7 +209,11 @@ class ObjectOwnership(BaseModel):
 
         The source becomes the owner of each claimed field that has none, is ``forced``, or is its own by precedence.
         It takes none of the ``protected`` fields from their owners.
+
+        A plan claims a new value only if it has written or found it, so that becomes the baseline of a field which the
+        source owns. All other baselines stay, even if their fields are released or pass to another source.
         """
+        baseline = self.get_baseline()
         previous = self.claims.pop(source, Claim())
         claimed_fields = []
         if claim is not None:
@@ -208,6 +240,15 @@ class ObjectOwnership(BaseModel):
         elif previous.identity is not None:
             self.orphan_of = source
 
+        self._advance_baseline(baseline, source, previous, forced)
+
+    def _advance_baseline(self, baseline: Baseline, source: str, previous: Claim, forced: Collection[str]) -> None:
+        if claim := self.claims.get(source):
+            changed = [field for field in claim.fields if not same_bytes(claim.get(field), previous.get(field))]
+            baseline = baseline.omit([field for field in (*changed, *forced) if self.owners.get(field) == source])
+            baseline.add_new_peers(previous, claim)
+        self.set_baseline(baseline)
+
     def claim_write(self, source: str, written: Claim, fields: Collection[str], precedence: Precedence) -> None:
         """Add a write to the claim of its source, for a plan that has no claims of its own.
 
@@ -221,7 +262,6 @@ class ObjectOwnership(BaseModel):
             values=_omit(previous.values, fields) | written.values,
             links=_omit(previous.links, fields) | written.links,
             peers=_omit(previous.peers, fields) | written.peers,
-            unwritten=[name for name in previous.unwritten if name not in fields],
         )
         # The destination has the new value, so the source owns each field that it overwrote.
         overwritten = [
@@ -231,6 +271,8 @@ class ObjectOwnership(BaseModel):
         ]
         # Precedence alone takes over no field here, because the destination still has the value of its owner.
         self.set_claim(source, claim, precedence, overwritten, protected=self.owners.keys() - set(fields))
+        baseline = Baseline(values=written.values, links=dict(written.links), peers=written.peers)
+        self.set_baseline(self.get_baseline().omit(fields).overlay(baseline))
 
     def restore(self, source: str, earlier: Restoration, *, is_new: bool) -> None:
         """Return fields of ``source`` to their earlier owners, after :meth:`set_claim` has applied its revert.
@@ -249,11 +291,14 @@ class ObjectOwnership(BaseModel):
 
     def unlink(self, removed: Collection[str], precedence: Precedence) -> None:
         """Drop every claim on a link to one of the deleted nodes."""
+        baseline = self.get_baseline()
+        baseline.unlink(removed)
         self.claims = {source: _remove_peers(claim, removed) for source, claim in self.claims.items()}
         for field, owner in list(self.owners.items()):
             if self.claims[owner].get(field) is None:
                 self._release(field, self.claims[owner], precedence)
         self.claims = {source: claim for source, claim in self.claims.items() if claim != Claim()}
+        self.set_baseline(baseline)
 
     def transfer(self, source: str, to: str, *, issuers: Collection[str] = ()) -> None:
         """Pass everything of a source to another one. Where both claim a field, the value of ``to`` is kept.
@@ -261,6 +306,7 @@ class ObjectOwnership(BaseModel):
         ``issuers`` are the systems from which ``to`` already has row ids (see ``Claim.issuer``). If there are any, row
         ids from other systems are forgotten, because ``to`` may use the same ids for other objects.
         """
+        baseline = self.get_baseline()
         if source in self.claims:
             old = self.claims.pop(source)
             if issuers and old.issuer not in issuers:
@@ -276,12 +322,14 @@ class ObjectOwnership(BaseModel):
             self.created_by = to
         if self.orphan_of == source:
             self.orphan_of = to
+        self.set_baseline(baseline)
 
     def rename_fields(self, names: Mapping[str, str]) -> None:
         """Follow a change of the schema. ``names`` has the new name of each renamed field, by its old name."""
         self.claims = {source: claim.rename_fields(names) for source, claim in self.claims.items()}
         self.dropped_rows = {source: claim.rename_fields(names) for source, claim in self.dropped_rows.items()}
         self.owners = rename_keys(self.owners, names)
+        self.baseline_overrides = self.baseline_overrides.rename_fields(names)
         self.former_identities = [rename_keys(identity, names) for identity in self.former_identities]
 
     def _remember_rename(self, previous: Claim, claim: Claim) -> None:
@@ -305,12 +353,7 @@ class ObjectOwnership(BaseModel):
         if not candidates:
             del self.owners[field]
             return
-        heir = min(candidates, key=rank)
-        self.owners[field] = heir
-        # If the destination lacks the heir's value, note that. The difference would otherwise look like a manual edit.
-        claim = self.claims[heir]
-        if field in former.unwritten or not same_bytes(claim.get(field), value):
-            self.claims[heir] = claim.model_copy(update={"unwritten": sorted({*claim.unwritten, field})})
+        self.owners[field] = min(candidates, key=rank)
 
 
 def _remove_peers(claim: Claim, removed: Collection[str]) -> Claim:
@@ -339,7 +382,6 @@ def _merge_claims(old: Claim, new: Claim) -> Claim:
         values=old.values | new.values,
         links=old.links | new.links,
         peers=peers,
-        unwritten=sorted({*old.unwritten, *new.unwritten}),
     )
 
 
@@ -349,6 +391,7 @@ class Ownership:
 
     Attributes:
         inherited: On a branch, the nodes whose ownership is that of the default branch. It may not have them all.
+        drift_policies: The ``on_drift`` settings of each source. They are read only with all objects.
     """
 
     objects: Mapping[str, ObjectOwnership]
@@ -356,6 +399,7 @@ class Ownership:
     position: int
     field_history: FieldHistory = dataclasses.field(default_factory=FieldHistory)
     inherited: Collection[str] = ()
+    drift_policies: Mapping[str, DriftPolicies] = dataclasses.field(default_factory=dict)
 
     def follow_renames(self, schema: DestinationSchema) -> Ownership:
         """Return this ownership with the field names of a schema that may be newer than the log's last record."""
@@ -370,4 +414,4 @@ class Ownership:
         for owned in objects.values():
             owned.rename_fields(renames.get(owned.kind, {}))
         # The result has no field history, so a second call cannot rename the fields again.
-        return Ownership(objects, self.precedence, self.position, inherited=self.inherited)
+        return dataclasses.replace(self, objects=objects, field_history=FieldHistory())

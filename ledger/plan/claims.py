@@ -36,8 +36,7 @@ class Claim(StrictModel):
         values: Normalised attribute values. Null asserts nothing and is left out.
         links: The peer of each cardinality-one relationship.
         peers: The sorted peers of each cardinality-many relationship.
-        unwritten: The fields that passed to this source while the destination still has the previous owner's value, so
-            the difference is not a manual edit. Only the ledger sets this, and the source's next claim clears it.
+        unwritten: Ignored. Plans of version 0.3.0 can have it.
     """
 
     identity: dict[str, Any] | None = None
@@ -69,7 +68,6 @@ class Claim(StrictModel):
                 "values": rename_keys(self.values, names),
                 "links": rename_keys(self.links, names),
                 "peers": rename_keys(self.peers, names),
-                "unwritten": sorted(names.get(name, name) for name in self.unwritten),
             }
         )
 
@@ -81,10 +79,7 @@ def rename_keys(values: Mapping[str, Any], names: Mapping[str, str]) -> dict[str
 
 
 def merge_claims(*, base: Claim, preferred: Claim, other: Claim) -> Claim:
-    """Combine the changes that two claims have made to ``base``. If both changed a field, ``preferred`` wins.
-
-    The result has no ``unwritten`` fields, because it may go into a plan, and only the ledger sets those.
-    """
+    """Combine the changes that two claims have made to ``base``. If both changed a field, ``preferred`` wins."""
     values = _merge_fields(base.values, preferred.values, other.values)
     return Claim(
         identity=_merge_identity(base, preferred, other, has_values=bool(values)),
@@ -164,6 +159,7 @@ class ClaimChange(StrictModel):
         forced: The fields that are taken from their owners with ``--force-conflicts``.
         contested: The claimed fields that another source owned with a different value when the plan was made. The
             writer refuses the plan if it finds other conflicts than these. Every forced field is among them.
+        agreed: The fields that were found with their claimed values, although their baselines differ.
         needs: As ``CoverageLine.needs``, for an object that has no operation.
         loss: What the claim gives up, if it is held for that and the object has no operation.
     """
@@ -173,6 +169,7 @@ class ClaimChange(StrictModel):
     claim: Claim | None = None
     forced: list[str] = Field(default_factory=list)
     contested: dict[str, OwnedValue] = Field(default_factory=dict)
+    agreed: list[str] = Field(default_factory=list)
     restore: Restoration | None = None
     needs: list[TargetIdText] = Field(default_factory=list)
     loss: HeldLoss | None = None

@@ -31,6 +31,10 @@ The number is far from those of infrahub-sync, whose format 4 means something el
 APPLICABLE_FORMATS = (FORMAT_VERSION, EXTENDED_FORMAT_VERSION)
 READABLE_FORMATS = (2, *APPLICABLE_FORMATS)
 
+DriftPolicy = Literal["overwrite", "keep", "hold"]
+DriftPolicies = dict[str, DriftPolicy]
+"""A source's ``on_drift`` by ``Kind.field``, and by ``Kind`` for deleted objects. ``overwrite`` is left out."""
+
 PruneMode = Literal["created", "adopted"]
 ConfigVersion = Annotated[str, Field(pattern=r"^[\x20-\x7e]+$")]
 
@@ -139,6 +143,7 @@ class PlanHeader(StrictModel):
         only: The kinds and objects to which the plan was narrowed. Such a *partial* plan is no baseline for later
             ones, and says nothing about the state of the whole sync.
         source_fingerprints: The fingerprints of the settings that decide which rows the source returns.
+        on_drift: The manual edits that the source protects. Once the run starts, this binds the other sources too.
         reverts: The id of the run that the plan undoes.
         holds: Why the whole plan must wait for a person's decision. The writer enforces this.
         withdraws: The waiting, proposed or rejected changes that this plan's pass has replaced, or that the source no
@@ -158,6 +163,7 @@ class PlanHeader(StrictModel):
     prune: PruneMode | None = None
     only: list[str] | None = None
     source_fingerprints: dict[str, str] | None = None
+    on_drift: DriftPolicies | None = None
     reverts: NonEmptyText | None = None
     holds: list[Hold] | None = None
     withdraws: dict[str, list[str]] | None = None

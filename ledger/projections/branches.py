@@ -14,7 +14,6 @@ from typing import NamedTuple
 
 from ledger.database.connections import Session
 from ledger.ownership.rules import ObjectOwnership
-from ledger.plan.canonical import same_bytes
 from ledger.plan.claims import Claim, merge_claims
 
 
@@ -80,9 +79,4 @@ def _merge_change(*, before: Claim | None, after: Claim | None, on_default: Clai
     if on_default is None or after is None:
         # One side has released the object and the other has changed it. The source's next pass settles that.
         return on_default
-    base = before or Claim()
-    merged = merge_claims(base=base, preferred=after, other=on_default)
-    # The branch's run could not write a value that the source has inherited on the default branch since the fork.
-    newly_unwritten = [name for name in on_default.unwritten if name not in base.unwritten]
-    unwritten = [name for name in newly_unwritten if same_bytes(merged.get(name), on_default.get(name))]
-    return merged.model_copy(update={"unwritten": unwritten})
+    return merge_claims(base=before or Claim(), preferred=after, other=on_default)

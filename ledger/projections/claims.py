@@ -19,6 +19,7 @@ from ledger.ownership.field_history import FieldHistory
 from ledger.ownership.rules import ObjectOwnership
 from ledger.plan.claims import Claim, ClaimChange
 from ledger.plan.model import PlannedOperation
+from ledger.projections.baselines import read_node_writes, record_writes
 from ledger.projections.branches import Base, BaseBehindError, MergeReplay, read_base
 from ledger.projections.names import Name, NodeIndex, list_peer_names
 from ledger.projections.ownership_table import OwnershipBatch, read_field_history, read_nodes, read_precedence
@@ -75,7 +76,7 @@ async def fold_run_end(tx: Transaction, run_id: str, end_position: int, merge: M
     position = merge.position if merge else end_position
     precedence = await read_precedence(tx.session, tx.binding_id, position)
     base = await _require_base(tx, position)
-    await _RunEnd(tx, run, position, end_position, precedence, base, merge).fold()
+    await _RunEnd(tx, run_id, run, position, end_position, precedence, base, merge).fold()
 
 
 async def _require_base(tx: Transaction, position: int) -> Base | None:
@@ -100,6 +101,7 @@ class _RunEnd:
     """
 
     _tx: Transaction
+    _run_id: str
     _run: RunProgress
     _position: int
     _end_position: int
@@ -114,6 +116,7 @@ class _RunEnd:
         elif self._run.just_written_kinds:
             async for operations in iter_operations(self._tx, self._run.checksum):
                 await self._fold_implicit_claims(operations)
+        await self._fold_baselines()
         if self._run.removed_node_ids:
             await self._fold_deletes()
 
@@ -180,9 +183,16 @@ class _RunEnd:
     def _set_claim(
         self, node_id: str, owned: ObjectOwnership, change: ClaimChange, claim: Claim | None, forced: list[str]
     ) -> None:
+        if change.restore is None:
+            owned.set_claim(self._run.source, claim, self._precedence, forced)
+            if change.agreed:
+                owned.set_baseline(owned.get_baseline().omit(change.agreed))
+            return
+        # A revert restores a claim even where it leaves the value alone, so only its writes change a baseline.
+        baseline = owned.get_baseline()
         owned.set_claim(self._run.source, claim, self._precedence, forced)
-        if change.restore is not None:
-            owned.restore(self._run.source, change.restore, is_new=node_id in self._run.created_node_ids)
+        owned.restore(self._run.source, change.restore, is_new=node_id in self._run.created_node_ids)
+        owned.set_baseline(baseline)
 
     async def _fold_unclaimed_writes(self, written: Collection[str]) -> None:
         """Visit the nodes that were written without a change to their claim, to settle their creator and name."""
@@ -212,6 +222,21 @@ class _RunEnd:
             owned = self._get_or_add_object(batch, node_id, operation.kind)
             written = _build_implicit_claim(operation, batch.index)
             owned.claim_write(self._run.source, written, operation.field_values.keys(), self._precedence)
+
+    # Baselines
+
+    async def _fold_baselines(self) -> None:
+        writes = await read_node_writes(self._tx, self._run_id, self._run)
+        history = await read_field_history(self._tx.session, self._tx.binding_id, self._position)
+
+        def record(batch: OwnershipBatch) -> None:
+            for node_id, owned in batch.objects.items():
+                record_writes(owned, writes[node_id], self._run, history)
+
+        for node_ids in split_batches(sorted(writes)):
+            batch = await self._load(node_ids)
+            await asyncio.to_thread(record, batch)
+            await batch.save()
 
     # Deletes
 

@@ -212,12 +212,12 @@ def _count_repeats(outcome: Outcome, new: str, last: FieldWriteRow | None, run: 
         return 1
     # From MIN_REPEATS on, passes leave the write out for a while. Their runs must not restart the count.
     is_consecutive = last.position >= run.previous_start or last.repeats >= MIN_REPEATS
-    if not is_consecutive or not _is_same_json(last.new, new):
+    if not is_consecutive or not is_same_json(last.new, new):
         return 1
     return last.repeats if last.run_id == outcome.run_id else last.repeats + 1
 
 
-def _is_same_json(left: str, right: str) -> bool:
+def is_same_json(left: str, right: str) -> bool:
     """Compare two JSON texts, of which one may have passed through ``jsonb``, which rewrites keys and numbers."""
 
     def parse_number(text: str) -> tuple[str, Decimal]:

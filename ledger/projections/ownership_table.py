@@ -103,6 +103,7 @@ class _Row(NamedTuple):
     peer_ids: list[str]
     has_conflict: bool
     is_empty: bool
+    baseline_overrides: str
 
 
 class OwnershipBatch:
@@ -165,6 +166,7 @@ class OwnershipBatch:
 
     def _build_row(self, node_id: str, owned: ObjectOwnership) -> _Row:
         peer_ids = {peer for claim in owned.claims.values() for peer in claim.list_peers()}
+        peer_ids.update(owned.baseline_overrides.list_peers())
         return _Row(
             binding_id=self._tx.binding_id,
             node_id=node_id,
@@ -180,6 +182,7 @@ class OwnershipBatch:
             peer_ids=sorted(peer_ids),
             has_conflict=any(owned.iter_conflicts()),
             is_empty=owned.is_empty,
+            baseline_overrides=canonical_json_text(owned.baseline_overrides.model_dump(exclude_defaults=True)),
         )
 
 

@@ -82,6 +82,7 @@ class RunProgress:
     targets: Mapping[str, TargetProgress]
     just_applied: Mapping[str, str]
     adopted_node_ids: frozenset[str] = frozenset()
+    is_revert: bool = False
 
     def get(self, target: str) -> TargetProgress:
         """Return the progress of any object, even if the plan has no operation on it."""
@@ -135,6 +136,7 @@ async def read_progress(tx: Transaction, log_binding_id: int, run_id: str, posit
         source=artifact.source,
         checksum=artifact.checksum,
         has_claims=json.loads(body).get("claims") is not None,
+        is_revert=json.loads(body).get("reverts") is not None,
         is_first_attempt=position == ends[0],
         targets=await _read_targets(tx, artifact.checksum, applied, just_applied),
         just_applied=just_applied,

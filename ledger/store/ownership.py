@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import time
 from collections.abc import Collection, Mapping
 from typing import Any, NamedTuple
@@ -14,6 +15,7 @@ from ledger.events.catalog import SchemaRecorded
 from ledger.ownership.field_history import FieldHistory
 from ledger.ownership.rules import ObjectOwnership, Ownership
 from ledger.plan.canonical import same_bytes
+from ledger.plan.manifest import DriftPolicies
 from ledger.projections.branches import Base, read_base
 from ledger.projections.claims import OWNERSHIP_KINDS
 from ledger.projections.ownership_table import StoredOwnership, read_field_history, read_nodes, read_precedence
@@ -75,7 +77,18 @@ class OwnershipQueries(Projector, BindingQueries):
         precedence = await read_precedence(self._session, binding_id)
         # The rows that a branch inherits have the present names. Its own records rename nothing.
         field_history = await self.read_field_history(binding_id, None if base else position)
-        return Ownership(objects, precedence, position, field_history, objects.inherited)
+        policies = await self.read_drift_policies(binding_id) if node_ids is None else {}
+        return Ownership(objects, precedence, position, field_history, objects.inherited, policies)
+
+    async def read_drift_policies(self, binding_id: int) -> dict[str, DriftPolicies]:
+        """Return the ``on_drift`` settings of each source's last run. Before its first, a transfer supplies them."""
+        base = await read_base(self._session, binding_id)
+        policies = await self.read_drift_policies(base.binding_id) if base and base.binding_id else {}
+        for source, on_drift in await self._session.fetch_all("drift_policies", binding_id):
+            policies[source] = json.loads(on_drift or "{}")
+        for source, recipient in await self._session.fetch_all("transfers", binding_id):
+            policies.setdefault(recipient, policies.get(source, {}))
+        return policies
 
     async def read_conflicts(self, binding_id: int) -> Ownership:
         """Return the ownership of the objects on which sources disagree, even if precedence decides between them.

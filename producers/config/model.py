@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal
 from pydantic import BaseModel, ConfigDict, Field, StringConstraints, field_validator
 
 from ledger.events.commit import SourceName
+from ledger.plan.manifest import DriftPolicy
 
 if TYPE_CHECKING:
     from diffsync.enum import DiffSyncFlags
@@ -36,7 +37,6 @@ FilterOperation = Literal[
 ]
 FieldName = Annotated[str, StringConstraints(min_length=1)]
 
-DriftPolicy = Literal["overwrite", "keep", "hold"]
 """What a sync does about a value that was edited in Infrahub."""
 
 FULL_RESYNC_EVERY = 10

@@ -17,6 +17,7 @@ from typing import Any
 
 from ledger.events.catalog import Precedence
 from ledger.infrahub.nodes import PeerPointer
+from ledger.ownership.baseline import Baseline
 from ledger.ownership.precedence import resolve_precedence
 from ledger.ownership.rules import ObjectOwnership, Ownership
 from ledger.plan.canonical import Identity
@@ -33,6 +34,7 @@ class ClaimIndex:
 
     Attributes:
         is_known: False if the ledger could not be read. The index is then empty.
+        drift_policies: The recorded ``on_drift`` settings, by source.
         own: The nodes on which this source has a claim.
         shared: The nodes on which another source has a claim, whether or not this one has one too.
         dropped: The nodes that this source no longer maps, but whose row ids are remembered.
@@ -49,6 +51,7 @@ class ClaimIndex:
             ownership = Ownership({}, Precedence(), position=0)
         ownership = ownership.follow_renames(mapping.schema)  # Claims may name fields that the schema has renamed.
         self.source = source
+        self.drift_policies = ownership.drift_policies
         self.precedence = resolve_precedence(ownership.precedence, mapping.schema)
         self.own: set[str] = set()
         self.shared: set[str] = set()
@@ -74,6 +77,11 @@ class ClaimIndex:
     def get(self, node_id: str) -> ObjectOwnership | None:
         """Return the ownership of a node, or None if no source has ever claimed it."""
         return self._load(node_id)
+
+    def get_baseline(self, node_id: str) -> Baseline:
+        """Return the last values of a node that the ledger wrote or saw in agreement."""
+        state = self.get(node_id)
+        return Baseline() if state is None else state.get_baseline()
 
     def describe_node(self, node_id: str) -> Any:
         """Return a node as the coverage report names a peer: by a known identity, or else by its id."""

@@ -29,8 +29,8 @@ from ledger.plan.coverage import CoverageLine, FieldConflict, Providers, Unchang
 from ledger.plan.holds import Hold
 from ledger.plan.ids import OperationId, TargetId
 from ledger.plan.keys import is_usable
+from ledger.plan.manifest import DriftPolicy
 from ledger.plan.model import NODE_ID, PlannedOperation
-from producers.config.model import DriftPolicy
 from producers.planner.claim_index import ClaimIndex
 from producers.planner.extract.destination import DestinationSide
 from producers.planner.extract.mapping import CompiledMapping

@@ -27,6 +27,7 @@ from producers.planner.extract.source import SourceSide
 from producers.planner.lineage import resolve_lineage
 from producers.planner.match.missing_nodes import add_default_branch
 from producers.planner.model import PlanningContext, SyncContext
+from producers.planner.ownership.drift import collect_drift_policies
 from producers.planner.pipeline import decide_plan
 from producers.planner.request import LedgerState, PlanRequest, make_blocking
 from producers.planner.result import Plan
@@ -122,6 +123,7 @@ async def _plan(run: PlanningRun, loaded: LoadedConfiguration, source: Source, e
         config_version=loaded.config_version,
         source_snapshot=source_snapshot,
         prune=options.prune_mode,
+        on_drift=collect_drift_policies(context) or None,
     )
 
 

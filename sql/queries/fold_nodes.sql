@@ -61,6 +61,25 @@ cross join lateral (
     order by field, position desc, branch_position desc
 ) w;
 
+-- name: fold_read_baseline_writes
+-- The last confirmed write to each field of the nodes $2, if run $3 made it. That of a create is left out if the
+-- claims imply it, which spares a first load nearly all of its rows.
+select w.*
+from unnest($2::text[]) as wanted (node_id)
+left join lateral (
+    select owners::jsonb, baseline_overrides::text <> '{}' as has_overrides from ledger.ownership
+    where binding_id = $1 and node_id = wanted.node_id and to_position is null limit 1
+) o on true
+cross join lateral (
+    select distinct on (field) * from ledger.field_write
+    where binding_id = $1 and node_id = wanted.node_id and confirmed and action in ('create', 'update')
+    order by field, position desc, branch_position desc
+) w
+where w.run_id = $3
+  and (w.action = 'update' or o.has_overrides
+       or not (o.owners ->> w.field is not distinct from w.source
+               or w.peer_ids is not null and jsonb_typeof(w.new) = 'array'));
+
 -- name: fold_read_links
 -- The last confirmed writes that link to one of the nodes $2.
 with link as materialized (select * from ledger.field_write where peer_ids && $2::text[])

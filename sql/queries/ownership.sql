@@ -16,7 +16,9 @@ left join ledger.binding base on (base.url, base.branch) = (b.url, opened.base);
 -- name: present_ownership
 -- The ownership of all nodes. A planner keeps every document in memory, so they have only the columns that it uses.
 select node_id, is_empty, to_json(o) as document from ledger.ownership,
-lateral (select kind, claims, owners, created_by, orphan_of, dropped_rows, former_identities, former_ids) o
+lateral (
+    select kind, claims, owners, created_by, orphan_of, dropped_rows, former_identities, former_ids, baseline_overrides
+) o
 where binding_id = $1 and to_position is null;
 
 -- name: conflicting_ownership
@@ -63,3 +65,26 @@ where binding_id = $1 and run_id = $2
   and kind not in ('operation.applied', 'operation.skipped', 'operation.failed', 'operation.unknown')
   and (kind <> 'write.observed' or body::json ->> 'effect' = 'seen')
 order by position;
+
+-- name: drift_policies
+-- The on_drift settings in the last plan that each source has started, or null. Merged runs count, and reverts do not.
+select s.source, last.on_drift
+from (select distinct source from ledger.artifact) s
+cross join lateral (
+    select body::json ->> 'on_drift' as on_drift
+    from (
+        select a.plan_checksum
+        from ledger.effective_event e
+        join ledger.artifact a on (a.binding_id, a.run_id) = (e.log_binding_id, e.run_id)
+        where e.binding_id = $1 and e.position > (select start_position from ledger.present_life where binding_id = $1)
+          and e.kind = 'run.started' and a.source = s.source
+          and (select body::json ->> 'reverts' from ledger.plan where checksum = a.plan_checksum) is null
+        order by e.position desc, e.branch_position desc limit 1
+    ) started
+    join ledger.plan on checksum = started.plan_checksum
+) last;
+
+-- name: transfers
+select body::json ->> 'source' as source, body::json ->> 'to' as recipient from ledger.effective_event
+where binding_id = $1 and kind = 'ownership.transferred' and body::json ->> 'to' is not null
+order by position, branch_position;

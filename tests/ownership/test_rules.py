@@ -73,11 +73,11 @@ def test_released_field_passes_to_source_that_agrees() -> None:
     assert (device.owners, device.orphan_of) == ({"note": "files"}, None)
 
 
-def test_value_stays_unwritten_when_it_passes_on_before_it_is_written() -> None:
+def test_baseline_stays_when_a_field_passes_on_before_it_is_written() -> None:
     device = build_device(netbox="core", cmdb="edge", files="edge")
     device.set_claim("netbox", None, NO_PRECEDENCE)
     device.set_claim("cmdb", None, NO_PRECEDENCE)
-    assert (device.owners, device.claims["files"].unwritten) == ({"note": "files"}, ["note"])
+    assert (device.owners, device.get_baseline().values) == ({"note": "files"}, {"note": "core"})
 
 
 def test_write_takes_over_only_the_fields_that_it_wrote() -> None:

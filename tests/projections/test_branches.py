@@ -13,8 +13,7 @@ from ledger.audit.state import list_state_changes, list_states
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import SchemaRecorded
 from ledger.plan.canonical import object_key
-from ledger.plan.claims import Claim, ClaimChange
-from ledger.projections.branches import MergeReplay
+from ledger.plan.claims import ClaimChange
 from ledger.store.history import END_OF_LOG
 from tests.projections.tags import BLUE, RED, Tags, claim, delete_tags
 from tests.projections.test_ownership import transfer
@@ -186,15 +185,6 @@ async def test_field_that_a_branch_renamed_keeps_its_owner_after_the_merge(serve
     await server.close(server.one)
     await record_fields(server.main, {"color": "colour"}, first="colour")
     assert await read_values(server.main) == {BLUE: {"colour": "2"}, RED: {"colour": "1", "size": 1}}
-
-
-def test_merge_keeps_an_inherited_value_unwritten() -> None:
-    before, after = Claim(values={"color": "1", "size": 1}), Claim(values={"color": "1", "size": 2})
-    on_default = Claim(values=before.values, unwritten=["color"])
-
-    merged = MergeReplay(1, 1).change_claim(RED, "a", before=before, after=after, on_default=on_default)
-
-    assert merged == Claim(values=after.values, unwritten=["color"])
 
 
 async def test_write_in_doubt_follows_a_renamed_field(tags: Tags) -> None:

@@ -529,9 +529,12 @@ async def _needs_commit(context: Context, source: ResolvedSource, plan: Plan, sa
 
 
 async def _adds_to_baseline(context: Context, source: ResolvedSource, saved: SavedPlan) -> bool:
-    """Return whether a plan without writes has other fingerprints or recorded deletes than the last applied run."""
+    """Return whether a plan without writes has other settings or recorded deletes than the last applied run."""
     ledger = await context.get_ledger()
     row = await ledger.get_binding(source.destination.binding)
+    policies = await ledger.read_drift_policies(row.id) if row else {}
+    if source.name in policies and policies[source.name] != (saved.manifest.on_drift or {}):
+        return True
     previous = await ledger.get_baseline_manifest(row.id, source.name) if row else None
     if row is None or previous is None:
         return bool(saved.operations)

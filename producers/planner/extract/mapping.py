@@ -19,8 +19,9 @@ from ledger.infrahub.nodes import FieldSelection
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.errors import SchemaMismatchError, SecretValueRefusedError
 from ledger.plan.keys import get_candidate_keys
+from ledger.plan.manifest import DriftPolicy
 from producers.config.filters import CompiledFilter, compile_filter
-from producers.config.model import DriftPolicy, EntryTable, FieldTable, SyncConfiguration
+from producers.config.model import EntryTable, FieldTable, SyncConfiguration
 from producers.config.transforms import CompiledTransform, compile_transform
 from producers.errors import PlanRefusedError
 

@@ -17,6 +17,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Collection, Sequence, Set
+from copy import copy
 
 from ledger.core.text import format_count
 from ledger.infrahub.nodes import PeerPointer
@@ -25,6 +26,7 @@ from ledger.plan.claims import Claim, ClaimChange
 from ledger.plan.ids import TargetId
 from producers.planner.match.row_ids import choose_issuers
 from producers.planner.model import DesiredObject, ObjectId, PlanningContext
+from producers.planner.ownership.edits import EditFinder
 from producers.planner.ownership.resolution import Resolution
 from producers.planner.problems import Problems
 
@@ -43,7 +45,8 @@ def build_claim_changes(
     unseen = _find_unseen_nodes(context)  # The merge of this branch must not release them.
     objects = dict.fromkeys([*planned.list_objects(), *claims.own])
     seen = (object_id for object_id in objects if object_id not in unseen)
-    changes = (_build_change(context, resolution, planned, object_id, untouched) for object_id in seen)
+    edits = EditFinder(context, resolution.matches)
+    changes = (_build_change(context, resolution, planned, edits, object_id, untouched) for object_id in seen)
     return [change for change in changes if change is not None]
 
 
@@ -66,7 +69,12 @@ def _find_unseen_nodes(context: PlanningContext) -> Set[str]:
 
 
 def _build_change(
-    context: PlanningContext, resolution: Resolution, planned: _PlannedClaims, object_id: ObjectId, untouched: Set[str]
+    context: PlanningContext,
+    resolution: Resolution,
+    planned: _PlannedClaims,
+    edits: EditFinder,
+    object_id: ObjectId,
+    untouched: Set[str],
 ) -> ClaimChange | None:
     """Return the new claim on an object, or None if there is no need to record it."""
     previous = context.claims.get_own_claim(object_id)
@@ -78,14 +86,24 @@ def _build_change(
     # A field changes its owner only when a claim is recorded, so a takeover records even an unchanged claim.
     forced = [name for name in resolution.forced.get(object_id, ()) if name in asserted]
     takes_over = bool(forced) or _outranks_an_owner(context, object_id, asserted)
-    if not takes_over and _is_same(claim, previous):
+    is_changed = takes_over or not _is_same(claim, previous)
+
+    state, node = context.claims.get(object_id), context.destination.nodes.get(object_id)
+    agreed = []
+    if state is not None and node is not None and object_id not in untouched:
+        after = state
+        if is_changed:
+            after = state.model_copy(update={name: copy(value) for name, value in state})
+            after.set_claim(context.source, claim, context.claims.precedence, forced)
+        agreed = edits.list_agreed_fields(node, after) if after.baseline_overrides.fields else []
+    if not is_changed and not agreed:
         return None
-    state = context.claims.get(object_id)
     return ClaimChange(
         kind=state.kind if state else planned.get_kind(object_id),
         node=planned.get_target(object_id),
         claim=claim,
         forced=sorted(forced),
+        agreed=agreed,
         # The writer refuses the plan if these owners or their values have changed since the review.
         contested=state.find_contested(context.source, claim) if state else {},
     )

@@ -10,6 +10,9 @@ Suppose that a person has changed the serial of device sw1 in Infrahub. ``edits`
 ``keep``       left alone                           held
 =============  ===================================  ======================================
 
+The policy of the field's owner counts as well as that of the running sync, and the more cautious verdict wins. A null
+or a list has no owner, so there every source that maps the field counts.
+
 A ``create_only`` field of an existing object is always left alone.
 
 The pipeline calls :func:`keep_edits` to take out what is left alone and, once the writes are final,
@@ -29,7 +32,7 @@ from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.canonical import same_bytes
 from ledger.plan.holds import Hold
 from ledger.plan.ids import NodeId, get_node_target
-from producers.config.model import DriftPolicy
+from ledger.plan.manifest import DriftPolicies, DriftPolicy
 from producers.planner.extract.mapping import FieldMapping
 from producers.planner.extract.records import NodeRecord, ObjectRef, SourceRecord
 from producers.planner.match.missing_nodes import find_recreated_nodes
@@ -61,6 +64,19 @@ class UndoneEdits:
     notes: Mapping[SourceRecord, Set[str]]
     holds: StageHolds
     needs: Sequence[Need]
+
+
+def collect_drift_policies(context: PlanningContext) -> DriftPolicies:
+    """Return the policies that a plan records for the other sources."""
+    default = context.sync.on_drift
+    policies: list[tuple[str, DriftPolicy]] = []
+    for entry in context.mapping.entries:
+        policies.append((entry.kind, default))
+        for field in entry.fields:
+            if not field.create_only:
+                policies.append((f"{entry.kind}.{field.name}", field.on_drift or default))
+    # If the entries of a kind disagree, ``keep`` comes last and wins.
+    return {path: policy for path, policy in sorted(policies) if policy != "overwrite"}
 
 
 def keep_edits(context: PlanningContext, matches: Matches, drafts: Sequence[Draft]) -> dict[ObjectId, DesiredObject]:
@@ -104,7 +120,9 @@ def find_undone_edits(context: PlanningContext, matches: Matches, drafts: Sequen
     for draft, deleted_id in find_recreated_nodes(context, drafts).items():
         notes.setdefault(draft.record, set()).add("the deletion")
         # Even with ``keep``, a person decides, because staying deleted also stops the rows that need the object.
-        if context.sync.on_drift != "overwrite":
+        claimants = context.claims.list_other_claimants(deleted_id)
+        others = _list_other_policies(context, [(source, draft.row.kind) for source in claimants])
+        if _apply_policies([Edit.REPLACE], [context.sync.on_drift, *others]) is Verdict.HOLD:
             holds[draft.record] = _HOLD
         # Only the claim on the old node shows the deletion, so it must not be released before the create.
         needs.append(Need(get_node_target(NodeId(deleted_id)), draft.operation.target))
@@ -171,7 +189,8 @@ class DriftJudge:
         if field.create_only:
             return Verdict.KEEP
         edit = self._edits.find_value_edit(node, name, wanted)
-        return _apply_policy(edit, field.on_drift or self._context.sync.on_drift)
+        others = self._list_binding_policies([(PeerPointer(node.kind, node.id), name)])
+        return _apply_policies([edit], [field.on_drift or self._context.sync.on_drift, *others])
 
     def _judge_peers(
         self, row: Row, node: NodeRecord | None, name: str, wanted: Iterable[ObjectRef]
@@ -183,10 +202,10 @@ class DriftJudge:
         for peer in before ^ after:
             reverse = self._context.mapping.get_reverse(row.kind, name, peer.kind)
             change = PeerChange(node, name, peer, reverse, is_added=peer in after)
-            verdicts[peer] = self._judge_link(row.record.entry.get_field(name), change)
+            verdicts[peer] = self._judge_link(row.kind, row.record.entry.get_field(name), change)
         return verdicts
 
-    def _judge_link(self, field: FieldMapping, change: PeerChange) -> Verdict:
+    def _judge_link(self, kind: str, field: FieldMapping, change: PeerChange) -> Verdict:
         """Judge one link. If both ends are mapped, they must agree, so the settings of the peer's field count too."""
         if change.node is not None and field.create_only:
             return Verdict.KEEP
@@ -198,7 +217,22 @@ class DriftJudge:
         field_policies = [mapped.on_drift for mapped in (field, peer_field) if mapped is not None and mapped.on_drift]
         policies = field_policies or [self._context.sync.on_drift]
         edits = self._edits.find_link_edits(change)
-        return max(_apply_policy(edit, policy) for edit, policy in product(edits, policies))
+        ends = [(PeerPointer(kind, change.node.id if change.node else ""), change.name)]
+        if change.reverse is not None:
+            ends.append((change.peer, change.reverse.name))
+        return _apply_policies(edits, [*policies, *self._list_binding_policies(ends)])
+
+    def _list_binding_policies(self, ends: Sequence[tuple[PeerPointer, str]]) -> list[DriftPolicy]:
+        """Return the policies of other sources for an attribute, or for the ends of one link."""
+        owners: set[str] = set()
+        claimants: set[tuple[str, str]] = set()
+        for node, name in ends:
+            if state := self._context.claims.get(node.id):
+                if name in state.owners:
+                    owners.add(state.owners[name])
+                claimants.update((source, f"{node.kind}.{name}") for source in state.claimants)
+        paths = [f"{node.kind}.{name}" for node, name in ends]  # An owner may map either end.
+        return _list_other_policies(self._context, product(owners, paths) if owners else claimants)
 
     def _find_peer_field(self, change: PeerChange) -> FieldMapping | None:
         """Return the mapping of the peer's end of a link, if the peer already exists and its row maps that end."""
@@ -206,6 +240,16 @@ class DriftJudge:
         if peer_row is None or change.reverse is None:
             return None
         return next((field for field in peer_row.record.entry.fields if field.name == change.reverse.name), None)
+
+
+def _list_other_policies(context: PlanningContext, keys: Iterable[tuple[str, str]]) -> list[DriftPolicy]:
+    """Return the recorded policy for each pair of a source and a path. This source's file supersedes its record."""
+    recorded = context.claims.drift_policies
+    return [recorded.get(source, {}).get(path, "overwrite") for source, path in keys if source != context.source]
+
+
+def _apply_policies(edits: Iterable[Edit], policies: Iterable[DriftPolicy]) -> Verdict:
+    return max(_apply_policy(edit, policy) for edit, policy in product(edits, policies))
 
 
 def _apply_policy(edit: Edit, policy: DriftPolicy) -> Verdict:

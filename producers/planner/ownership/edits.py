@@ -1,36 +1,35 @@
-"""Manual edits: tell whether a write would undo what a person has done at the destination (ADR 0037).
+"""Manual edits: tell whether a write would undo what a person has done at the destination (ADR 0048).
 
-A field was *edited* if the destination does not have the value that is claimed for it. Suppose that the source has
-claimed the serial ``A`` for device sw1, and Infrahub now has ``B``. Writing ``A`` *repairs* that edit, and writing
-``C`` *replaces* it. If Infrahub still had ``A``, writing ``C`` would be an ordinary update.
+A field was *edited* if it differs from its baseline, the last value that the ledger wrote or saw in agreement. Suppose
+that a run has written the serial ``A`` to device sw1, and Infrahub now has ``B``. Writing ``A`` *repairs* that edit,
+and writing ``C`` *replaces* it. If Infrahub still had ``A``, writing ``C`` would be an ordinary update.
+
+An unclaimed null is not recorded, so a field without a baseline is expected to be empty, unless its row is new.
 
 A link is compared on each of its single ends, whichever end the source maps, because that is where it is claimed. A
 link without a single end, like a tag, is compared by itself.
 
-An edit changes no claim, so every pass finds it again. ``drift`` decides what to do about it.
+An edit changes no baseline, so every pass finds it again. ``drift`` decides what to do about it.
 """
 
 from __future__ import annotations
 
 from enum import Enum, auto
-from functools import cached_property
+from functools import cached_property, lru_cache
 from typing import Any, NamedTuple
 
 from ledger.core.schema import Relationship
 from ledger.infrahub.nodes import PeerPointer
+from ledger.ownership.rules import ObjectOwnership
 from ledger.plan.canonical import same_bytes
-from ledger.plan.claims import Claim
 from producers.planner.extract.records import NodeRecord
 from producers.planner.model import End, Matches, ObjectId, PlanningContext
-
-_EXPECT_NULL = Claim()
-"""The baseline of a field that should be null."""
 
 
 class Edit(Enum):
     """What a write does to a manual edit."""
 
-    NONE = auto()  # There is no edit, or the claims do not show one.
+    NONE = auto()  # There is no edit, or no baseline to show one.
     REPAIR = auto()  # It restores the value from before the edit.
     REPLACE = auto()  # It sets a value that the source has changed since.
 
@@ -52,22 +51,22 @@ class PeerChange(NamedTuple):
 
 
 class EditFinder:
-    """Compares the destination with the recorded claims. It changes nothing."""
+    """Compares the destination with the recorded baselines. It changes nothing."""
 
     def __init__(self, context: PlanningContext, matches: Matches) -> None:
         self._context = context
         self._claims = context.claims
         self._nodes = context.destination.nodes
         self._matches = matches
+        self._get_baseline = lru_cache(context.claims.get_baseline)  # A list asks once for each of its peers.
 
     def find_value_edit(self, node: NodeRecord, name: str, wanted: Any) -> Edit:
         """Return what writing ``wanted`` to an attribute does to an edit of it."""
-        baseline = self._find_baseline((node.id, name), is_new_row=not self._claims.is_mapped(node.id))
-        if baseline is None:
+        baseline = self._get_baseline(node.id).values
+        if name not in baseline and self._is_adopted(node, name):
             return Edit.NONE
         expected = baseline.get(name)
-        is_default = expected is None and name in node.inherited  # That includes the value of a profile.
-        if is_default or same_bytes(node.values.get(name), expected):
+        if _has_value(node, name, expected):
             return Edit.NONE
         return Edit.REPAIR if same_bytes(wanted, expected) else Edit.REPLACE
 
@@ -83,14 +82,51 @@ class EditFinder:
             return [self._find_list_edit(change)]
         # The row that sets the link counts, even for the peer's end. If sites list their devices, a device that a
         # person adds to a mapped site is an edit, although no source may map devices.
-        is_new_row = node is None or not self._claims.is_mapped(node.id)
+        is_new_row = node is None or self._is_adopted(node, change.name)
         return [self._find_end_edit(end, is_new_row=is_new_row) for end in ends]
 
+    def list_agreed_fields(self, node: NodeRecord, state: ObjectOwnership) -> list[str]:
+        """Return the fields that were read with the values that ``state`` claims, although their baselines differ."""
+        overrides, claimed = state.baseline_overrides, state.combine_claims()
+        agreed = []
+        for name in overrides.values.keys() & node.values.keys():
+            if _has_value(node, name, claimed.values.get(name)):
+                agreed.append(name)
+        for name, peer_id in overrides.links.items():
+            current_id = self._find_current_peer((node.id, name))
+            is_known = current_id is not None or self._is_link_read(node, name, peer_id)
+            if is_known and current_id == claimed.links.get(name):
+                agreed.append(name)
+        for name in overrides.peers.keys() & node.many.keys():
+            current_ids, claimed_ids = {peer.id for peer in node.many[name]}, set(claimed.peers.get(name, ()))
+            in_question = claimed_ids.symmetric_difference(overrides.peers[name])
+            if current_ids & in_question == claimed_ids & in_question:
+                agreed.append(name)
+        return sorted(agreed)
+
+    def _is_link_read(self, node: NodeRecord, name: str, peer_id: str | None) -> bool:
+        """Return whether a link from a single end to a peer would have been read, from either of its ends."""
+        if name in node.one:
+            return True
+        peer = self._nodes.get(peer_id or "")
+        if peer is None or name not in self._context.schema.kinds[node.kind].relationships:
+            return False
+        reverse = self._context.mapping.get_reverse(node.kind, name, peer.kind)
+        return reverse is not None and (reverse.name in peer.one or reverse.name in peer.many)
+
+    def _is_adopted(self, node: NodeRecord, name: str) -> bool:
+        """Return whether no row is known to have set a field before. One that returns, as after a wrong export, has."""
+        claims = self._claims
+        if claims.is_mapped(node.id) or claims.get_dropped_claim(node.id) is not None:
+            return False
+        others = claims.list_other_claimants(node.id)
+        return not any(f"{node.kind}.{name}" in claims.drift_policies.get(source, ()) for source in others)
+
     def _find_end_edit(self, end: End, *, is_new_row: bool) -> Edit:
-        baseline = self._find_baseline(end, is_new_row=is_new_row)
-        if baseline is None:
+        node_id, name = end
+        baseline = self._get_baseline(node_id).links
+        if name not in baseline and is_new_row:
             return Edit.NONE
-        _, name = end
         expected_id, current_id = baseline.get(name), self._find_current_peer(end)
         if current_id == expected_id:  # Both are None if the end is empty, as expected.
             return Edit.NONE
@@ -102,58 +138,18 @@ class EditFinder:
     def _find_list_edit(self, change: PeerChange) -> Edit:
         """Judge a link without a single end, such as a tag.
 
-        If the write adds a link that is claimed already, a person has removed it. If it removes one that nobody has
-        claimed, a person has added it, unless the source only now adopts the object.
+        If the write adds a link that the baseline of either end has, a person has removed it. If it removes one that
+        neither has, a person has added it, unless the source only now adopts the object.
         """
-        node, name, peer = change.node, change.name, change.peer
+        node, peer, reverse = change.node, change.peer, change.reverse
         if node is None:
             return Edit.NONE
-        dropped = self._find_dropped_baseline(node, name)
-        is_claimed = (
-            self._claims.has_own_link(node, name, peer)
-            or peer.id in self._claims.get_other_peers(node.id, name)
-            or (dropped is not None and peer.id in dropped.peers.get(name, ()))
-        )
+        is_expected = peer.id in self._get_baseline(node.id).peers.get(change.name, ())
+        if reverse is not None and not is_expected:
+            is_expected = node.id in self._get_baseline(peer.id).peers.get(reverse.name, ())
         if change.is_added:
-            return Edit.REPAIR if is_claimed else Edit.NONE
-        is_adopted_now = dropped is None and not self._claims.is_mapped(node.id)
-        return Edit.NONE if is_claimed or is_adopted_now else Edit.REPAIR
-
-    # The baseline of a field is the claim that has the value which the field would have without an edit.
-
-    def _find_baseline(self, end: End, *, is_new_row: bool) -> Claim | None:
-        """Return the baseline of a field, or None if it has none, so that no edit can be found in it.
-
-        ``is_new_row`` says that the source has not mapped the row which now sets the field.
-        """
-        node_id, name = end
-        state = self._claims.get(node_id)
-        if state is not None and name in state.owners:
-            claim = state.claims[state.owners[name]]
-            # A field that has just passed to its owner still has the value of the former one.
-            return None if name in claim.unwritten else claim
-        dropped = self._find_dropped_baseline(self._nodes[node_id], name)
-        if dropped is not None:
-            return dropped
-        # A row that has had its turn and claims no value has left the field null. Adopting an object finds no edits.
-        return None if is_new_row else _EXPECT_NULL
-
-    def _find_dropped_baseline(self, node: NodeRecord, name: str) -> Claim | None:
-        """Return the claim with which a node's row has left the source, if that can still be trusted for a field.
-
-        A row that returns, as after a wrong export, does not adopt its object anew. It is compared with this claim.
-        """
-        mapping = self._context.mapping
-        claim = self._claims.get_dropped_claim(node.id)
-        if claim is None or name in claim.unwritten:
-            return None
-        if not mapping.has_field(node.kind, name):  # The claim's silence about the field then means nothing.
-            return None
-        for peer_kind in mapping.kinds[node.kind].peer_kinds.get(name, ()):
-            reverse = mapping.get_reverse(node.kind, name, peer_kind)
-            if reverse is not None and mapping.has_field(peer_kind, reverse.name):
-                return None  # The rows of its peers have gone on setting the link, so the claim may be out of date.
-        return claim
+            return Edit.REPAIR if is_expected else Edit.NONE
+        return Edit.NONE if is_expected or self._is_adopted(node, change.name) else Edit.REPAIR
 
     # The peers of single ends. The indexes are built only if a plan needs them.
 
@@ -184,3 +180,8 @@ class EditFinder:
                 for ref in refs:
                     peers |= self._context.find_single_ends(row.kind, (object_id, name), self._matches.get_pointer(ref))
         return peers
+
+
+def _has_value(node: NodeRecord, name: str, value: Any) -> bool:
+    is_default = value is None and name in node.inherited  # That includes the value of a profile.
+    return is_default or same_bytes(node.values.get(name), value)

@@ -14,7 +14,8 @@ from ledger.lifecycle.proposals import Backlog
 from ledger.plan.changes import PlanContent
 from ledger.plan.holds import Hold
 from ledger.plan.split import split_at_holds
-from producers.planner.request import LedgerState
+from producers.planner.model import PlanningContext
+from producers.planner.ownership.drift import collect_drift_policies
 from producers.planner.triage.decisions import EarlierChanges, HeldItem, find_withdrawals
 from producers.planner.triage.fingerprints import select_fingerprints
 from producers.planner.triage.proposals import QueueReport
@@ -69,14 +70,15 @@ def divide_changes(wanted: WantedPlan, queue: QueueReport, withdrawable: Earlier
         withdraws=withdrawals.by_held_plan,
         duplicate_of=withdrawals.duplicate_of,
     )
-    if _needs_safe_plan(context.ledger, safe, held, closes_proposal=bool(queue.withdrawn)):
+    if _needs_safe_plan(context, safe, held, closes_proposal=bool(queue.withdrawn)):
         return [safe, held]
     # The held plan is the only one, so it also takes what the safe plan would have recorded.
     return [replace(held, content=content, withdraws=[*safe.withdraws, *held.withdraws], backlog=safe.backlog)]
 
 
-def _needs_safe_plan(ledger: LedgerState, safe: PlanPart, held: PlanPart, *, closes_proposal: bool) -> bool:
+def _needs_safe_plan(context: PlanningContext, safe: PlanPart, held: PlanPart, *, closes_proposal: bool) -> bool:
     """Return whether the safe plan has changes, or must record something that cannot wait for the held plan."""
+    ledger = context.ledger
     if safe.content.changes:
         return True
     # A guard then holds every change. Applying even an empty plan would end it, which outweighs the reasons below.
@@ -87,4 +89,7 @@ def _needs_safe_plan(ledger: LedgerState, safe: PlanPart, held: PlanPart, *, clo
     if safe.withdraws and held.duplicate_of:  # A duplicate is not committed, so it would withdraw nothing.
         return True
     # New settings are confirmed by an applied plan, and the held one may never be applied.
+    recorded = context.claims.drift_policies.get(context.source)
+    if recorded is not None and recorded != collect_drift_policies(context):
+        return True
     return bool(ledger.fingerprints) and safe.fingerprints != ledger.fingerprints

@@ -1,0 +1,88 @@
+"""Baselines: the last value of each field that the ledger wrote, or saw in agreement (ADR 0048).
+
+A *manual edit* is a difference from the baseline. Usually the baseline is what the field's owner claims, so only the
+exceptions are stored. For example:
+
+- A run clears the site of sw1 to make way for a delete, and then fails. The site is claimed, but its baseline is null.
+- The owner of the serial ``A`` lets go, and a source that claims ``B`` inherits the field. The baseline is ``A``
+  until that source writes ``B``.
+
+``ObjectOwnership.get_baseline`` puts the two together.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from itertools import chain
+from typing import Any
+
+from pydantic import BaseModel, Field
+
+from ledger.plan.canonical import same_bytes
+from ledger.plan.claims import Claim, rename_keys
+
+
+class Baseline(BaseModel):
+    """The baselines of some fields of one object. A link is kept on the same ends as in a ``Claim``.
+
+    Attributes:
+        values: The value of each attribute, which can be None.
+        links: The node id in each cardinality-one relationship, or None.
+        peers: The sorted node ids in each cardinality-many relationship.
+    """
+
+    values: dict[str, Any] = Field(default_factory=dict)
+    links: dict[str, str | None] = Field(default_factory=dict)
+    peers: dict[str, list[str]] = Field(default_factory=dict)
+
+    @property
+    def fields(self) -> list[str]:
+        """The names of the fields that have a baseline."""
+        return [*self.values, *self.links, *self.peers]
+
+    def list_peers(self) -> list[str]:
+        """Return the peers of all relationships."""
+        return [*filter(None, self.links.values()), *chain.from_iterable(self.peers.values())]
+
+    def overlay(self, other: Baseline) -> Baseline:
+        """Return a copy in which the fields of ``other`` replace those of this one."""
+        return Baseline(
+            values=self.values | other.values, links=self.links | other.links, peers=self.peers | other.peers
+        )
+
+    def subtract(self, other: Baseline) -> Baseline:
+        """Return the fields that differ from those of ``other``, in which a missing field counts as empty."""
+        values = {name: value for name, value in self.values.items() if not same_bytes(value, other.values.get(name))}
+        links = {name: peer for name, peer in self.links.items() if peer != other.links.get(name)}
+        peers = {name: ids for name, ids in self.peers.items() if ids != other.peers.get(name, [])}
+        return Baseline(values=values, links=links, peers=peers)
+
+    def omit(self, fields: Collection[str]) -> Baseline:
+        """Return a copy without some fields."""
+        return Baseline(
+            values={name: value for name, value in self.values.items() if name not in fields},
+            links={name: peer for name, peer in self.links.items() if name not in fields},
+            peers={name: ids for name, ids in self.peers.items() if name not in fields},
+        )
+
+    def rename_fields(self, names: Mapping[str, str]) -> Baseline:
+        """Return a copy with new names for some fields. ``names`` has them by their old names."""
+        return Baseline(
+            values=rename_keys(self.values, names),
+            links=rename_keys(self.links, names),
+            peers=rename_keys(self.peers, names),
+        )
+
+    def change_peers(self, field: str, *, added: Collection[str] = (), removed: Collection[str] = ()) -> None:
+        """Add peers to a cardinality-many relationship, and remove others."""
+        self.peers[field] = sorted({*self.peers.get(field, ()), *added}.difference(removed))
+
+    def add_new_peers(self, previous: Claim, claim: Claim) -> None:
+        """Add the peers that a claim lists, and that the source's previous one did not."""
+        for field, peer_ids in claim.peers.items():
+            self.change_peers(field, added=set(peer_ids).difference(previous.peers.get(field, ())))
+
+    def unlink(self, removed: Collection[str]) -> None:
+        """Remove the links to deleted nodes."""
+        self.links = {name: None if peer in removed else peer for name, peer in self.links.items()}
+        self.peers = {name: [peer for peer in ids if peer not in removed] for name, ids in self.peers.items()}

@@ -1,0 +1,137 @@
+"""What the writes of a run do to the baselines of their objects, and to those of their peers (ADR 0048).
+
+For example, a plan moves ``sw1`` from the ``devices`` of ``ams`` to those of ``fra``, and the run fails between the
+two updates. The source still claims that the ``site`` of ``sw1`` is ``ams``, but its baseline is now null.
+
+The fold has no schema to say that ``site`` is the other end of ``devices``. The claims show it: that end is the field
+of ``sw1`` which had ``ams``, and for which the plan no longer claims ``ams``.
+"""
+
+from __future__ import annotations
+
+import json
+from collections import defaultdict
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+
+from ledger.ownership.baseline import Baseline
+from ledger.ownership.field_history import FieldHistory
+from ledger.ownership.rules import ObjectOwnership
+from ledger.plan.canonical import canonical_json_text
+from ledger.plan.claims import Claim
+from ledger.projections.field_writes import is_same_json
+from ledger.projections.outcomes import FieldWriteRow
+from ledger.projections.page import Transaction
+from ledger.projections.plan_lines import iter_claim_changes, split_batches
+from ledger.projections.progress import RunProgress
+
+
+@dataclass(slots=True)
+class NodeWrites:
+    """What a run has written to one node.
+
+    Attributes:
+        rows: The last write to each of its own fields.
+        old_peers: The peers that the plan found in each relationship that it changes.
+        linked_by, unlinked_by: The other nodes whose writes have added or removed a link to this one.
+        planned: The plan's claim on the node, in force or not. None if the plan leaves the claim as it is.
+    """
+
+    rows: list[FieldWriteRow] = field(default_factory=list)
+    old_peers: dict[str, list[str]] = field(default_factory=dict)
+    linked_by: set[str] = field(default_factory=set)
+    unlinked_by: set[str] = field(default_factory=set)
+    planned: Claim | None = None
+
+
+async def read_node_writes(tx: Transaction, run_id: str, run: RunProgress) -> dict[str, NodeWrites]:
+    """Return the writes of the attempt that has just ended, by node id. Its claims must have been folded."""
+    writes: dict[str, NodeWrites] = defaultdict(NodeWrites)
+    relinked = set()
+    for node_ids in split_batches(sorted(run.just_written_kinds)):
+        for record in await tx.session.fetch_all("fold_read_baseline_writes", tx.binding_id, node_ids, run_id):
+            row = FieldWriteRow(**record)
+            writes[row.node_id].rows.append(row)
+            if row.peer_ids is not None:
+                relinked.add(row.node_id)
+    if relinked:
+        await _add_peers(tx, run, writes, relinked)
+    return writes
+
+
+async def _add_peers(tx: Transaction, run: RunProgress, writes: dict[str, NodeWrites], relinked: set[str]) -> None:
+    """Add to ``writes`` which peers the ``relinked`` nodes have gained and lost, and what the plan claims for them."""
+    for record in await tx.session.fetch_all("fold_read_updates", bytes.fromhex(run.checksum), list(relinked)):
+        line = json.loads(record["line"])
+        writes[line["destination_id"]].old_peers = line.get("peer_ids", {})
+    for node_id in relinked:
+        for row in writes[node_id].rows:
+            added, removed = _compare_peers(row, writes[node_id].old_peers.get(row.field, ()))
+            for peer_id in added:
+                writes[peer_id].linked_by.add(node_id)
+            for peer_id in removed:
+                writes[peer_id].unlinked_by.add(node_id)
+
+    async for changes in iter_claim_changes(tx, run.checksum):
+        for change in changes:
+            if change.node in writes:
+                writes[change.node].planned = change.claim or Claim()
+
+
+def _compare_peers(row: FieldWriteRow, old_peers: Sequence[str]) -> tuple[set[str], set[str]]:
+    """Return the peers that a write has added, and those that it has removed or whose ids the ledger does not know."""
+    written = {peer_id for peer_id in row.peer_ids or () if peer_id}
+    return written - set(old_peers), set(old_peers) - written
+
+
+def record_writes(owned: ObjectOwnership, writes: NodeWrites, run: RunProgress, history: FieldHistory) -> None:
+    """Make what a run has written the baseline of an object."""
+    baseline = owned.get_baseline()
+    in_force = owned.claims.get(run.source, Claim())
+    planned = writes.planned or in_force
+    _record_other_ends(baseline, owned, writes, planned, run)
+
+    former_names = history.get_former_names(owned.kind)
+    for row in writes.rows:
+        name = former_names.get(row.field) or row.field
+        value = json.loads(row.new)
+        if row.peer_ids is None:
+            # The table rewrites numbers such as 1e+22, so an equal claim is the better copy.
+            claimed = in_force.values.get(name)
+            baseline.values[name] = claimed if is_same_json(row.new, canonical_json_text(claimed)) else value
+        elif isinstance(value, list):
+            # Only what the write changed counts, because it also repeats the peers that people have added.
+            added, removed = _compare_peers(row, writes.old_peers.get(row.field, ()))
+            listed = _collect_listed_peers(owned, name, run.source, planned)
+            baseline.change_peers(name, added=added & listed, removed=removed - listed)
+        elif value is None:
+            baseline.links[name] = None
+        elif name in in_force.links and not run.is_revert:
+            baseline.links[name] = in_force.links[name]  # The planner knew this id. The row only infers it by name.
+        elif row.peer_ids[0] is not None:
+            baseline.links[name] = row.peer_ids[0]
+        else:
+            baseline.links.pop(name, None)
+    owned.set_baseline(baseline)
+
+
+def _record_other_ends(
+    baseline: Baseline, owned: ObjectOwnership, writes: NodeWrites, planned: Claim, run: RunProgress
+) -> None:
+    """Follow the links that were written from the ends of other nodes."""
+    for name, peer_id in baseline.links.items():
+        is_owned_by_other = owned.owners.get(name, run.source) != run.source
+        if peer_id in writes.unlinked_by and planned.links.get(name) != peer_id and not is_owned_by_other:
+            baseline.links[name] = None
+    for name, target in planned.links.items():
+        if run.get_node_id(target) in writes.linked_by:
+            baseline.links[name] = run.get_node_id(target)
+    for name in {*baseline.peers, *planned.peers}:
+        listed = _collect_listed_peers(owned, name, run.source, planned)
+        baseline.change_peers(name, added=writes.linked_by & listed, removed=writes.unlinked_by - listed)
+
+
+def _collect_listed_peers(owned: ObjectOwnership, name: str, source: str, planned: Claim) -> set[str]:
+    """Return the peers that any source claims in a list once the whole plan is applied."""
+    claims = owned.claims | {source: planned}
+    return {peer_id for claim in claims.values() for peer_id in claim.peers.get(name, ())}
