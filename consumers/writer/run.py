@@ -41,6 +41,7 @@ from consumers.writer.narrowing import narrow_rejected, record_withdrawals
 from consumers.writer.policy import record_policy, record_schema
 from consumers.writer.recovery.checks import check_writes
 from consumers.writer.refusals import describe_exception, raise_unless_plans_fault, record_refusal
+from consumers.writer.server import record_restore, record_server, require_single_log
 from consumers.writer.session import WriterSession
 from consumers.writer.settings import Failpoint
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding, RefusalError
@@ -61,6 +62,7 @@ from ledger.events.run_state import RUN_STATES, RunState
 from ledger.infrahub.destination import OpenDestination
 from ledger.lifecycle.proposals import get_branch_name
 from ledger.lifecycle.run import Run
+from ledger.lifecycle.servers import ServerHistory
 from ledger.plan.read import PlanArtifact, RawPlanArtifact
 from ledger.store.inbox import RunCommand
 
@@ -193,9 +195,11 @@ class _Run:
                 await check_writes(self._session, self._control, self._log)  # Admission relies on what this finds.
                 raw = await self._read_plan(resources)
                 destination = await self._control.read(partial(self._open_destination, resources))
+                deployment_id = await self._identify_server(destination)
                 base = await self._prepare_branch(destination)
+                server = await record_server(self._session, deployment_id, base.id if base else None)
                 destination_policy = await record_policy(self._ledger, self._keeper, destination.schema, base)
-                admission = await self._build_admission(destination, destination_policy)
+                admission = await self._build_admission(destination, destination_policy, server)
                 plan = await admission.admit(raw)
                 decision = "direct" if self._is_delivered else await self._decide(admission, plan.artifact)
             except Exception as exception:  # noqa: BLE001 - unexpected ones are raised again
@@ -239,12 +243,20 @@ class _Run:
             )
         return replace(destination, reader=ControlledReader(destination.reader, self._control))
 
+    async def _identify_server(self, destination: OpenDestination) -> str | None:
+        deployment_id = await self._control.read(destination.branches.read_deployment_id)
+        if not self._keeper.settings.separate:
+            await require_single_log(self._ledger, self._session.binding.url, deployment_id)
+        return deployment_id
+
     async def _prepare_branch(self, destination: OpenDestination) -> BindingRow | None:
         """Record what has happened to the server's branches. On a branch, return the default branch's binding."""
         base_id = await self._control.read(partial(prepare_branch, self._session, destination.branches, self._history))
         return None if base_id is None else await self._ledger.get_binding_by_id(base_id)
 
-    async def _build_admission(self, destination: OpenDestination, destination_policy: PolicyChanged) -> Admission:
+    async def _build_admission(
+        self, destination: OpenDestination, destination_policy: PolicyChanged, server: ServerHistory
+    ) -> Admission:
         return Admission(
             ledger=self._ledger,
             binding_id=self._session.binding_id,
@@ -257,6 +269,7 @@ class _Run:
             destination_policy=destination_policy,
             approved=await self._read_approved_request(),
             is_delivered=self._is_delivered,
+            server=server,
         )
 
     async def _read_approved_request(self) -> ApprovalRequested | None:
@@ -300,6 +313,7 @@ class _Run:
             await self._ledger.pause_source(binding_id, self._run_id, actor=commit.actor, reason=reason)
         is_first_admission = self._history.run.approval is None and not self._history.started
         if is_first_admission and not self._is_delivered:
+            await record_restore(self._session, artifact.manifest)
             await record_withdrawals(self._ledger, self._keeper, artifact.manifest, commit.source)
 
     # Delivering

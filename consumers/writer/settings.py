@@ -62,6 +62,8 @@ class WriterSettings(WriterTimeouts):
 
     Attributes:
         artifact_root: The directory or object store that contains the run directories. The writer only reads it.
+        address: The URL that is contacted, if it may differ from the name of the log.
+        separate: The server is a copy, and may have the deployment id of another destination.
         aliases: Other names of the destination that a plan may use.
         covers_branches: A worker also serves the other branches of the server with these settings.
         inherits_policy: On a branch that has recorded no policy, start from that of the default branch.
@@ -82,6 +84,8 @@ class WriterSettings(WriterTimeouts):
     """
 
     artifact_root: Path | ObjectStore
+    address: str | None = None
+    separate: bool = False
     aliases: tuple[DestinationBinding, ...] = ()
     covers_branches: bool = False
     inherits_policy: bool = False

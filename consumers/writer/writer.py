@@ -154,10 +154,16 @@ async def require_single_binding(
 ) -> None:
     """Raise ``ConfigurationError`` if an alias has its own binding, whose lease would allow a second writer (G2)."""
     for alias in aliases:
-        if await ledger.get_binding(alias) is not None:
+        if await ledger.get_binding(alias) is None:
+            continue
+        # A worker may have registered the new address of a server that was down. If the server is identified,
+        # ``require_single_log`` keeps that log without runs.
+        row = await ledger.get_binding(binding)
+        is_identified = row is not None and (await ledger.read_server_history(row.id)).deployment_id is not None
+        if not is_identified or await ledger.is_url_in_use(alias.url):
             raise ConfigurationError(
                 f"{alias} is declared as an alias, but the ledger already records it as a destination.",
-                next_action=f"declare {alias.url} as the url and {binding.url} as its alias",
+                next_action="start again without log_url or, if both addresses have a log, declare only one of them",
             )
 
 

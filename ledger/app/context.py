@@ -8,7 +8,7 @@ import getpass
 import logging
 import os
 from collections.abc import AsyncIterator, Callable, Mapping
-from contextlib import AbstractContextManager, aclosing, asynccontextmanager, nullcontext
+from contextlib import AbstractContextManager, aclosing, asynccontextmanager, nullcontext, suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import partial
@@ -19,7 +19,7 @@ from urllib.parse import parse_qsl, urlencode, urlsplit
 import structlog
 
 from ledger.app.settings import Settings, load_settings
-from ledger.core.errors import ConfigurationError
+from ledger.core.errors import ApplyLedgerError, ConfigurationError
 from ledger.database.embedded import Dsns, EmbeddedPostgres, get_default_data_dir
 from ledger.store.ledger import Ledger
 
@@ -107,7 +107,20 @@ class Context:
             processors: list[structlog.typing.Processor] = [structlog.processors.format_exc_info, renderer]
             structlog.configure(processors, logger_factory=structlog.stdlib.LoggerFactory())
         async with aclosing(cls(settings or load_settings(), reporter, actor=actor)) as context:
+            # Some commands need no ledger. Without its names, ``require_single_binding`` prevents a second log.
+            with suppress(ApplyLedgerError):
+                await context.name_logs()
             yield context
+
+    async def name_logs(self) -> None:
+        """Set the ``log_url`` of each destination with aliases to the address under which its log began."""
+        destinations = list(self.settings.destination)
+        for index, destination in enumerate(destinations):
+            if destination.aliases and destination.log_url is None and ledger_exists(self.settings):
+                ledger = await self.get_ledger()
+                log_url = await ledger.find_first_log(destination.addresses, destination.branch)
+                destinations[index] = destination.model_copy(update={"log_url": log_url})
+                self.settings = self.settings.model_copy(update={"destination": tuple(destinations)})
 
     def acting_as(self, actor: str) -> Self:
         """Return a context that records another name in the ledger. It shares this context's connections."""

@@ -135,6 +135,7 @@ def build_infrahub_settings(
         token = fallback
     return InfrahubSettings(
         url=destination.url,
+        log_url=destination.log_url,
         branch=destination.branch,
         token=token,
         ca_file=destination.ca_file,
@@ -201,7 +202,7 @@ def list_credentials(settings: Settings, config: SyncConfiguration) -> list[Secr
 def _build_source_settings(source: InfrahubSourceSettings, destination: InfrahubSettings | None) -> InfrahubSettings:
     """Return a source's client settings. The destination's token and TLS settings apply to its own server only."""
     token, ca_file, verify_tls = source.token, source.ca_file, source.verify_ssl
-    if destination is not None and normalise_url(source.url) == destination.binding.url:
+    if destination is not None and normalise_url(source.url) == normalise_url(destination.url):
         token, ca_file = token or destination.token, ca_file or destination.ca_file
         if "verify_ssl" not in source.model_fields_set:
             verify_tls = destination.verify_tls

@@ -186,6 +186,8 @@ async def select_bindings(ledger: Ledger, url: str | None, branch: str | None) -
     """Return the bindings that match ``url`` and ``branch``. Raise ``UsageError`` if a filter matches none."""
     rows = await ledger.list_bindings()
     url = None if url is None else parse_url_option(url)
+    if url is not None and all(row.url != url for row in rows):
+        url = await ledger.find_log_of_address(url) or url  # The server may have moved there.
     matches = [row for row in rows if url in (None, row.url) and branch in (None, row.branch)]
     if not matches and (url is not None or branch is not None):
         requested = f"{url or 'any url'} [{branch or 'any branch'}]"

@@ -116,7 +116,10 @@ class NotificationSettings(BaseModel):
 
 
 class DestinationSettings(BaseModel):
-    """One destination that this installation may write to."""
+    """One destination that this installation may write to.
+
+    Only ``url`` is ever contacted. Plans and the ledger use ``binding``, whose URL stays the same if the server moves.
+    """
 
     model_config = ConfigDict(extra="forbid", frozen=True)
 
@@ -131,6 +134,8 @@ class DestinationSettings(BaseModel):
     require_approval: ApprovalPolicy = "never"
     deliver: Delivery = "direct"
     aliases: tuple[str, ...] = ()
+    log_url: str | None = None
+    separate: bool = False
     precedence: Precedence = Precedence()
     tenant_relationship: str | None = Field(default=None, min_length=1)
 
@@ -140,15 +145,28 @@ class DestinationSettings(BaseModel):
             raise ValueError("set token_env or token_file, not both")
         return self
 
+    @model_validator(mode="after")
+    def _validate_log_url(self) -> Self:
+        if self.log_url is not None and normalise_url(self.log_url) not in self.addresses:
+            raise ValueError("log_url must be the url or one of the aliases")
+        return self
+
+    @property
+    def addresses(self) -> tuple[str, ...]:
+        """The normalised URL and aliases."""
+        return tuple(normalise_url(url) for url in (self.url, *self.aliases))
+
     @property
     def binding(self) -> DestinationBinding:
-        """The normalised binding of this destination."""
-        return DestinationBinding(url=self.url, branch=self.branch).normalised()
+        """The name of this destination's log. ``Context.name_logs`` looks up ``log_url`` if there are aliases."""
+        return DestinationBinding(url=self.log_url or self.url, branch=self.branch).normalised()
 
     @property
     def alias_bindings(self) -> tuple[DestinationBinding, ...]:
-        """The normalised bindings of the aliases."""
-        return tuple(DestinationBinding(url=url, branch=self.branch).normalised() for url in self.aliases)
+        """The other names by which a plan or a person may refer to ``binding``."""
+        return tuple(
+            DestinationBinding(url=url, branch=self.branch) for url in self.addresses if url != self.binding.url
+        )
 
     @property
     def covers_other_branches(self) -> bool:

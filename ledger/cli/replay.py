@@ -200,6 +200,8 @@ def summarize_event(kind: str, body: object) -> str:
         return ""
     if kind == EventKind.WRITER_OPENED:
         return _format_values(body, ("host", "process_id", "role"))
+    if kind == EventKind.SERVER_IDENTIFIED:
+        return _format_values(body, ("deployment_id", "url", "restore"))
     if kind == EventKind.OWNERSHIP_TRANSFERRED:
         return _format_values(body, ("source", "to", "actor", "reason"))
     if kind == EventKind.PLAN_REFUSED:

@@ -18,7 +18,7 @@ from ledger.app import tokens
 from ledger.app.admin import database
 from ledger.app.context import Context, get_embedded_server
 from ledger.app.tokens import Role
-from ledger.cli.invocation import call_app, create_stop_event
+from ledger.cli.invocation import call_app, create_stop_event, get_settings
 from ledger.cli.options import OutputOption
 from ledger.cli.output import (
     OutputFormat,
@@ -126,7 +126,7 @@ def down(
         state = "is stopped" if await database.stop_embedded(app, force=force) else "was not running"
         stderr.print(f"The embedded database in {get_embedded_server(app.settings).status().folder} {state}.")
 
-    call_app(context, stop)
+    asyncio.run(stop(Context(get_settings(context))))  # Opening the installation may connect to the database.
 
 
 def migrate(

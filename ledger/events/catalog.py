@@ -344,6 +344,22 @@ class PolicyChanged(Body):
         return self.require_approval.model_copy(update={"deletes": True})
 
 
+class ServerIdentified(Body):
+    """The writer has met a server for the first time or at a new address, or has learned that it was restored.
+
+    Attributes:
+        deployment_id: Infrahub's id of its database, which a copy shares. None if it tells none.
+        url: The address that was contacted.
+        expected_id: The deployment id that the ledger knew so far, if any.
+        restore: Why a plan takes the server for a restored one.
+    """
+
+    deployment_id: str | None
+    url: str
+    expected_id: str | None = None
+    restore: str | None = None
+
+
 class SchemaRecorded(Body):
     """A kind is about to be written for the first time, or its fields have changed in the schema since its last record.
 
@@ -413,10 +429,13 @@ class RejectionWithdrawn(Body):
 
 
 class PlanSuperseded(Body):
-    """Another run has withdrawn changes of this one or, if this is a ``duplicate``, already waits with the same."""
+    """Another run has withdrawn changes of this one or, if this is a ``duplicate``, already waits with the same.
+
+    ``superseded_by`` is None if Infrahub has lost the run's proposal.
+    """
 
     plan_checksum: str
-    superseded_by: str
+    superseded_by: str | None
     duplicate: bool = False
 
 
@@ -563,6 +582,7 @@ class EventKind(StrEnum):
     RUN_STARTED = "run.started"
     RUN_STOPPED = "run.stopped"
     SCHEMA_RECORDED = "schema.recorded"
+    SERVER_IDENTIFIED = "server.identified"
     WRITE_OBSERVED = "write.observed"
     WRITER_OPENED = "writer.opened"
 
@@ -604,6 +624,7 @@ EVENT_KINDS: Mapping[EventKind, KindDefinition] = {
     EventKind.WRITER_OPENED: KindDefinition(WriterOpened, EventRole.BINDING),
     EventKind.CHECKPOINT_PUBLISHED: KindDefinition(Checkpoint, EventRole.BINDING),
     EventKind.POLICY_CHANGED: KindDefinition(PolicyChanged, EventRole.BINDING),
+    EventKind.SERVER_IDENTIFIED: KindDefinition(ServerIdentified, EventRole.BINDING, since="0.4.0"),
     EventKind.SCHEMA_RECORDED: KindDefinition(SchemaRecorded, EventRole.BINDING),
     EventKind.OWNERSHIP_TRANSFERRED: KindDefinition(OwnershipTransferred, EventRole.BINDING),
     EventKind.BRANCH_OPENED: KindDefinition(BranchOpened, EventRole.BINDING),

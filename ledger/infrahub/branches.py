@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import time
 from collections.abc import Collection, Mapping
 from contextlib import suppress
@@ -20,6 +21,8 @@ MAX_LISTED_BRANCHES = 1000
 
 _MAX_MERGE_SECONDS = 300.0
 """How long a write waits for a merge that blocks it."""
+
+_DEPLOYMENT_ID = re.compile(r"[A-Za-z0-9_-]{1,128}")
 
 _FIELDS = "id name status is_default origin_branch branched_from description"
 _BY_NAME = f"query Branch($name: String!) {{ Branch(name: $name) {{ {_FIELDS} }} }}"
@@ -103,6 +106,17 @@ class BranchClient:
     def __init__(self, gateway: InfrahubGateway) -> None:
         self.binding = gateway.settings.binding
         self._gateway = gateway
+
+    async def read_deployment_id(self) -> str | None:
+        """Return the id of the database that has all these branches, or None if the server does not tell."""
+        try:
+            info = await self._gateway.get("/api/info", "the server's id")
+        except DestinationUnavailableError:
+            raise
+        except DestinationReadError:  # A proxy may pass on only some paths.
+            return None
+        value = info.get("deployment_id")
+        return self._gateway.redact(value) if isinstance(value, str) and _DEPLOYMENT_ID.fullmatch(value) else None
 
     async def find(self, name: str) -> Branch | None:
         """Return the branch with this name, or None."""

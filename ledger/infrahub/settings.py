@@ -17,11 +17,14 @@ class InfrahubSettings(BaseModel):
     Times are in seconds. ``request_timeout`` limits a whole request during an apply, and ``read_timeout`` the request
     for one page during planning. A retryable request is sent at most ``attempts`` times, with a backoff that grows from
     ``retry_wait`` to ``retry_wait_max``.
+
+    Requests go to ``url``. If the server has moved, ``log_url`` is the name under which the ledger knows it.
     """
 
     model_config = ConfigDict(frozen=True, extra="forbid", hide_input_in_errors=True)
 
     url: str
+    log_url: str | None = None
     branch: str = Field(min_length=1)
     token: SecretStr | None = None
     ca_file: Path | None = None
@@ -62,8 +65,8 @@ class InfrahubSettings(BaseModel):
 
     @property
     def binding(self) -> DestinationBinding:
-        """The normalized address and branch."""
-        return DestinationBinding(url=self.url, branch=self.branch).normalised()
+        """The normalized name of the log."""
+        return DestinationBinding(url=self.log_url or self.url, branch=self.branch).normalised()
 
     @property
     def secrets(self) -> tuple[str, ...]:

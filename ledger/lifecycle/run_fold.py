@@ -226,6 +226,8 @@ def _describe_decision(body: Body) -> str | None:
         case ApprovalRequested():
             return f"for approval, because {' and '.join(body.reasons)}"
         case PlanSuperseded():
+            if body.superseded_by is None:
+                return "because Infrahub has lost its proposal"
             return f"by run {body.superseded_by}" + (", which has the same changes" if body.duplicate else "")
         case PlanDecided() if body.targets:
             return format_count(len(body.targets), "change")

@@ -26,6 +26,7 @@ HoldCause = Literal[
     "similar_key",
     "manual_edit",
     "ledger_behind",
+    "destination_changed",
     "branch_agnostic",
 ]
 """An approval rule, or one of the planner's guards."""
@@ -69,6 +70,7 @@ HOLD_CAUSES: Mapping[HoldCause, CauseTraits] = {
     "similar_key": CauseTraits(rank=2, waiver=None, scope=_WRITES),
     "branch_agnostic": CauseTraits(rank=2, waiver=None, scope=_WRITES),
     "ledger_behind": CauseTraits(rank=2, waiver=None, scope="plan"),
+    "destination_changed": CauseTraits(rank=2, waiver=None, scope="plan"),
     # It holds only deletes, but applying any part of its plan confirms the changed settings.
     "source_changed": CauseTraits(rank=2, waiver=None, scope="plan"),
     "approval_rule": CauseTraits(rank=3, waiver=None, scope=_WRITES),

@@ -11,13 +11,13 @@ from urllib.parse import urlsplit
 from pydantic import AfterValidator, ConfigDict, Field, ValidationError, model_validator
 
 from ledger.core.binding import QUERY_FINGERPRINT, DestinationBinding
-from ledger.core.errors import ConfigurationError
+from ledger.core.errors import ConfigurationError, SafeText
 from ledger.plan.canonical import canonical_json_bytes, parse_json
 from ledger.plan.describe import short_repr
 from ledger.plan.errors import InvalidPlanError, PlanArtifactError
 from ledger.plan.files import MANIFEST_FILE
 from ledger.plan.holds import Hold
-from ledger.plan.model import NonEmptyText, Sha256Hex, StrictModel, format_validation_error
+from ledger.plan.model import KeyText, NonEmptyText, Sha256Hex, StrictModel, format_validation_error
 
 FORMAT_VERSION = 3
 """The format that infrahub-sync writes and reads."""
@@ -105,6 +105,23 @@ class SourceRevision(StrictModel):
     merges: int = Field(default=0, ge=0)
 
 
+class ServerRecord(StrictModel):
+    """The server that a plan has read. The writer refuses the plan once that is replaced or restored (ADR 0047).
+
+    Attributes:
+        changes: How often the destination's server had been replaced or restored.
+        restore: The evidence of the last change, if that is a restore which the ledger did not know.
+        returned: The deleted nodes that a change has brought back. They get their owners back when the run starts.
+        is_repair: Applying the plan ends the hold that the last change has put on its source.
+    """
+
+    deployment_id: SafeText | None = None
+    changes: int = Field(default=0, ge=0)
+    restore: Annotated[SafeText, Field(max_length=500)] | None = None
+    returned: list[KeyText] = Field(default_factory=list)
+    is_repair: bool = False
+
+
 def _require_utc(value: str) -> str:
     try:
         timestamp = datetime.fromisoformat(value)
@@ -138,6 +155,7 @@ class PlanHeader(StrictModel):
         delete_operations_computed: False if the destination was not read completely.
         source: The name of the sync. Plans from other tools have none.
         source_revision: The source's revision before planning. None if the ledger was not consulted.
+        server: None for a revert, or if the ledger was not consulted.
         partial_updates: An identity field of an update changes only if the coverage report says so.
         prune: The objects that the plan was allowed to prune.
         only: The kinds and objects to which the plan was narrowed. Such a *partial* plan is no baseline for later
@@ -158,6 +176,7 @@ class PlanHeader(StrictModel):
     destination_binding: Annotated[DestinationBinding, AfterValidator(_require_no_credentials)] | None = None
     source: str | None = None
     source_revision: SourceRevision | None = None
+    server: ServerRecord | None = None
     lineage: Lineage | None = None
     partial_updates: bool = False
     prune: PruneMode | None = None

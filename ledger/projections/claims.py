@@ -10,6 +10,7 @@ stored under the new node id, and ``netbox`` becomes the owner of the claimed fi
 from __future__ import annotations
 
 import asyncio
+import json
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import chain
@@ -22,7 +23,13 @@ from ledger.plan.model import PlannedOperation
 from ledger.projections.baselines import read_node_writes, record_writes
 from ledger.projections.branches import Base, BaseBehindError, MergeReplay, read_base
 from ledger.projections.names import Name, NodeIndex, list_peer_names
-from ledger.projections.ownership_table import OwnershipBatch, read_field_history, read_nodes, read_precedence
+from ledger.projections.ownership_table import (
+    OwnershipBatch,
+    read_field_history,
+    read_last_ownership,
+    read_nodes,
+    read_precedence,
+)
 from ledger.projections.page import Transaction
 from ledger.projections.plan_lines import iter_claim_changes, iter_operations, split_batches
 from ledger.projections.progress import RunProgress, build_claim, is_due, read_progress
@@ -65,6 +72,19 @@ async def fold_transfer(tx: Transaction, transfer: OwnershipTransferred, positio
                 owned.set_claim(transfer.source, None, precedence)
             else:
                 owned.transfer(transfer.source, transfer.to, issuers=issuers)
+        await batch.save()
+
+
+async def fold_returned_nodes(tx: Transaction, checksum: str, position: int) -> None:
+    """Give the deleted nodes that a plan has found in a restored server their last ownership back."""
+    body = await tx.get_plan_body(checksum)
+    server = json.loads(body or "{}").get("server") or {}
+    for node_ids in split_batches(server.get("returned", ())):
+        batch = await OwnershipBatch.load(tx, position, None, node_ids)
+        deleted = [node_id for node_id in node_ids if batch.index.is_deleted(node_id)]
+        for node_id in deleted:
+            batch.index.mark_returned(node_id)
+        batch.objects.update(await read_last_ownership(tx.session, tx.binding_id, deleted))
         await batch.save()
 
 

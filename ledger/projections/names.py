@@ -148,6 +148,10 @@ class NodeIndex:
         if not self.is_deleted(node_id):  # A merged branch may have deleted it too.
             self._put(self._nodes[node_id]._replace(deleted_position=position))
 
+    def mark_returned(self, node_id: str) -> None:
+        """Record that a restore has brought back a deleted node."""
+        self._put(self._nodes[node_id]._replace(deleted_position=None))
+
     def _put(self, node: _NodeRow) -> None:
         self._nodes[node.node_id] = self._changed_nodes[node.node_id] = node
 

@@ -28,7 +28,7 @@ from ledger.events.catalog import (
 )
 from ledger.events.loaded import LoadedEvent
 from ledger.projections.branches import MergeReplay
-from ledger.projections.claims import OWNERSHIP_KINDS, fold_renames, fold_run_end, fold_transfer
+from ledger.projections.claims import OWNERSHIP_KINDS, fold_renames, fold_returned_nodes, fold_run_end, fold_transfer
 from ledger.projections.deletes import fold_delete
 from ledger.projections.field_writes import fold_writes
 from ledger.projections.names import Name, NodeIndex
@@ -66,6 +66,7 @@ async def _fold_event(tx: Transaction, loaded: LoadedEvent, merge: MergeReplay |
     effective_position = merge.position if merge else event.position
     if isinstance(body, RunStarted):
         if loaded.manifest is not None:
+            await fold_returned_nodes(tx, body.plan_checksum, effective_position)
             await _name_existing_nodes(tx, body.plan_checksum, effective_position)
     elif isinstance(body, WriteObserved):
         await _fold_observation(tx, body, event.position, merge)

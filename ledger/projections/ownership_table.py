@@ -69,6 +69,11 @@ async def read_nodes(
     return StoredOwnership(rows, await session.fetch_all("ownership_of_nodes", base.binding_id, wanted, base.position))
 
 
+async def read_last_ownership(session: Session, binding_id: int, node_ids: Collection[str]) -> StoredOwnership:
+    """Return the last ownership of some nodes, even if a delete has ended it."""
+    return StoredOwnership(await session.fetch_all("last_ownership_of_nodes", binding_id, list(node_ids)))
+
+
 async def read_precedence(session: Session, binding_id: int, position: int | None = None) -> Precedence:
     """Return the precedence that was in force at a position, or else the last recorded one."""
     row = await session.fetch_optional("policy_at", binding_id, position)

@@ -11,6 +11,7 @@ from ledger.store.branches import BranchQueries
 from ledger.store.history import HistoryQueries
 from ledger.store.inbox import InboxQueries
 from ledger.store.ownership import OwnershipQueries
+from ledger.store.servers import ServerQueries
 from ledger.store.sources import SourceQueries
 from ledger.store.syncs import SyncQueries
 from ledger.store.tokens import TokenQueries
@@ -30,6 +31,7 @@ class Ledger(
     SyncQueries,
     ApprovalQueries,
     SourceQueries,
+    ServerQueries,
     HistoryQueries,
     OwnershipQueries,
     TokenQueries,

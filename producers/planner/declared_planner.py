@@ -91,6 +91,7 @@ async def observe_destination(
         destination = await read_destination(run.destination_cache, mapping, snapshots, progress, run.request.explain)
         await run.reporter.run_in_thread(snapshots.close)
     providers = Providers(source=provider, destination="infrahub")
+    await run.check_server(destination)
     context = await run.reporter.run_in_thread(run.build_context, mapping, destination, providers)
     return await add_default_branch(context, run.request)
 

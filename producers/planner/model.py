@@ -114,6 +114,11 @@ class PlanningContext:
         return self.mapping.schema
 
     @property
+    def overwrites_drift(self) -> bool:
+        """Whether no ``on_drift`` applies, because a replaced or restored server cannot be told from manual edits."""
+        return self.ledger.destination_change is not None
+
+    @property
     def records_deletes(self) -> bool:
         """Whether the plan accounts for the nodes that have no row."""
         return not self.sync.flags & DiffSyncFlags.SKIP_UNMATCHED_DST

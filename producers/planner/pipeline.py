@@ -69,6 +69,7 @@ class DecidedPlan:
         problems: What cannot be applied until something changes, by root cause.
         selected: The result for each object that ``--only`` names.
         needs_second_pass: Whether there may be more to plan once Infrahub has copied a template.
+        wants_changes: Whether the source asks for any change, even one that triage has skipped.
     """
 
     parts: Sequence[PlanPart]
@@ -77,6 +78,7 @@ class DecidedPlan:
     selected: Sequence[SelectedObject]
     warnings: Sequence[str]
     needs_second_pass: bool
+    wants_changes: bool
 
 
 async def decide_plan(
@@ -150,6 +152,7 @@ async def decide_plan(
         selected=selected,
         warnings=warnings,
         needs_second_pass=computed.needs_second_pass,
+        wants_changes=bool(wanted.changes),
     )
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence, Set
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import partial
@@ -18,10 +18,10 @@ from ledger.infrahub.reader import InfrahubReader
 from ledger.lifecycle.held_changes import HeldChange, HeldClaim
 from ledger.lifecycle.proposals import Proposal
 from ledger.lifecycle.retries import FailedWrite, RetryPolicy, UnstableWrite
-from ledger.ownership.rules import Ownership
+from ledger.ownership.rules import ObjectOwnership, Ownership
 from ledger.plan.coverage import OnConflict
 from ledger.plan.holds import HOLD_CAUSES, HoldCause
-from ledger.plan.manifest import PruneMode, SourceRevision
+from ledger.plan.manifest import PruneMode, ServerRecord, SourceRevision
 
 _Argument = TypeVar("_Argument")
 _Arguments = TypeVarTuple("_Arguments")
@@ -84,6 +84,23 @@ class PlanOptions:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class PastWrites:
+    """The writes to a default branch that a restore of Infrahub would undo.
+
+    Attributes:
+        deleted: The nodes that the ledger has deleted.
+        deleted_directly: Those that it has deleted without a merge, and since the last change of the server.
+        read_last_ownership: Returns the ownership that some of them had.
+        list_replaced_values: Returns the node, field and old value of the source's updates after a position.
+    """
+
+    deleted: Set[str]
+    deleted_directly: Set[str]
+    read_last_ownership: Callable[[Sequence[str]], Awaitable[Mapping[str, ObjectOwnership]]]
+    list_replaced_values: Callable[[int], Awaitable[Sequence[tuple[str, str, Any]]]]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class LedgerState:
     """What the ledger knows about a source and its destination. The defaults stand for an unreachable ledger.
 
@@ -97,6 +114,9 @@ class LedgerState:
         fingerprints: Those of the source's last applied plan, which are the confirmed ones. Empty if it has none.
         ownership: The claims of all sources. None plans as if this were the only source, and claims nothing.
         lost_run: A run that the cache shows as applied to this destination, but that the ledger lacks.
+        server: The server that answers, as the manifest records it.
+        destination_change: How the server was replaced or restored, until the source has applied a repair.
+        past_writes: None unless the destination is a default branch.
         waiting: The source's changes that wait for a decision, oldest request first.
         waiting_claims: Those of them that change only the owners of an object.
         rejected: Its changes that a person has rejected.
@@ -116,6 +136,9 @@ class LedgerState:
     fingerprints: Mapping[str, str] | None = None
     ownership: Ownership | None = None
     lost_run: str | None = None
+    server: ServerRecord | None = None
+    destination_change: str | None = None
+    past_writes: PastWrites | None = None
     waiting: Sequence[HeldChange] = ()
     waiting_claims: Sequence[HeldClaim] = ()
     rejected: Sequence[HeldChange] = ()

@@ -34,6 +34,7 @@ from producers.planner.extract.mapping import CompiledMapping, compute_schema_ha
 from producers.planner.model import PlanningContext
 from producers.planner.pipeline import DecidedPlan
 from producers.planner.request import PlanRequest, ProgressReporter
+from producers.planner.restores import check_for_restore
 from producers.planner.result import Plan
 from producers.planner.triage.decisions import group_by_run
 from producers.planner.triage.parts import PlanPart
@@ -148,6 +149,19 @@ class PlanningRun:
         """Whether the source was read in full."""
         return self.source_cache.mode if self.source_cache else "full"
 
+    async def check_server(self, destination: DestinationSide) -> None:
+        """Add to ``request.ledger`` what a read of the destination shows about a restore.
+
+        Raises:
+            FullReadRequiredError: The server was replaced or restored, and a part of the read came from the cache.
+        """
+        cache = self.destination_cache
+        times, cache.timestamps = cache.timestamps, {}  # Planning needs the memory.
+        state = await check_for_restore(self.request, self.directory.parent, destination.nodes, times)
+        if state.destination_change is not None and "incremental" in (cache.mode, self.source_mode):
+            raise FullReadRequiredError("Infrahub was replaced or restored")
+        self.request = replace(self.request, ledger=state)
+
     def build_context(
         self, mapping: CompiledMapping, destination: DestinationSide, providers: Providers
     ) -> PlanningContext:
@@ -174,6 +188,7 @@ class PlanningRun:
         plan_header = PlanHeader(
             source=self.name,
             source_revision=self.request.ledger.revision,
+            server=self.request.ledger.server,
             destination_binding=self.request.reader.binding,
             delete_operations_computed=context.records_deletes,
             partial_updates=True,
@@ -226,15 +241,24 @@ class PlanningRun:
         self._write_sidecars(mapping)
         created_at = self.request.clock()  # The same for both plans, so that neither makes the other stale.
         _log_problems(decided.problems)
+        first_header = self._mark_repair(header, parts[0], decided)
         first = self._write_plan(
-            self.directory, header, parts[0], created_at, decided.problems, decided.unchanged, decided.selected
+            self.directory, first_header, parts[0], created_at, decided.problems, decided.unchanged, decided.selected
         )
         first = first.model_copy(update={"needs_second_pass": decided.needs_second_pass})
         if len(parts) == 1:
             return first
         held_directory = create_run_directory(self.directory.parent, created_at)
         held_header = header.model_copy(update={"source_snapshot": []})  # The snapshots stay with the first plan.
+        held_header = self._mark_repair(held_header, parts[1], decided)
         return first.model_copy(update={"held": self._write_plan(held_directory, held_header, parts[1], created_at)})
+
+    def _mark_repair(self, header: PlanHeader, part: PlanPart, decided: DecidedPlan) -> PlanHeader:
+        """Mark the plan that ends a ``destination_changed`` hold: the held one, or an empty one if all is well."""
+        if header.server is None or self.request.ledger.destination_change is None or header.only:
+            return header
+        is_repair = bool(part.holds) or not decided.wants_changes
+        return header.model_copy(update={"server": header.server.model_copy(update={"is_repair": is_repair})})
 
     def _write_plan(
         self,

@@ -147,6 +147,7 @@ async def _build_context(
     fingerprints: Mapping[str, str],
 ) -> PlanningContext:
     providers = Providers(source=config.source.name, destination=config.destination.name)
+    await run.check_server(destination)
     context = await run.reporter.run_in_thread(run.build_context, mapping, destination, providers)
     context = await add_default_branch(context, run.request)
     sync = SyncContext(

@@ -88,3 +88,12 @@ cross join lateral (
 select body::json ->> 'source' as source, body::json ->> 'to' as recipient from ledger.effective_event
 where binding_id = $1 and kind = 'ownership.transferred' and body::json ->> 'to' is not null
 order by position, branch_position;
+
+-- name: last_ownership_of_nodes
+-- The last version of the ownership of the nodes $2, even if a delete has ended it.
+select o.node_id, is_empty, to_json(o) as document
+from unnest($2::text[]) as wanted (node_id)
+cross join lateral (
+    select * from ledger.ownership where binding_id = $1 and node_id = wanted.node_id
+    order by node_id desc, from_position desc limit 1
+) o;

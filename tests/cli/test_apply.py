@@ -252,9 +252,9 @@ def test_alias_shares_the_binding_of_its_destination(cli: CommandLine) -> None:
     cli.declare(f'aliases = ["{alias}"]')
     assert cli.read(0, "apply", *reviewed(planned))["destination"] == f"{cli.sandbox.url} [{cli.branch}]"
 
-    # Now that the ledger has the first address, it cannot become an alias of the second.
+    # Now that the ledger has the first address, the second cannot name the log.
     swapped = f'[[destination]]\nurl = "{alias}"\nbranch = "{cli.branch}"\naliases = ["{cli.sandbox.url}"]'
-    (cli.folder / "apply-ledger.toml").write_text(swapped)
+    (cli.folder / "apply-ledger.toml").write_text(f'{swapped}\nlog_url = "{alias}"')
     assert cli.sandbox.url in cli.expect(1, "resume", planned["run"])
 
 

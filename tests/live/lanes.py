@@ -166,7 +166,7 @@ async def open_lane(first: LiveWriter, admin_dsn: str, **times: float) -> AsyncI
     """
     branch = first.live.infrahub.new_branch("lane")
     async with http_proxy(branch.url) as relay:
-        root, changes = first.root / branch.name, TIMEOUTS | times
+        root, changes = first.root / branch.name, TIMEOUTS | times | {"separate": True}  # Each has an address.
         writer = replace(first, url=relay.url, branch=branch.name, live=branch, root=root, changes=changes)
         config = WorkerConfig(first.dsn, relay.url, branch.name, first.token, str(root), changes)
         tags = create_named_tags(branch, *(name for names in _TAG_SETS for name in names))

@@ -169,7 +169,7 @@ async def test_alias_with_its_own_binding_blocks_the_claim(harness: Harness) -> 
     alias = DestinationBinding(url="http://10.0.0.5:8000", branch=harness.branch)
     await harness.ledger.register_binding(alias)
     harness.changes["aliases"] = (alias,)
-    with pytest.raises(ConfigurationError, match="as its alias"):
+    with pytest.raises(ConfigurationError, match="declared as an alias"):
         await harness.drain()
     assert await harness.head() == 0
 

@@ -9,7 +9,8 @@ from __future__ import annotations
 import asyncio
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from datetime import datetime
 from pathlib import Path
 
 from consumers.writer.admission.freshness.monitor import FreshnessMonitor
@@ -25,8 +26,9 @@ from ledger.events.commit import PlanCommit, Policy
 from ledger.infrahub.branches import BranchClient
 from ledger.infrahub.destination import OpenDestination, PlannedWriteDestination
 from ledger.lifecycle.held_changes import HeldChange, split_rejections
+from ledger.lifecycle.servers import ServerHistory
 from ledger.plan.describe import SecretFields, format_object
-from ledger.plan.errors import DeletesNotAllowedError, PlanArtifactError
+from ledger.plan.errors import DeletesNotAllowedError, PlanArtifactError, StalePlanError
 from ledger.plan.files import require_inside, resolve_inside
 from ledger.plan.ids import TargetId
 from ledger.plan.model import collect_removed
@@ -98,6 +100,7 @@ class Admission:
         approved: The run's request, if it has been approved. ``policy`` then cannot relax the checks that it had.
         is_delivered: Whether the default branch's writer has admitted the plan, and has sent it to this branch. It has
             then judged the plan's destination and age.
+        server: The destination's servers, up to the one that answers now.
     """
 
     ledger: Ledger
@@ -111,6 +114,7 @@ class Admission:
     destination_policy: PolicyChanged
     approved: ApprovalRequested | None = None
     is_delivered: bool = False
+    server: ServerHistory = field(default_factory=ServerHistory)
 
     @property
     def asks_for_proposal(self) -> bool:
@@ -167,6 +171,7 @@ class Admission:
             findings += self._check_format(artifact)
             findings += self._check_commit(artifact)
             findings += self._check_destination(artifact)
+            findings += self._check_server(artifact)
             findings += self._check_deletes(artifact)
             findings += validate_operations(artifact.operations, self.destination.schema)
         return artifact, findings
@@ -219,6 +224,33 @@ class Admission:
             expected=str(self.bindings[0]),
             found=str(planned.normalised()),
             next_action="create a plan for this destination, or commit with --allow-destination-change",
+        ).findings
+
+    def _check_server(self, artifact: PlanArtifact) -> Sequence[Finding]:
+        """Refuse a plan that was made before the server was replaced or restored."""
+        manifest, changes = artifact.manifest, self.server.changes
+        planned, binding = manifest.server, manifest.destination_binding
+        is_for_other_log = binding is not None and not any(binding.same_as(name) for name in self.bindings)
+        if is_for_other_log and not self.is_delivered:  # ``_check_destination`` decides about that.
+            return []
+
+        if planned is not None and planned.deployment_id not in (None, self.server.deployment_id):
+            is_outdated = self.server.deployment_id is not None
+        elif self.is_delivered or not changes:
+            is_outdated = False
+        elif planned is not None:
+            is_outdated = planned.changes < len(changes)
+        else:
+            changed_at = changes[-1].recorded_at
+            is_outdated = changed_at is None or datetime.fromisoformat(manifest.created_at) < changed_at
+        if not is_outdated:
+            return []
+        return StalePlanError(
+            "Infrahub was replaced or restored after this plan was created.",
+            checked="the server at the destination's address",
+            expected="the one that the plan has read",
+            found=changes[-1].reason if changes else f"deployment {self.server.deployment_id}",
+            next_action="check that the address leads to the right server, then create a new plan",
         ).findings
 
     def _check_deletes(self, artifact: PlanArtifact) -> Sequence[Finding]:

@@ -336,13 +336,19 @@ async def _find_proposal_ending(ledger: Ledger, branches: BranchClient) -> _Endi
             continue
         is_merged = was_branch_merged is True or (change is not None and change.state == "merged")
         closed_by = change.updated_by if change is not None and change.state == "closed" else None
-        record = partial(_end_proposal, run_id=proposal.run_id, is_merged=is_merged, closed_by=closed_by)
+        # A person who closes or deletes one of the two leaves the other behind. A restore leaves neither.
+        is_lost = change is None and was_branch_merged is False
+        record = partial(
+            _end_proposal, run_id=proposal.run_id, is_merged=is_merged, is_lost=is_lost, closed_by=closed_by
+        )
         return _Ending(proposal.branch, proposal.base, record)
     return None
 
 
-async def _end_proposal(session: WriterSession, *, run_id: str, is_merged: bool, closed_by: str | None) -> None:
-    """Record a merge, our own withdrawal, or a person's closing as a rejection. ``session`` is the default branch's."""
+async def _end_proposal(
+    session: WriterSession, *, run_id: str, is_merged: bool, is_lost: bool, closed_by: str | None
+) -> None:
+    """Record a merge, a withdrawal or loss, or a person's closing as a rejection. ``session`` is the base's."""
     log = await session.open_log(run_id)
     run = log.history.run
     if run.proposal is None or not run.proposal.is_open:
@@ -350,8 +356,8 @@ async def _end_proposal(session: WriterSession, *, run_id: str, is_merged: bool,
 
     if is_merged:
         log.add_event(ProposalEnded(state="merged"))
-    elif run.proposal.withdrawal is not None:
-        successor = run.proposal.withdrawal.withdrawn_by
+    elif run.proposal.withdrawal is not None or is_lost:
+        successor = run.proposal.withdrawal.withdrawn_by if run.proposal.withdrawal else None
         log.add_event(ProposalEnded(state="withdrawn"))
         log.add_event(PlanSuperseded(plan_checksum=run.plan_checksum, superseded_by=successor))
     else:

@@ -94,6 +94,9 @@ async def _observe(
     if await _is_branch_gone(session):
         return _build_unclear(write, "the branch has been deleted")
     async with session.opener(session.binding, run_id=write.run_id, guard=LeaseGuard(session.keeper)) as destination:
+        known = await session.ledger.read_server_history(session.binding_id)
+        if known.with_server(await destination.branches.read_deployment_id()).changes != known.changes:
+            return _build_unclear(write, "another server answers at this address")
         settings = session.keeper.settings
         comparison = await asyncio.to_thread(WriteComparison, write, plan, history, destination, settings)
         try:

@@ -17,7 +17,7 @@ from ledger.app.destinations import (
     select_destination,
 )
 from ledger.app.settings import DestinationSettings, Settings, SyncSettings
-from ledger.core.binding import DestinationBinding, normalise_url
+from ledger.core.binding import normalise_url
 from ledger.core.errors import ConfigurationError, UsageError
 from ledger.events.commit import SourceName
 from ledger.infrahub.settings import InfrahubSettings
@@ -127,7 +127,7 @@ def check_source(context: Context, source: ResolvedSource, options: PlanOptions)
     require_source(source.content.config)
     for warning in source.content.warnings:
         context.reporter.warning(warning)
-    _warn_about_overridden_url(context, source.content, source.destination.binding)
+    _warn_about_overridden_url(context, source.content, source.destination)
 
 
 def report_warnings(context: Context, source: ResolvedSource, warnings: Iterable[str]) -> None:
@@ -138,7 +138,7 @@ def report_warnings(context: Context, source: ResolvedSource, warnings: Iterable
             context.reporter.warning(warning)
 
 
-def _warn_about_overridden_url(context: Context, loaded: LoadedConfiguration, binding: DestinationBinding) -> None:
+def _warn_about_overridden_url(context: Context, loaded: LoadedConfiguration, destination: DestinationSettings) -> None:
     url = loaded.config.destination.settings.get("url")
     if not isinstance(url, str) or "$" in url:  # A file that refers to a variable expects the environment to decide.
         return
@@ -146,8 +146,9 @@ def _warn_about_overridden_url(context: Context, loaded: LoadedConfiguration, bi
         url = normalise_url(url)
     except ConfigurationError:
         url = "an invalid URL"
-    if get_default_address(os.environ) and url != binding.url:
-        context.reporter.warning(f"Planning for {binding.url} from the environment, although the file has {url}.")
+    if get_default_address(os.environ) and url not in destination.addresses:
+        address = normalise_url(destination.url)
+        context.reporter.warning(f"Planning for {address} from the environment, although the file has {url}.")
 
 
 def _check_document_options(options: PlanOptions) -> None:

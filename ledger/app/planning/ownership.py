@@ -2,14 +2,21 @@
 
 from __future__ import annotations
 
+import asyncio
+from collections.abc import Sequence
 from dataclasses import replace
 from difflib import get_close_matches
+from itertools import product
 
 from ledger.app.context import Context
+from ledger.app.lookup import read_manifest
 from ledger.core.binding import DestinationBinding
 from ledger.database.log import BindingRow
 from ledger.events.catalog import Precedence
 from ledger.ownership.rules import Ownership
+from ledger.plan.read import load_plan_artifact
+from ledger.store.ledger import Ledger
+from producers.planner.result import Plan
 
 
 async def read_ownership(
@@ -69,3 +76,28 @@ def warn_about_misspelt_source(context: Context, source: str, ownership: Ownersh
             context.reporter.warning(
                 f"The precedence names '{name}', which claims nothing. Did you mean this sync, '{source}'?"
             )
+
+
+async def find_renamed_sync(
+    ledger: Ledger, bindings: Sequence[DestinationBinding], plan: Plan, ownership: Ownership
+) -> str | None:
+    """Return a known sync that maps some objects of a new sync's plan, and reads them from the same address."""
+    manifest = read_manifest(plan.run_dir)
+    address = (manifest.source_fingerprints or {}).get("address")
+    if address is None or not ownership.objects:
+        return None
+    claimants = await asyncio.to_thread(_collect_claimants, plan, ownership)
+    for name, binding in product(sorted(claimants - {manifest.source}), bindings):
+        row = await ledger.get_binding(binding)
+        baseline = await ledger.get_baseline_manifest(row.id, name) if row else None
+        if baseline is not None and (baseline.source_fingerprints or {}).get("address") == address:
+            return name
+    return None
+
+
+def _collect_claimants(plan: Plan, ownership: Ownership) -> set[str]:
+    claimants: set[str] = set()
+    for change in load_plan_artifact(plan.run_dir).claims or ():
+        if change.node in ownership.objects:
+            claimants.update(ownership.objects[change.node].claimants)
+    return claimants

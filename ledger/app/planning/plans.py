@@ -14,6 +14,7 @@ from functools import partial
 from pathlib import Path
 
 from consumers.writer.delivery.branches import require_writable
+from consumers.writer.server import require_single_log
 from ledger.app.context import Context
 from ledger.app.destinations import (
     get_schema_cache,
@@ -25,10 +26,11 @@ from ledger.app.destinations import (
 )
 from ledger.app.lookup import read_manifest, require_kind
 from ledger.app.planning.inputs import ResolvedSource, Source, check_source, report_warnings, resolve_source
-from ledger.app.planning.ownership import read_ownership, warn_about_misspelt_source
+from ledger.app.planning.ownership import find_renamed_sync, read_ownership, warn_about_misspelt_source
 from ledger.app.policy import predict_policy, warn_about_max_deletes
 from ledger.app.runs.branches import explaining_unknown_branch, notice_endings
 from ledger.app.runs.checks import check_unknown_outcomes
+from ledger.app.servers import add_server
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
 from ledger.database.errors import LedgerUnavailableError
@@ -36,7 +38,7 @@ from ledger.database.log import BindingRow
 from ledger.events.commit import Delivery
 from ledger.infrahub.branches import Branch
 from ledger.infrahub.errors import IncompleteExtractionError
-from ledger.infrahub.reader import open_reader
+from ledger.infrahub.reader import InfrahubReader, open_reader
 from ledger.infrahub.revisions import Watch
 from ledger.lifecycle.approval_rules import validate_approval_kinds
 from ledger.lifecycle.retries import RetryPolicy
@@ -93,7 +95,7 @@ async def plan_source(
         if source.destination.require_approval != "never":
             # A writer with this mistake would leave the run queued, and a scheduled sync would not report it.
             validate_approval_kinds(source.destination.require_approval, await reader.schema())
-        state = await read_ledger_state(context, source, branch, apply_here=apply_here)
+        state = await read_ledger_state(context, source, reader, apply_here=apply_here)
         if deliver == "proposed_change":
             _require_default_branch(branch)
             state = replace(state, deliver=deliver)
@@ -109,6 +111,16 @@ async def plan_source(
                 explain=partial(_explain_incomplete_read, context, binding, state.position),
             )
             plan = await run_planner(context, source, request)
+    is_new_sync = isinstance(source.content, LoadedConfiguration) and not state.fingerprints
+    if is_new_sync and state.ownership is not None:
+        bindings = [binding, binding.with_branch(branch.base or branch.name)]
+        if known := await find_renamed_sync(await context.get_ledger(), bindings, plan, state.ownership):
+            advice = (
+                f"Sync '{source.name}' reads the same source as '{known}', which keeps its objects. If it was renamed, "
+                f"run `apply-ledger ownership transfer {known} {source.name} "
+                f"--url {binding.url} --branch {binding.branch}`."
+            )
+            plan = plan.model_copy(update={"warnings": (*plan.warnings, advice)})
     report_warnings(context, source, plan.warnings)
     warn_about_max_deletes(context, plan, state.max_deletes)
     return plan
@@ -123,16 +135,20 @@ def _require_default_branch(branch: Branch) -> None:
 
 
 async def read_ledger_state(
-    context: Context, source: ResolvedSource, branch: Branch, *, apply_here: bool = False
+    context: Context, source: ResolvedSource, reader: InfrahubReader, *, apply_here: bool = False
 ) -> LedgerState:
     """Return what the ledger knows about a source. If it is unreachable, warn and return an empty state."""
     binding = source.destination.binding
+    branch = await reader.read_branch()
+    deployment_id = await reader.branches.read_deployment_id()
     policy = await predict_policy(context, binding)
     state = LedgerState(
         approval=policy.get_approval_policy(source.name), max_deletes=policy.max_deletes, deliver=policy.deliver
     )
     try:
         ledger = await context.get_ledger()
+        if not source.destination.separate:
+            await require_single_log(ledger, binding.url, deployment_id)
         await check_unknown_outcomes(context, source.destination)
         await notice_endings(context, source.destination, source.build_infrahub_settings(context.settings))
         row = await ledger.get_binding(binding)
@@ -148,6 +164,9 @@ async def read_ledger_state(
             ownership=ownership,
             lost_run=await _find_lost_run(ledger, context.settings.cache_dir, binding, source.name),
             fingerprints=await _read_fingerprints(ledger, (row, base), source.name),
+        )
+        known = await add_server(
+            known, ledger, source.name, deployment_id, row=row, base=base, is_default_branch=branch.is_default
         )
         return known if row is None else await _add_earlier_runs(known, ledger, row, source)
     except LedgerUnavailableError as error:

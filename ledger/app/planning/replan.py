@@ -56,7 +56,7 @@ async def require_equivalent_plan(context: Context, run: str, target: Target = T
     record = read_run_record(run_dir)
     source = _resolve_source(context, run_dir, record, reviewed.manifest, target)
     async with read_destination(context.settings, source.destination) as reader:
-        state = await read_ledger_state(context, source, await reader.read_branch())
+        state = await read_ledger_state(context, source, reader)
         if reviewed.claims is None:  # It was made without ownership, so the fresh plan must be too.
             state = replace(state, ownership=None)
         with TemporaryDirectory(prefix="apply-ledger-replan-") as root:

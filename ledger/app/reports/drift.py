@@ -90,7 +90,7 @@ def _select_url(context: Context, target: Target) -> str | None:
     url = parse_url_option(address)
     for destination in context.settings.destination:
         if any(alias.url == url for alias in destination.alias_bindings):
-            return destination.url
+            return destination.binding.url
     return url
 
 

@@ -76,6 +76,7 @@ async def dry_run(
     opener = InfrahubOpener(lambda _: build_infrahub_settings(settings, destination), schema_cache=get_schema_cache())
     findings, reasons = [], []
     async with opener(destination.binding, run_id=commit.run_id, guard=_NoLease()) as opened:
+        servers = await ledger.read_server_history(binding_id)
         admission = Admission(
             ledger=ledger,
             binding_id=binding_id,
@@ -87,6 +88,7 @@ async def dry_run(
             history=history,
             freshness=FreshnessMonitor(history),
             destination_policy=enforced,
+            server=servers.with_server(await opened.branches.read_deployment_id()),
         )
         try:
             require_writable(await opened.branches.read_own())

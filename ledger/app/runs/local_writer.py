@@ -18,7 +18,7 @@ from ledger.app.context import Context, ProgressCallback, Reporter
 from ledger.app.destinations import build_infrahub_settings, get_schema_cache
 from ledger.app.lookup import read_manifest
 from ledger.app.settings import DestinationSettings
-from ledger.core.binding import DestinationBinding
+from ledger.core.binding import DestinationBinding, normalise_url
 from ledger.core.text import shorten_text
 from ledger.database.errors import FencedError, LeaseHeldError
 from ledger.events.run_state import RunState
@@ -153,6 +153,8 @@ def create_writer(context: Context, dsn: str, destination: DestinationSettings, 
     )
     writer_settings = WriterSettings(
         artifact_root=settings.artifact_root,
+        address=normalise_url(destination.url),
+        separate=destination.separate,
         aliases=destination.alias_bindings,
         covers_branches=destination.covers_other_branches,
         inherits_policy=not settings.has_own_entry(binding),

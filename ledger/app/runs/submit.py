@@ -20,6 +20,7 @@ from consumers.writer.writer import require_single_binding
 from ledger.app.context import Context, ledger_exists
 from ledger.app.destinations import Target, get_default_address, resolve_run_destination
 from ledger.app.lookup import find_run_bindings, find_run_directory, parse_run_id, parse_url_option
+from ledger.app.servers import check_new_address
 from ledger.app.settings import DestinationSettings
 from ledger.app.tokens import TOKEN_PATTERN
 from ledger.core import telemetry
@@ -310,6 +311,8 @@ async def _send_commit(context: Context, commit: PlanCommit, destination: Destin
     ledger = await context.get_ledger()
     await require_single_binding(ledger, destination.binding, destination.alias_bindings)
     row = await ledger.get_binding(commit.binding)
+    if row is None and commit.policy.allow_destination_change:  # Otherwise the planner has checked this address.
+        await check_new_address(context, destination)
     if row is not None:
         earlier = await ledger.get_run_commit(row.id, commit.run_id)
         if earlier is not None:  # Only the inbox can say at once what a repeat does.

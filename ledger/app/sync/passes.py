@@ -26,6 +26,7 @@ from typing import Literal
 from pydantic import BaseModel, ConfigDict
 
 from consumers.writer.history import read_history
+from consumers.writer.server import UnknownAddressError
 from ledger.app.context import Context, ledger_exists
 from ledger.app.destinations import Target
 from ledger.app.planning.inputs import ResolvedSource, Source, check_source, report_warnings, resolve_source
@@ -445,8 +446,8 @@ class Pass:
         except (UsageError, SyncBusyError, StoreError):
             raise  # These say nothing about the health of the sync.
         except ApplyLedgerError as error:
-            is_mistyped_branch = isinstance(error, UnknownBranchError) and self.schedule is None
-            if ledger_exists(self.context.settings) and not self.options.only and not is_mistyped_branch:
+            is_misdirected = isinstance(error, UnknownBranchError | UnknownAddressError) and self.schedule is None
+            if ledger_exists(self.context.settings) and not self.options.only and not is_misdirected:
                 await record_failure(self.context, self.source.sync_target, describe_error(error))
             raise
 
@@ -521,6 +522,9 @@ class Pass:
 async def _needs_commit(context: Context, source: ResolvedSource, plan: Plan, saved: SavedPlan) -> bool:
     """Return whether a safe plan has anything to write, or to add to the last applied run of its source."""
     if plan.needs_apply or saved.manifest.withdraws or await has_unrecorded_policy(context, source.destination):
+        return True
+    server = saved.manifest.server
+    if server is not None and (server.is_repair or server.restore):  # Even if this source has nothing to repair.
         return True
     # Fingerprints and recorded deletes are left to the next full pass, or to the first after the merge.
     if saved.manifest.only or plan.backlog.proposal is not None:

@@ -54,7 +54,7 @@ _ANY: TypeAdapter[Any] = TypeAdapter(Any)
 
 
 class _Revisions(BaseModel):
-    """What a plan depends on, apart from the destination.
+    """What a plan depends on, apart from the destination's objects.
 
     Attributes:
         configuration: A hash of the sync's file, its variables, the settings, the options and the product's version.
@@ -68,6 +68,7 @@ class _Revisions(BaseModel):
     source: str
     heads: dict[str, tuple[int, str]]
     approve_deletes: bool
+    deployment_id: str | None
 
 
 class _SavedPass(BaseModel):
@@ -164,7 +165,8 @@ class Shortcut:
     async def _compare(self, reader: InfrahubReader, source_revision: str) -> Plan | PendingShortcut:
         path = self.context.settings.cache_dir / self.source.name / SHORTCUT_FILE
         watch = await reader.start_watch()
-        revisions = await self._read_revisions(source_revision, watch.branch)
+        deployment_id = await reader.branches.read_deployment_id()
+        revisions = await self._read_revisions(source_revision, watch.branch, deployment_id)
         saved = _SavedPass.load(path)
         if saved is not None:
             reason = await self._find_change(saved, revisions, reader, watch)
@@ -175,7 +177,7 @@ class Shortcut:
             self.context.reporter.info(f"Planning, because {reason}.")
         return PendingShortcut(path, revisions, await self._list_skipped_retries(), watch)
 
-    async def _read_revisions(self, source_revision: str, branch: Branch) -> _Revisions:
+    async def _read_revisions(self, source_revision: str, branch: Branch, deployment_id: str | None) -> _Revisions:
         ledger = await self.context.get_ledger()
         heads = {}
         for name in {branch.name, branch.base or branch.name}:
@@ -187,6 +189,7 @@ class Shortcut:
             configuration=self._hash_configuration(),
             source=source_revision,
             heads=heads,
+            deployment_id=deployment_id,
             approve_deletes=row is not None and self.source.name in await ledger.list_approve_deletes(row.id),
         )
 
@@ -225,7 +228,7 @@ class Shortcut:
         if not any(part.run_dir.is_dir() for part in saved.plan.parts):
             return "the last plan has been removed"
         await reader.watch_kinds(saved.destination.kinds)  # This adds them to ``watch.revision``.
-        if watch.revision != saved.destination:
+        if watch.revision != saved.destination or revisions.deployment_id != saved.revisions.deployment_id:
             return "the destination has changed"
         return None
 

@@ -14,6 +14,7 @@ from consumers.writer.worker import Worker
 from ledger.app.context import Context
 from ledger.app.runs.branches import watch_branches
 from ledger.app.runs.local_writer import create_writer
+from ledger.app.servers import check_new_address
 from ledger.app.worker.monitoring import Component, Monitor, Task, run_components
 from ledger.app.worker.notifications import Notifier
 from ledger.app.worker.scheduler import Scheduler
@@ -53,6 +54,7 @@ async def run_service(context: Context, options: ServiceOptions, stop: asyncio.E
     Raises:
         ApplyLedgerError: The settings are incomplete, or a component failed for a reason that a restart cannot fix.
     """
+    await context.name_logs()  # A worker keeps its settings, so it must not start without these names.
     settings = context.settings
     if options.writers or options.intake:
         settings.require_destinations()
@@ -89,6 +91,7 @@ async def _build_writers(context: Context) -> list[Component]:
     dsns = await context.get_dsns()
     writers = []
     for destination in context.settings.destination:
+        await check_new_address(context, destination)
         writers.append(create_writer(context, dsns.writer, destination, WriterHooks()))
         context.reporter.info(f"Serving {destination.binding}")
     worker = Worker(dsns.writer, writers)

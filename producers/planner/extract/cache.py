@@ -62,12 +62,14 @@ class CachingReader:
     Attributes:
         mode: ``incremental`` if :meth:`open` found a usable cache.
         cursors: The latest update time of each kind.
+        timestamps: The update times by kind and id, after :meth:`save`.
         expiry: When the cache that :meth:`save` has written stops being usable.
     """
 
     def __init__(self, reader: InfrahubReader, policy: CachePolicy | None = None) -> None:
         self.mode: ReadMode = "full"
         self.cursors: dict[str, str | None] = {}
+        self.timestamps: dict[str, dict[str, str | None]] = {}
         self.expiry: datetime | None = None
         self._reader = reader
         self._policy = policy
@@ -125,6 +127,8 @@ class CachingReader:
         """
         if self._policy is not None and self._current is not None:
             await asyncio.to_thread(self._current.save, self._policy)
+            empty_kinds = [kind for kind, count in self._counts.items() if count == 0]
+            self.timestamps = {kind: {} for kind in empty_kinds} | self._current.timestamps
             self.expiry = self._current.get_expiry(self._policy)
         self._previous = self._current = None  # Planning needs the memory.
 

@@ -122,7 +122,7 @@ def find_undone_edits(context: PlanningContext, matches: Matches, drafts: Sequen
         # Even with ``keep``, a person decides, because staying deleted also stops the rows that need the object.
         claimants = context.claims.list_other_claimants(deleted_id)
         others = _list_other_policies(context, [(source, draft.row.kind) for source in claimants])
-        if _apply_policies([Edit.REPLACE], [context.sync.on_drift, *others]) is Verdict.HOLD:
+        if _apply_policies(context, [Edit.REPLACE], [context.sync.on_drift, *others]) is Verdict.HOLD:
             holds[draft.record] = _HOLD
         # Only the claim on the old node shows the deletion, so it must not be released before the create.
         needs.append(Need(get_node_target(NodeId(deleted_id)), draft.operation.target))
@@ -190,7 +190,7 @@ class DriftJudge:
             return Verdict.KEEP
         edit = self._edits.find_value_edit(node, name, wanted)
         others = self._list_binding_policies([(PeerPointer(node.kind, node.id), name)])
-        return _apply_policies([edit], [field.on_drift or self._context.sync.on_drift, *others])
+        return _apply_policies(self._context, [edit], [field.on_drift or self._context.sync.on_drift, *others])
 
     def _judge_peers(
         self, row: Row, node: NodeRecord | None, name: str, wanted: Iterable[ObjectRef]
@@ -220,7 +220,7 @@ class DriftJudge:
         ends = [(PeerPointer(kind, change.node.id if change.node else ""), change.name)]
         if change.reverse is not None:
             ends.append((change.peer, change.reverse.name))
-        return _apply_policies(edits, [*policies, *self._list_binding_policies(ends)])
+        return _apply_policies(self._context, edits, [*policies, *self._list_binding_policies(ends)])
 
     def _list_binding_policies(self, ends: Sequence[tuple[PeerPointer, str]]) -> list[DriftPolicy]:
         """Return the policies of other sources for an attribute, or for the ends of one link."""
@@ -248,7 +248,9 @@ def _list_other_policies(context: PlanningContext, keys: Iterable[tuple[str, str
     return [recorded.get(source, {}).get(path, "overwrite") for source, path in keys if source != context.source]
 
 
-def _apply_policies(edits: Iterable[Edit], policies: Iterable[DriftPolicy]) -> Verdict:
+def _apply_policies(context: PlanningContext, edits: Iterable[Edit], policies: Iterable[DriftPolicy]) -> Verdict:
+    if context.overwrites_drift:
+        policies = ["overwrite"]
     return max(_apply_policy(edit, policy) for edit, policy in product(edits, policies))
 
 

@@ -92,6 +92,9 @@ class _OnlyBranch(BranchClient):
     def __init__(self, binding: DestinationBinding) -> None:
         self.binding = binding
 
+    async def read_deployment_id(self) -> None:
+        return None
+
     async def read_own(self) -> Branch:
         return Branch(id="only", name=self.binding.branch, status="OPEN", base=None, branched_from="", description="")
 

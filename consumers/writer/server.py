@@ -1,0 +1,58 @@
+"""The writer's record of the server that it writes to (ADR 0047)."""
+
+from __future__ import annotations
+
+from consumers.writer.session import WriterSession
+from ledger.core.errors import ConfigurationError
+from ledger.events.catalog import ServerIdentified
+from ledger.lifecycle.servers import ServerHistory
+from ledger.plan.manifest import PlanManifest
+from ledger.store.ledger import Ledger
+
+
+class UnknownAddressError(ConfigurationError):
+    """A server that the ledger knows answers at an address that has no log."""
+
+
+async def require_single_log(ledger: Ledger, url: str, deployment_id: str | None) -> None:
+    """Raise ``UnknownAddressError`` if ``url`` would begin a second log of a known server (G2)."""
+    if deployment_id is None or await ledger.is_url_in_use(url):
+        return
+    known_url = await ledger.find_log_of_server(deployment_id)
+    if known_url not in (None, url):
+        raise UnknownAddressError(
+            f"The Infrahub at {url} is the one that the ledger knows as {known_url}.",
+            next_action=f'declare a [[destination]] in apply-ledger.toml with url = "{url}" and '
+            f'aliases = ["{known_url}"] or, if it is a copy of that server, with separate = true',
+        )
+
+
+async def record_server(session: WriterSession, deployment_id: str | None, base_id: int | None) -> ServerHistory:
+    """Append ``server.identified`` if the server or its address differs from the record, and return the history."""
+    known = await session.ledger.read_server_history(session.binding_id, base_id)
+    address = _get_address(session)
+    if deployment_id is None or (deployment_id, address) == (known.deployment_id, known.url):
+        return known
+    body = ServerIdentified(deployment_id=deployment_id, url=address, expected_id=known.deployment_id)
+    await session.keeper.record(body, key=known.position)
+    return await session.ledger.read_server_history(session.binding_id)
+
+
+async def record_restore(session: WriterSession, manifest: PlanManifest) -> None:
+    """Record a restore that an admitted plan is the first to report. From here on, it holds every source."""
+    planned, binding = manifest.server, manifest.destination_binding
+    if planned is None or planned.restore is None or binding != session.binding:
+        return
+    known = await session.ledger.read_server_history(session.binding_id)
+    if planned.changes == len(known.changes) + 1:
+        body = ServerIdentified(
+            deployment_id=known.deployment_id,
+            url=_get_address(session),
+            expected_id=known.deployment_id,
+            restore=planned.restore,
+        )
+        await session.keeper.record(body, key=known.position)
+
+
+def _get_address(session: WriterSession) -> str:
+    return session.keeper.settings.address or session.binding.url

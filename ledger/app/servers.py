@@ -1,0 +1,68 @@
+"""Comparing the server that answers with the one that the ledger knows (ADR 0047)."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from functools import partial
+
+from consumers.writer.server import require_single_log
+from ledger.app.context import Context
+from ledger.app.destinations import read_destination
+from ledger.app.settings import DestinationSettings
+from ledger.core.errors import ApplyLedgerError
+from ledger.database.log import UNREGISTERED_ID, BindingRow
+from ledger.plan.manifest import ServerRecord
+from ledger.store.ledger import Ledger
+from producers.planner.request import LedgerState, PastWrites
+
+
+async def check_new_address(context: Context, destination: DestinationSettings) -> None:
+    """Raise ``ConfigurationError`` if a destination without a log is a server that has one under another address.
+
+    If this process cannot find that out, the writer does before it admits a run.
+    """
+    url = destination.binding.url
+    try:
+        ledger = await context.get_ledger()
+        if destination.separate or await ledger.is_url_in_use(url):
+            return
+        async with read_destination(context.settings, destination) as reader:
+            deployment_id = await reader.branches.read_deployment_id()
+    except ApplyLedgerError:
+        return
+    await require_single_log(ledger, url, deployment_id)
+
+
+async def add_server(
+    state: LedgerState,
+    ledger: Ledger,
+    source: str,
+    deployment_id: str | None,
+    *,
+    row: BindingRow | None,
+    base: BindingRow | None,
+    is_default_branch: bool,
+) -> LedgerState:
+    """Return a source's state with the server that has answered, and with what would show a restore of it.
+
+    ``row`` is the destination's binding, and ``base`` that of its default branch, if they are registered.
+    """
+    binding_id, position = (row.id, row.head_position) if row else (UNREGISTERED_ID, 0)
+    recorded = await ledger.read_server_history(binding_id, base.id if base else None)
+    history = recorded.with_server(deployment_id)
+    change = await ledger.find_unrepaired_change(binding_id, source, history)
+    server = ServerRecord(deployment_id=history.deployment_id, changes=len(history.changes))
+    state = replace(state, server=server, destination_change=change.reason if change else None)
+    if not is_default_branch:  # A branch rightly has old update times, and nodes that were deleted after the fork.
+        return state
+
+    deleted = await ledger.list_deleted_nodes(binding_id, position)
+    changed_at = (history.changes[-1].position or position) if history.changes else 0
+    directly = {node_id for node_id, item in deleted.items() if item.position > changed_at and not item.is_merged}
+    past_writes = PastWrites(
+        deleted=deleted.keys(),
+        deleted_directly=directly,
+        read_last_ownership=partial(ledger.read_last_ownership, binding_id),
+        list_replaced_values=partial(ledger.list_replaced_values, binding_id, source, until=position),
+    )
+    return replace(state, past_writes=past_writes)

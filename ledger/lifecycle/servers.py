@@ -1,0 +1,60 @@
+"""Which server a log is about, and how often that has changed (ADR 0047).
+
+A *change* is another server at the address, or a restore. Suppose that a log has identified server A, then a restore of
+A, and then server B. It has two changes, and plans that know of fewer are refused. If A answers again before any run
+has started on B, the address was only misdirected, and the second change no longer counts.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from datetime import datetime
+
+
+@dataclass(frozen=True, slots=True)
+class ServerChange:
+    """A replacement or a restore of the server.
+
+    Attributes:
+        reason: A clause that completes "The plan is held, because ...".
+        position, recorded_at: Those of its event. None if it is not recorded yet.
+        replaced_id: The server before a replacement, for as long as no run has started on the new one.
+    """
+
+    reason: str
+    position: int | None = None
+    recorded_at: datetime | None = None
+    replaced_id: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class ServerHistory:
+    """The ``server.identified`` events of one log.
+
+    Attributes:
+        deployment_id: That of the present server, if it is known.
+        url, position: The address and the position of the last event.
+    """
+
+    deployment_id: str | None = None
+    url: str | None = None
+    position: int = 0
+    changes: tuple[ServerChange, ...] = ()
+
+    def with_server(
+        self, deployment_id: str | None, position: int | None = None, recorded_at: datetime | None = None
+    ) -> ServerHistory:
+        """Return the history after a server has answered. One that tells no id counts as the known one."""
+        if deployment_id in (None, self.deployment_id):
+            return self
+        changes = self.changes
+        if changes and changes[-1].replaced_id == deployment_id:
+            changes = changes[:-1]
+        elif self.deployment_id is not None:
+            reason = f"another Infrahub answers at this address (deployment {deployment_id}, not {self.deployment_id})"
+            changes = (*changes, ServerChange(reason, position, recorded_at, replaced_id=self.deployment_id))
+        return replace(self, deployment_id=deployment_id, changes=changes)
+
+    def with_run(self) -> ServerHistory:
+        """Return the history after a run has started, which makes all changes final."""
+        return replace(self, changes=tuple(replace(change, replaced_id=None) for change in self.changes))

@@ -1,0 +1,92 @@
+"""Queries for the server behind a log (ADR 0047)."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection, Mapping
+from dataclasses import replace
+from typing import Any, NamedTuple
+
+from ledger.database.connections import Session
+from ledger.events.catalog import ServerIdentified
+from ledger.lifecycle.servers import ServerChange, ServerHistory
+from ledger.ownership.rules import ObjectOwnership
+from ledger.projections.ownership_table import read_last_ownership
+
+
+class Deletion(NamedTuple):
+    """Where the log has deleted a node, and whether that was by merging a branch."""
+
+    position: int
+    is_merged: bool
+
+
+class ServerQueries:
+    """The methods of ``Ledger`` that tell servers apart."""
+
+    _session: Session
+
+    async def read_server_history(self, binding_id: int, base_id: int | None = None) -> ServerHistory:
+        """Return the servers of a log. A branch that has identified none expects that of the default branch."""
+        rows = await self._session.fetch_all("server_events", binding_id)
+        if not rows and base_id is not None:
+            base = await self.read_server_history(base_id)
+            replaced_id = base.changes[-1].replaced_id if base.changes else None
+            return ServerHistory(replaced_id or base.deployment_id)
+
+        history = ServerHistory()
+        for position, recorded_at, raw_body, has_runs in rows:
+            body = ServerIdentified.model_validate_json(raw_body)
+            history = replace(history, deployment_id=body.expected_id, url=body.url, position=position)
+            history = history.with_server(body.deployment_id, position, recorded_at)
+            if body.restore is not None:
+                change = ServerChange(body.restore, position, recorded_at)
+                history = replace(history, changes=(*history.changes, change))
+            if has_runs:
+                history = history.with_run()
+        return history
+
+    async def find_unrepaired_change(self, binding_id: int, source: str, history: ServerHistory) -> ServerChange | None:
+        """Return the last change of the server, unless a source has applied its repair."""
+        if not history.changes:
+            return None
+        change = history.changes[-1]
+        if change.position is None:
+            return change
+        arguments = (binding_id, source, len(history.changes), change.position)
+        return None if await self._session.fetch_value("is_server_change_repaired", *arguments) else change
+
+    async def is_url_in_use(self, url: str) -> bool:
+        """Return whether a writer has identified a server, or started a run, in any log of this name."""
+        return bool(await self._session.fetch_value("is_url_in_use", url))
+
+    async def find_log_of_server(self, deployment_id: str) -> str | None:
+        """Return the URL that names the logs of a server, or None if the server is unknown."""
+        url: str | None = await self._session.fetch_value("log_of_server", "deployment_id", deployment_id)
+        return url
+
+    async def find_log_of_address(self, address: str) -> str | None:
+        """Return the URL that names the logs whose writer has last contacted an address, or None."""
+        url: str | None = await self._session.fetch_value("log_of_server", "url", address)
+        return url
+
+    async def find_first_log(self, urls: Collection[str], branch: str) -> str | None:
+        """Return which of a server's addresses names its logs, or None if it has no log yet."""
+        url: str | None = await self._session.fetch_value("first_log_url", list(urls), branch)
+        return url
+
+    async def list_deleted_nodes(self, binding_id: int, until: int) -> dict[str, Deletion]:
+        """Return the nodes that were deleted up to a position, by id."""
+        rows = await self._session.fetch_all("deleted_nodes", binding_id, until)
+        return {node_id: Deletion(position, is_merged) for node_id, position, is_merged in rows}
+
+    async def read_last_ownership(self, binding_id: int, node_ids: Collection[str]) -> Mapping[str, ObjectOwnership]:
+        """Return the ownership that some nodes had when they were deleted."""
+        return await read_last_ownership(self._session, binding_id, node_ids)
+
+    async def list_replaced_values(
+        self, binding_id: int, source: str, after: int, *, until: int
+    ) -> list[tuple[str, str, Any]]:
+        """Return the node, field and old value of a sample of a source's attribute updates between two positions."""
+        rows = await self._session.fetch_all("replaced_values", binding_id, source, after, until)
+        return [(node_id, field, json.loads(old)) for node_id, field, old in rows]

@@ -1,0 +1,154 @@
+"""Noticing that Infrahub was restored from a backup, from what a plan reads anyway (ADR 0047).
+
+Suppose that Monday's backup is restored on Wednesday. Tuesday's sync had deleted sw1 and changed the serial of sw2. The
+old serial looks like a manual edit, but no person can cause any of these:
+
+* sw1 is back with its id.
+* The update time of sw2 is Monday's, although an earlier read saw Tuesday's.
+* If nothing has read sw2 since that sync: it has its old serial, and also the update time from before the write.
+
+The writer records the restore when it admits the plan. Until then it is kept with the update times, because the read
+that has noticed it also replaces its evidence.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import gzip
+import zlib
+from collections import ChainMap
+from collections.abc import Mapping
+from dataclasses import replace
+from datetime import datetime
+from pathlib import Path
+
+from pydantic import BaseModel
+
+from ledger.core.binding import DestinationBinding
+from ledger.core.text import format_count
+from ledger.plan.canonical import same_bytes
+from ledger.plan.files import write_durably
+from producers.planner.extract.records import NodeRecord
+from producers.planner.request import LedgerState, PastWrites, PlanRequest
+
+UPDATE_TIMES_FILE = "update-times.json.gz"
+
+UpdateTimes = Mapping[str, Mapping[str, str | None]]
+"""Infrahub's update times by kind and node id."""
+
+
+class _LastRead(BaseModel):
+    """A source's last read of a default branch. Unlike the cache, it outlasts full reads and plans for branches.
+
+    Attributes:
+        changes, restore: As in the ``ServerRecord`` of its plan.
+        position: The position of the log before the read.
+    """
+
+    destination: DestinationBinding
+    deployment_id: str | None
+    changes: int
+    restore: str | None
+    position: int
+    times: UpdateTimes
+
+
+async def check_for_restore(
+    request: PlanRequest, sync_directory: Path, nodes: Mapping[str, NodeRecord], times: UpdateTimes
+) -> LedgerState:
+    """Return the request's ledger state, with any restore that a read shows and the ownership of returned nodes."""
+    state = request.ledger
+    server, past = state.server, state.past_writes
+    if server is None or past is None or state.ownership is None:
+        return state
+
+    path, binding = sync_directory / UPDATE_TIMES_FILE, request.reader.binding
+    last = await asyncio.to_thread(_load, path)
+    if last is not None and (last.destination, last.deployment_id) != (binding, server.deployment_id):
+        last = None
+    if last is not None and last.restore is not None and last.changes == server.changes + 1:
+        restore: str | None = last.restore
+    else:
+        is_comparable = last is not None and last.changes == server.changes
+        evidence = await _find_evidence(past, last if is_comparable else None, nodes, times)
+        restore = evidence and f"Infrahub seems to have been restored from a backup ({evidence})"
+    if restore is not None:
+        server = server.model_copy(update={"changes": server.changes + 1, "restore": restore})
+    if times:
+        read = _LastRead(
+            destination=binding,
+            deployment_id=server.deployment_id,
+            changes=server.changes,
+            restore=restore,
+            position=state.position or 0,
+            times=times,
+        )
+        await asyncio.to_thread(_save, path, read)
+
+    change = restore or state.destination_change
+    if change is None:
+        return state
+    returned = sorted(past.deleted & nodes.keys())
+    objects = ChainMap(dict(await past.read_last_ownership(returned)), state.ownership.objects)  # type: ignore[arg-type]
+    return replace(
+        state,
+        server=server.model_copy(update={"returned": returned}),
+        destination_change=change,
+        ownership=replace(state.ownership, objects=objects),
+    )
+
+
+async def _find_evidence(
+    past: PastWrites, last: _LastRead | None, nodes: Mapping[str, NodeRecord], times: UpdateTimes
+) -> str | None:
+    earlier = last.times if last else {}
+    returned = set(past.deleted_directly & nodes.keys())
+    # A merge keeps a node if a person resolves a conflict that way. So its delete counts only once it was seen.
+    for node_id in past.deleted & nodes.keys():
+        kind = nodes[node_id].kind
+        if kind in earlier and node_id not in earlier[kind]:
+            returned.add(node_id)
+    if returned:
+        return f"{format_count(len(returned), 'deleted object')} came back"
+    if last is None:
+        return None
+    if count := _count_older(earlier, times):
+        return f"the update time of {format_count(count, 'object')} went back"
+
+    are_undone = []
+    for node_id, field, old_value in await past.list_replaced_values(last.position):
+        node = nodes.get(node_id)
+        if node is not None and field in node.values:
+            time = times.get(node.kind, {}).get(node_id)
+            has_old_time = time is not None and time == earlier.get(node.kind, {}).get(node_id)
+            are_undone.append(has_old_time and same_bytes(node.values[field], old_value))
+    # If only some are, Infrahub has taken their new values for the same as the old ones.
+    return "the last updates have left no trace" if are_undone and all(are_undone) else None
+
+
+def _count_older(earlier: UpdateTimes, current: UpdateTimes) -> int:
+    count = 0
+    for kind in earlier.keys() & current.keys():
+        for node_id, time in current[kind].items():
+            earlier_time = earlier[kind].get(node_id)
+            if time and earlier_time and time != earlier_time and _precedes(time, earlier_time):
+                count += 1
+    return count
+
+
+def _precedes(time: str, other: str) -> bool:
+    try:
+        return datetime.fromisoformat(time) < datetime.fromisoformat(other)
+    except (TypeError, ValueError):  # The server has sent something else than a time with a zone.
+        return False
+
+
+def _load(path: Path) -> _LastRead | None:
+    try:
+        return _LastRead.model_validate_json(gzip.decompress(path.read_bytes()))
+    except (OSError, EOFError, ValueError, zlib.error):
+        return None
+
+
+def _save(path: Path, read: _LastRead) -> None:
+    write_durably(path, gzip.compress(read.model_dump_json().encode(), compresslevel=1))

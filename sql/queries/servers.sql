@@ -1,0 +1,70 @@
+-- Which server a log is about, and what would show that it was restored.
+
+-- name: server_events
+-- The server.identified events, each with whether a run started before the next one.
+select position, recorded_at, body, exists (
+    select from ledger.event run
+    where run.binding_id = $1 and run.kind in ('run.started', 'run.resumed', 'delivery.started')
+      and run.position between e.position and e.next_position) as has_runs
+from (
+    select position, recorded_at, body,
+           lead(position, 1, 9223372036854775807) over (order by position) as next_position
+    from ledger.event where binding_id = $1 and kind = 'server.identified'
+) e
+order by position;
+
+-- name: is_server_change_repaired
+-- Whether source $2 has applied a repair of change number $3, which is at position $4. For a source that is newer than
+-- the change, the repair of any source counts.
+select exists (
+    select from ledger.effective_event e
+    join ledger.artifact a on (a.binding_id, a.run_id) = (e.log_binding_id, e.run_id)
+    join ledger.plan p on p.checksum = a.plan_checksum
+    where e.binding_id = $1 and e.kind = 'run.applied' and e.position > $4
+      and p.body::jsonb -> 'server' @> jsonb_build_object('changes', $3::integer, 'is_repair', true)
+      and (a.source = $2 or not exists (
+          select from ledger.inbox where binding_id = $1 and kind = 'commit' and source = $2 and position < $4)));
+
+-- name: is_url_in_use
+select exists (
+    select from ledger.binding b join ledger.event e on e.binding_id = b.id
+    where b.url = $1 and e.kind in ('server.identified', 'run.started'));
+
+-- name: log_of_server
+-- The name of the oldest log whose last server.identified has the value $2 under the key $1.
+select b.url from ledger.binding b
+cross join lateral (
+    select body from ledger.event where binding_id = b.id and kind = 'server.identified' order by position desc limit 1
+) e
+where e.body::json ->> $1::text = $2
+order by b.id limit 1;
+
+-- name: first_log_url
+-- Which of the URLs $1 names the oldest log. A log of branch $2 comes before those of other branches.
+select url from ledger.binding where url = any($1::text[]) order by branch <> $2, id limit 1;
+
+-- name: deleted_nodes
+select node_id, deleted_position,
+       deleted_position in (select position from ledger.event where binding_id = $1 and kind = 'branch.closed') as is_merged
+from ledger.node where binding_id = $1 and deleted_position <= $2;
+
+-- name: replaced_values
+-- The attributes that source $2 has changed directly after position $3 and up to $4, with the values that they had.
+-- Only values that the ledger wrote count. Any other may be Infrahub's own spelling of the new one.
+select w.node_id, w.field, w.old
+from (
+    select distinct e.body::json ->> 'node_id' as node_id
+    from ledger.artifact a join ledger.event e using (binding_id, run_id)
+    where a.binding_id = $1 and a.source = $2 and e.kind = 'operation.applied' and e.position > $3 and e.position <= $4
+    limit 1000
+) written
+cross join lateral (
+    select distinct on (field) * from ledger.field_write
+    where binding_id = $1 and node_id = written.node_id and position > $3 and position <= $4
+    order by field, position
+) w
+where w.confirmed and w.action = 'update' and w.branch_position = 0 and w.peer_ids is null
+  and w.new not in ('null', w.old)
+  and exists (
+      select from ledger.field_write
+      where binding_id = $1 and node_id = w.node_id and field = w.field and position < w.position and new = w.old);
