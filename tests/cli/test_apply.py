@@ -287,3 +287,20 @@ def test_signal_ends_the_run_between_two_operations(cli: CommandLine, number: si
     run = json.loads(stdout)
     assert (run["state"], run["unknown"], run["failed"]) == (state, 0, 0)
     assert run["applied"] == cli.sandbox.store.count("BuiltinTag", branch=cli.branch) < 50
+
+
+@pytest.mark.slow
+def test_next_pass_checks_a_lost_create_although_it_has_nothing_to_write(cli: CommandLine) -> None:
+    cli.source({"name": "lost", "description": "old"})
+    cli.sandbox.faults.add(FaultRule(branch=cli.branch, answer=FaultAnswer.DROP, write=True))
+    planned = cli.plan()
+    apply = ("apply", planned["run"], "--expected-checksum", planned["plan_checksum"])
+    assert "may have written" in cli.expect(ExitCode.STOPPED_MAYBE_WRITTEN, *apply)
+
+    cli.sync()
+
+    report = cli.expect(ExitCode.STOPPED_MAYBE_WRITTEN, *apply)
+    assert ": effect seen" in report
+    assert "may have written" not in report
+    assert "effect seen" in cli.expect(ExitCode.DONE, "history", "lost", "--branch", cli.branch)
+    assert cli.mutations() == 1

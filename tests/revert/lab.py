@@ -6,6 +6,7 @@ import json
 from pathlib import Path
 from typing import Any
 
+from consumers.writer.recovery.checks import check_leftover_writes
 from ledger.app.planning.revert import RevertedRun, save_revert_plan
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
@@ -24,7 +25,7 @@ class RevertLab(DocumentLab):
         return await self.execute(await self.plan(source, inventory, **options))
 
     async def execute(self, run: Plan, *, fail_at: int = 0, write: bool = True) -> Plan:
-        """Apply a plan. The outcome of operation number ``fail_at`` is unknown, and ends the run."""
+        """Apply a plan. The outcome of operation number ``fail_at`` is unknown, ends the run and is checked."""
         pipeline, log = self.pipeline, self.pipeline.log
         if fail_at:
             pipeline.sandbox.faults.add(
@@ -33,6 +34,9 @@ class RevertLab(DocumentLab):
         outcome = await pipeline.apply(run, policy=Policy(allow_deletes=True), ledger_position=len(log))
         expected = ExitCode.STOPPED_MAYBE_WRITTEN if fail_at else ExitCode.DONE
         assert outcome.exit_code is expected, b"\n".join(event.body for event in log[-2:]).decode()
+        if fail_at:
+            async with pipeline.open_ledger(), pipeline.writer().claim() as session:
+                await check_leftover_writes(session)
         return run
 
     async def plan_revert(self, run: Plan | Path) -> Plan:

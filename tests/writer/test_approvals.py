@@ -162,7 +162,9 @@ async def test_tightened_policy_holds_a_run_at_takeover(lab: Lab, appends: int, 
     with pytest.raises(LeaseLostError):
         await drain(lab, run)
     lab.pipeline.require_approval = "always"
-    assert (await drain(lab, run), lab.pipeline.kinds(run)[-2:]) == (WAITING, [ending, "approval.requested"])
+    assert await drain(lab, run) == WAITING
+    steps = [kind for kind in lab.pipeline.kinds(run) if kind != "write.observed"]
+    assert steps[-2:] == [ending, "approval.requested"]
     assert (await approve(lab, run), get_note(lab)) == (ExitCode.DONE, "2")
 
 
