@@ -295,12 +295,12 @@ def test_next_pass_checks_a_lost_create_although_it_has_nothing_to_write(cli: Co
     cli.sandbox.faults.add(FaultRule(branch=cli.branch, answer=FaultAnswer.DROP, write=True))
     planned = cli.plan()
     apply = ("apply", planned["run"], "--expected-checksum", planned["plan_checksum"])
-    assert "may have written" in cli.expect(ExitCode.STOPPED_MAYBE_WRITTEN, *apply)
+    assert "may have written" in cli.expect(5, *apply)
 
     cli.sync()
 
-    report = cli.expect(ExitCode.STOPPED_MAYBE_WRITTEN, *apply)
+    report = cli.expect(5, *apply)
     assert ": effect seen" in report
     assert "may have written" not in report
-    assert "effect seen" in cli.expect(ExitCode.DONE, "history", "lost", "--branch", cli.branch)
+    assert "effect seen" in cli.expect(0, "history", "lost", "--branch", cli.branch)
     assert cli.mutations() == 1
