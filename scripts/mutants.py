@@ -301,7 +301,7 @@ MUTANTS = (
     ),
     Mutant(
         "An object without a key is never upserted",
-        "ledger/infrahub/destination.py",
+        "ledger/infrahub/mutations.py",
         " or is_placeholder(operation.identity)",
         "",
         "tests/documents/test_snapshots.py::test_keyless_object_is_created_once_and_can_be_created_again",
