@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+import os
 from dataclasses import replace
+from unittest import mock
 
 import pytest
 
@@ -30,9 +32,7 @@ async def test_log_continues_at_a_new_address(
 
     write("first", "moved")
     async with http_proxy(program.branch.url) as old:
-        with monkeypatch.context() as patch:
-            for name, value in (program.environment | {"INFRAHUB_ADDRESS": old.url}).items():
-                patch.setenv(name, value)
+        with mock.patch.dict(os.environ, program.environment | {"INFRAHUB_ADDRESS": old.url}, clear=True):
             async with Application.open() as app:  # A command would block the proxy's event loop.
                 assert (await app.sync(configuration)).exit_code == 0
 

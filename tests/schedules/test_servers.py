@@ -11,6 +11,7 @@ from ledger import PlanOptions
 from ledger.app.sync.passes import SyncResult
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Delivery, Policy
+from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from scripts.servers.sandbox.store.store import SandboxStore
 from tests.schedules.installation import Installation
 from tests.support.harness.cli import CONFIGURATION, PLAN, SYNC, TOKEN, CommandLine, reviewed
@@ -194,6 +195,16 @@ async def test_hold_ends_if_there_is_nothing_to_repair(site: Installation, store
     store.deployment_id = "another"
     assert (await sync(site, "ab")).exit_code is ExitCode.DONE
     await assert_edits_are_kept(site, "ab", "old")
+
+
+async def test_write_is_not_checked_against_another_server(site: Installation, store: SandboxStore) -> None:
+    write(site, "a")
+    site.cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.DROP))
+    site.cli.run(*SYNC, APPLY_LEDGER_WRITER__SETTLE_SECONDS="2")
+    store.deployment_id = "another"
+    await sync(site, "a")
+    checks = [event for event in site.cli.read(0, "replay") if event["kind"] == "write.observed"]
+    assert [check["body"]["effect"] for check in checks] == ["unclear"]
 
 
 # Another address
