@@ -18,7 +18,6 @@ from ledger.infrahub.nodes import FieldSelection, ObservedObject, PeerPointer
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.errors import UnserializablePayloadValueError
 from ledger.plan.values import normal_form
-from producers.cache import FullReadRequiredError
 from producers.planner.extract.cache import CachingReader
 from producers.planner.extract.mapping import DEFAULT_NAMESPACE_FLAG, NAMESPACE_FIELD, NAMESPACE_KIND, CompiledMapping
 from producers.planner.extract.records import LinkPool, NodeRecord, ObjectRef, share_text
@@ -238,8 +237,6 @@ class _Extraction:
         """Raise ``IncompleteExtractionError`` if a pointer leads to an object that was not read."""
         for pointer in self.pointers:
             if pointer.id not in self._side.by_id.get(pointer.kind, {}):
-                if self._reader.mode == "incremental":  # A restore removes a new peer without moving any update time.
-                    raise FullReadRequiredError("a peer has disappeared")
                 raise _build_incomplete_error(pointer.kind, f"id {pointer.id} is referred to, but did not arrive")
 
 
