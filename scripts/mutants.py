@@ -99,7 +99,7 @@ MUTANTS = (
     Mutant(
         "our own closing counts as a rejection",
         "consumers/writer/delivery/branches.py",
-        "elif run.proposal.withdrawal is not None:",
+        "elif run.proposal.withdrawal is not None or is_lost:",
         "elif False:",
         "tests/writer/test_delivery.py::test_withdrawal_is_no_rejection_even_after_a_crash",
     ),
@@ -120,7 +120,7 @@ MUTANTS = (
     Mutant(
         "the shortcut ignores the destination",
         "ledger/app/sync/shortcut.py",
-        "if watch.revision != saved.destination:",
+        "if watch.revision != saved.destination or revisions.deployment_id != saved.revisions.deployment_id:",
         "if False:",
         "tests/schedules/test_shortcut.py::test_change_of_either_side_is_applied",
     ),
