@@ -45,7 +45,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The sync {{ $labels.sync }} to {{ $labels.url }} [{{ $labels.branch }}] has no recent success.
-          description: "`apply-ledger syncs` shows its last error. If there is none, check that a worker schedules it."
+          description: "`apply-ledger syncs` shows its error or failed writes. Otherwise, check that a worker schedules it."
 
       - alert: ApplyLedgerSyncProblems
         expr: max by (url, branch, sync) (apply_ledger_sync_problems) > 0
@@ -54,6 +54,15 @@ groups:
         annotations:
           summary: The sync {{ $labels.sync }} to {{ $labels.url }} [{{ $labels.branch }}] has had problems for a day.
           description: "`apply-ledger syncs NAME` lists them, with what to do."
+
+      # Passes succeed in these states, but Infrahub lacks changes that the source asks for.
+      - alert: ApplyLedgerSyncBehind
+        expr: max by (url, branch, sync) (apply_ledger_sync_state{state=~"waiting|proposed|rejected|pending"}) == 1
+        for: 3d
+        labels: {severity: warning}
+        annotations:
+          summary: The sync {{ $labels.sync }} to {{ $labels.url }} [{{ $labels.branch }}] has been behind for 3 days.
+          description: "`apply-ledger syncs NAME` names the request, proposal or rejection, and what to do."
 
       - alert: ApplyLedgerCommandsWaiting
         expr: max by (url, branch) (apply_ledger_oldest_open_command_age_seconds) > 1800

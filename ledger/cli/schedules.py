@@ -115,11 +115,23 @@ def _list_notes(settings: Settings, status: SyncStatus) -> list[str]:
         notes.append(f"Changes wait for a decision. See `apply-ledger show {status.waiting_run}` or {url}")
     if status.proposal:
         notes.append(f"Changes wait for a merge: {status.proposal.url}")
-    notes += [f"Rejected changes are skipped. See `apply-ledger show {run_id}`." for run_id in status.rejected_runs]
+    notes += [describe_rejected_run(run_id) for run_id in status.rejected_runs]
+    if status.state == "pending" and status.last_run:
+        notes.append("Infrahub may lack some changes. The next `sync` applies them, or says what they wait for.")
+    if status.kept_edits:
+        notes.append(f"Keeps {format_count(status.kept_edits, 'manual edit')}. See `apply-ledger drift`.")
     notes += [f"Warning: {warning}" for warning in status.warnings]
     if status.schedule and not status.served:
         notes.append(_describe_unserved(status.name))
     return notes
+
+
+def describe_rejected_run(run_id: str) -> str:
+    """Return the note about a rejection that keeps changes out, with the command that lifts it."""
+    return (
+        f"The source asks for changes that were rejected. See `apply-ledger show {run_id}`. "
+        f"Correct the source, or lift the rejection with `apply-ledger approve {run_id} --reason TEXT`."
+    )
 
 
 @syncs.command()

@@ -38,6 +38,7 @@ from ledger.cli.output import (
 )
 from ledger.cli.plan import DetailOption, PlanningOptions, SourceOptions, print_summary
 from ledger.cli.runs import print_advice, print_run
+from ledger.cli.schedules import describe_rejected_run
 from ledger.events.commit import Delivery, Policy
 from ledger.events.run_state import RunState
 from ledger.lifecycle.proposals import Backlog
@@ -73,6 +74,7 @@ def sync(
     """Plan, show the summary, ask for confirmation, and apply. If nothing is new, nothing is written or recorded.
 
     A second question releases held changes that need no approver. With --yes they wait, and the exit code is 7.
+    It is 5 while --continue-on-error skips a write that has failed.
     """
     from ledger.app.sync.passes import (  # The planner is slow to import, and the help does not need it.
         Prompts,
@@ -153,6 +155,7 @@ class _Dialogue:
             if result.outcome == "unchanged":
                 _print_unchanged(plan)
             _print_backlog(plan.backlog)
+            _print_rejections(plan)
         if plan.run not in self._previewed:  # The summary of a plan includes them.
             for problem in plan.findings:
                 print_problem(problem)
@@ -188,6 +191,12 @@ def _print_backlog(backlog: Backlog) -> None:
     if backlog.postponed:
         subject = "change waits" if backlog.postponed == 1 else "changes wait"
         print_line(f"{backlog.postponed:,} more {subject} for a later pass.")
+
+
+def _print_rejections(plan: Plan) -> None:
+    for run_id, count in plan.omissions.rejections.items():
+        if count:
+            print_line(describe_rejected_run(run_id))
 
 
 def _print_unchanged(plan: Plan) -> None:

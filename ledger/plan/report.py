@@ -14,6 +14,8 @@ from ledger.core.errors import Finding, SafeText
 from ledger.core.text import format_count
 
 MAX_EXAMPLES = 3
+FAILED_WRITE_PREFIX = "failed_write:"
+"""The start of the key of a problem whose cause is a failed write."""
 
 
 class EndpointRows(BaseModel):
@@ -41,6 +43,11 @@ class Problem(Finding):
     )
 
     @property
+    def is_failed_write(self) -> bool:
+        """Whether the cause is a write that was tried and failed."""
+        return self.key.startswith(FAILED_WRITE_PREFIX)
+
+    @property
     def extent(self) -> str:
         """The sentences that say how many objects are affected. It is empty if the message names the only one."""
         sentences = []
@@ -56,6 +63,18 @@ class Problem(Finding):
 
     def __str__(self) -> str:
         return f"{super().__str__()} {self.extent}".rstrip()
+
+
+class Omissions(BaseModel):
+    """The valid changes that a source asks for, and that a pass neither applies nor holds."""
+
+    model_config = ConfigDict(frozen=True)
+
+    skipped_writes: int = Field(default=0, description="The objects whose write is skipped, for whatever reason.")
+    rejections: dict[str, int] = Field(
+        default_factory=dict, description="For each rejected run, how many of its changes the source still asks for."
+    )
+    kept_edits: int = Field(default=0, description="The fields in which `on_drift` keeps a manual edit.")
 
 
 def list_occurrences(findings: Iterable[Finding]) -> list[Finding]:

@@ -108,11 +108,17 @@ class ApprovalQueries(PlanQueries):
         return writes | {claim.target for claim in await self._list_losses(binding_id, approval)}
 
     async def list_proposed_changes(self, run: Run) -> list[HeldChange]:
-        """Return the changes of a proposed run, as those of a request that waits in Infrahub."""
+        """Return the changes of a proposed run, as those of a request that waits in Infrahub.
+
+        The holds of that request are those that a person approved before the run was proposed.
+        """
         artifact = await self.read_plan(run.binding_id, run.run_id)
+        request = await asyncio.to_thread(describe_as_request, artifact, run.source, run.policy)
+        if run.approval is not None:
+            request = request.model_copy(update={"holds": run.approval.request.holds})
         approval = Approval(
             run_id=run.run_id,
-            request=await asyncio.to_thread(describe_as_request, artifact, run.source, run.policy),
+            request=request,
             requested_at=run.committed_at,
             requested_position=run.committed_position,
         )

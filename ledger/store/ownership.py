@@ -6,14 +6,14 @@ import asyncio
 import json
 import time
 from collections.abc import Collection, Mapping
-from typing import Any, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import UnavailableError
 from ledger.database.log import BindingQueries
 from ledger.events.catalog import SchemaRecorded
 from ledger.ownership.field_history import FieldHistory
-from ledger.ownership.rules import ObjectOwnership, Ownership
+from ledger.ownership.rules import Conflict, ObjectOwnership, Ownership
 from ledger.plan.canonical import same_bytes
 from ledger.plan.manifest import DriftPolicies
 from ledger.projections.branches import Base, read_base
@@ -25,6 +25,15 @@ from ledger.projections.projector import Projector
 PROJECTOR_TIMEOUT = 120.0
 """The seconds for which a login that cannot update the tables waits for another process to do so."""
 _POLL_SECONDS = 0.1
+
+
+class ObjectConflict(NamedTuple):
+    """A conflict with its object, and what precedence makes of it."""
+
+    node_id: str
+    owned: ObjectOwnership
+    conflict: Conflict
+    status: Literal["open", "overruled", "prevails"]
 
 
 class RunOwnership(NamedTuple):
@@ -93,7 +102,7 @@ class OwnershipQueries(Projector, BindingQueries):
     async def read_conflicts(self, binding_id: int) -> Ownership:
         """Return the ownership of the objects on which sources disagree, even if precedence decides between them.
 
-        The conflicts that a branch inherits are left out, so that each is reported once.
+        A branch has only the objects whose claims it has changed, and none once it is merged or deleted.
         """
         await self.catch_up(binding_id)
         position = await self.get_projected_position(binding_id)
@@ -101,17 +110,27 @@ class OwnershipQueries(Projector, BindingQueries):
         precedence = await read_precedence(self._session, binding_id)
         return Ownership(objects, precedence, position, await self.read_field_history(binding_id, position))
 
+    async def list_conflicts(self, binding_id: int) -> list[ObjectConflict]:
+        """Return the conflicts of a binding. Those that a branch shares with the default branch are left out."""
+        ownership = await self.read_conflicts(binding_id)
+        base = await self._catch_up_with_base(binding_id) if ownership.objects else None
+        base_objects = (await self.read_conflicts(base.binding_id)).objects if base and base.binding_id else {}
+        conflicts = []
+        for node_id, owned in ownership.objects.items():
+            shared = list(base_objects[node_id].iter_conflicts()) if node_id in base_objects else []
+            for conflict in owned.iter_conflicts():
+                if conflict not in shared:
+                    status = conflict.get_status(owned.kind, ownership.precedence)
+                    conflicts.append(ObjectConflict(node_id, owned, conflict, status))
+        return conflicts
+
     async def count_open_conflicts(self) -> dict[DestinationBinding, int]:
         """Return the number of conflicts that precedence does not decide, for each open binding with conflicts."""
         await self.catch_up()
         counts = {}
         for binding_id, url, branch in await self._session.fetch_all("bindings_with_conflicts"):
-            ownership = await self.read_conflicts(binding_id)
-            counts[DestinationBinding(url=url, branch=branch)] = sum(
-                conflict.get_status(owned.kind, ownership.precedence) == "open"
-                for owned in ownership.objects.values()
-                for conflict in owned.iter_conflicts()
-            )
+            conflicts = await self.list_conflicts(binding_id)
+            counts[DestinationBinding(url=url, branch=branch)] = sum(item.status == "open" for item in conflicts)
         return counts
 
     async def read_ownership_at(

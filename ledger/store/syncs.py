@@ -18,13 +18,13 @@ from ledger.events.run_state import RUN_STATES, RunState
 from ledger.lifecycle.proposals import Proposal
 from ledger.lifecycle.retries import MIN_REPEATS, Attempts, FailedWrite, UnstableWrite, build_repeat_key
 from ledger.lifecycle.run import Run
-from ledger.plan.report import Problem
+from ledger.plan.report import Omissions, Problem
 from ledger.projections.plan_lines import parse_operation
 from ledger.projections.run_tables import decode_run, encode_runs
 from ledger.store.proposals import ProposalQueries
 from ledger.store.runs import RunQueries
 
-SyncState = Literal["paused", "failing", "syncing", "waiting", "proposed", "problems", "pending", "in_sync"]
+SyncState = Literal["paused", "failing", "syncing", "waiting", "proposed", "problems", "rejected", "pending", "in_sync"]
 SyncAction = Literal["trigger", "retry", "pause", "unpause", "forget"]
 
 _MAX_WARNINGS = 20
@@ -61,6 +61,20 @@ class OpenProblem(Problem):
 _OPEN_PROBLEMS = TypeAdapter(tuple[OpenProblem, ...])
 
 
+class PassSummary(Omissions):
+    """What the last pass of a sync has left undone, besides its problems.
+
+    Attributes:
+        needs_next_pass: Whether only another pass can bring the rest, or show that it has arrived.
+        held_run: The run that has its held changes.
+        has_failed_write: Whether it leaves a write failed. None if that is not known, as before its run has ended.
+    """
+
+    needs_next_pass: bool = False
+    held_run: str | None = None
+    has_failed_write: bool | None = None
+
+
 class SyncStatus(BaseModel):
     """The state of one source at one destination."""
 
@@ -71,7 +85,10 @@ class SyncStatus(BaseModel):
     url: str = ""
     branch: str = ""
     binding_id: int | None = None
-    state: SyncState = Field(default="pending", description="The first one that applies. `pending`: no pass yet.")
+    state: SyncState = Field(
+        default="pending",
+        description="The first one that applies. `pending`: only another pass can tell.",
+    )
     schedule: str | None = Field(default=None, description="Null if no worker schedules the source.")
     next_pass: datetime | None = None
     served: bool = Field(default=False, description="Whether a worker looked at the schedule in the last minute.")
@@ -82,13 +99,19 @@ class SyncStatus(BaseModel):
     paused_by: str | None = None
     pause_reason: SafeText | None = None
     last_check: datetime | None = None
-    last_success: datetime | None = Field(default=None, description="A plan that waits for approval counts.")
+    last_success: datetime | None = Field(
+        default=None, description="A plan that waits for approval counts. A pass that leaves a write failed does not."
+    )
     last_change: datetime | None = None
     last_change_run: str | None = None
     last_run: str | None = None
     waiting_run: str | None = None
     proposal: Proposal | None = Field(default=None, description="The open Proposed Change.")
-    rejected_runs: tuple[str, ...] = Field(default=(), description="The latest runs whose changes passes still skip.")
+    rejected_runs: tuple[str, ...] = Field(
+        default=(),
+        description="The latest rejected runs whose changes the source asks for. Approving lifts a rejection.",
+    )
+    kept_edits: int = Field(default=0, description="The fields in which `on_drift` keeps a manual edit.")
     error: SafeText | None = None
     problems: tuple[OpenProblem, ...] = Field(
         default=(), description="What the last complete pass could not apply, by root cause. At most 100."
@@ -116,18 +139,23 @@ class _NotableRuns:
         latest_whole: Such a run that was also not narrowed with ``--only``.
         change: A run that has applied an operation, or whose proposal was merged.
         success: A run without ``--only`` that was applied or proposed, or that passed admission and asked for approval.
+            It does not count if its pass has left a write failed.
+        held: The run with the held changes of the last pass.
         waiting: A run that waits for approval.
         rejected: The latest rejected runs, newest first.
         proposal: The open proposal.
+        has_unexplained_skips: Whether ``latest_whole`` skips objects, and no pass has said why, as after ``apply``.
     """
 
     latest: Run | None = None
     latest_whole: Run | None = None
     change: Run | None = None
     success: Run | None = None
+    held: Run | None = None
     waiting: Run | None = None
     rejected: list[Run] = field(default_factory=list)
     proposal: Proposal | None = None
+    has_unexplained_skips: bool = False
 
 
 class SyncQueries(RunQueries, ProposalQueries):
@@ -138,26 +166,27 @@ class SyncQueries(RunQueries, ProposalQueries):
 
         The number of queries grows with the destinations, but not with their sources.
         """
-        statuses = []
+        rows = await self._session.fetch_all("sync_states", name)
         sources: dict[int, set[str]] = defaultdict(set)
-        for row in await self._session.fetch_all("sync_states", name):
-            values = {**row, "problems": _parse_problems(row["problems"])}
-            statuses.append(SyncStatus(**values))
+        for row in rows:
             if row["binding_id"] is not None:
                 sources[row["binding_id"]].add(row["source"])
 
         runs = {binding_id: await self._find_notable_runs(binding_id, names) for binding_id, names in sources.items()}
-        completed = []
-        for status in statuses:
-            own_runs = _NotableRuns() if status.binding_id is None else runs[status.binding_id][status.source]
-            completed.append(_add_runs(status, own_runs))
-        return completed
+        statuses = []
+        for row in rows:
+            summary = _parse_summary(row["summary"])
+            values = {**row, "problems": _parse_problems(row["problems"]), "kept_edits": summary.kept_edits}
+            own_runs = _NotableRuns() if row["binding_id"] is None else runs[row["binding_id"]][row["source"]]
+            statuses.append(_add_runs(SyncStatus(**values), own_runs, summary, idle_at=row["idle_at"]))
+        return statuses
 
     async def _find_notable_runs(self, binding_id: int, sources: set[str]) -> dict[str, _NotableRuns]:
         recent = encode_runs(await self._fold_recent_events(binding_id))
         by_source = {source: _NotableRuns() for source in sources}
         for row in await self._session.fetch_all("notable_runs", recent, binding_id, list(sources), _MAX_REJECTED_RUNS):
             runs = by_source[row["source"]]
+            runs.has_unexplained_skips |= row["has_unexplained_skips"]
             if row["role"] == "rejected":
                 runs.rejected.append(decode_run(row["run"]))
             else:
@@ -212,14 +241,15 @@ class SyncQueries(RunQueries, ProposalQueries):
         self,
         target: SyncTarget,
         *,
-        succeeded: bool = False,
+        is_idle: bool = False,
         error: str = "",
         problems: Sequence[OpenProblem] | None = None,
         warnings: Sequence[str] = (),
+        summary: PassSummary | None = None,
     ) -> None:
-        """Store the result of a pass. With neither ``succeeded`` nor ``error``, the source's last run decides.
+        """Store the result of a pass. With neither ``is_idle`` nor ``error``, the source's last run decides.
 
-        Without ``problems``, those of the previous pass stay open.
+        Without ``problems`` or ``summary``, those of the previous pass stay.
         """
         if len(warnings) > _MAX_WARNINGS:
             shown = warnings[: _MAX_WARNINGS - 1]
@@ -228,7 +258,10 @@ class SyncQueries(RunQueries, ProposalQueries):
                 f"{len(warnings) - len(shown):,} more warnings. Run `apply-ledger plan` to see them all.",
             ]
         document = "" if problems is None else _OPEN_PROBLEMS.dump_json(tuple(problems[:_MAX_PROBLEMS])).decode()
-        await self._session.fetch_value("record_pass", *target, succeeded, error, document, list(warnings))
+        encoded_summary = "" if summary is None else summary.model_dump_json()
+        await self._session.fetch_value(
+            "record_pass", *target, is_idle, error, document, list(warnings), encoded_summary
+        )
 
     async def list_open_problems(self, target: SyncTarget) -> Sequence[OpenProblem]:
         """Return the problems that the last complete pass of a source found."""
@@ -273,6 +306,13 @@ def _parse_problems(document: str) -> tuple[OpenProblem, ...]:
         return ()
 
 
+def _parse_summary(document: str) -> PassSummary:
+    try:
+        return PassSummary.model_validate_json(document)
+    except ValidationError:
+        return PassSummary(needs_next_pass=True)
+
+
 def _parse_attempts(row: Record) -> Attempts:
     return Attempts(
         count=row["attempts"],
@@ -282,12 +322,9 @@ def _parse_attempts(row: Record) -> Attempts:
     )
 
 
-def _add_runs(status: SyncStatus, runs: _NotableRuns) -> SyncStatus:
+def _add_runs(status: SyncStatus, runs: _NotableRuns, summary: PassSummary, idle_at: datetime | None) -> SyncStatus:
     """Complete the status of a schedule and its last pass with what the log says about the source's runs."""
-    if runs.latest is None:
-        return _add_state(status, last_result=None)
-
-    facts: dict[str, Any] = {"last_run": runs.latest.run_id, "proposal": runs.proposal}
+    facts: dict[str, Any] = {"last_run": runs.latest and runs.latest.run_id, "proposal": runs.proposal}
     if runs.change is not None:
         changed_at = runs.change.proposal.ended_at if runs.change.proposal else runs.change.last_outcome_at
         facts.update(last_change=changed_at, last_change_run=runs.change.run_id)
@@ -295,20 +332,42 @@ def _add_runs(status: SyncStatus, runs: _NotableRuns) -> SyncStatus:
         facts["last_success"] = max(runs.success.committed_at, status.last_success or runs.success.committed_at)
     if runs.waiting is not None:
         facts["waiting_run"] = runs.waiting.run_id
-    facts["rejected_runs"] = [run.run_id for run in runs.rejected if run.approval and run.approval.state == "rejected"]
+    facts["rejected_runs"] = [run.run_id for run in runs.rejected if _keeps_changes_out(run, summary)]
 
-    last_result = None
-    if runs.latest_whole is not None and _is_decisive(runs.latest_whole, status):
-        last_result = runs.latest_whole.state
-        if _has_failed(runs.latest_whole, status) and not status.error and not status.applying:
-            facts["error"] = _describe_failure(runs.latest_whole)
-    return _add_state(SyncStatus(**(dict(status) | facts)), last_result=last_result)
+    decisive = [run for run in (runs.latest_whole, runs.held) if run is not None and _is_decisive(run, idle_at)]
+    failed = [run for run in decisive if _has_failed(run, status)]
+    if failed and not status.error and not status.applying:
+        facts["error"] = _describe_failure(failed[0])
+    status = SyncStatus(**(dict(status) | facts))
+    return _add_state(status, has_arrived=_has_everything_arrived(status, runs, summary, decisive))
 
 
-def _is_decisive(run: Run, status: SyncStatus) -> bool:
-    """Return whether a run has a result that no later pass has made irrelevant by succeeding without a run."""
+def _keeps_changes_out(run: Run, summary: PassSummary) -> bool:
+    if run.approval is None or run.approval.state != "rejected":
+        return False
+    if run.run_id in summary.rejections:
+        return summary.rejections[run.run_id] > 0
+    return run.reverts is None  # No pass has looked since. The source has asked for all but a revert.
+
+
+def _has_everything_arrived(
+    status: SyncStatus, runs: _NotableRuns, summary: PassSummary, decisive: Sequence[Run]
+) -> bool:
+    """Return whether there is evidence that Infrahub has all valid changes that the source last asked for."""
+    if status.last_success is None or summary.skipped_writes or summary.needs_next_pass or runs.has_unexplained_skips:
+        return False
+    if runs.held is not None and runs.held.state is not RunState.APPLIED:
+        return False
+    for run in runs.rejected:
+        if run.approval and run.approval.lifted and run.approval.lifted.at > status.last_success:
+            return False
+    return all(run.state is RunState.APPLIED and run.reverts is None for run in decisive)
+
+
+def _is_decisive(run: Run, idle_at: datetime | None) -> bool:
+    """Return whether a run has a result that no later pass has made irrelevant by having nothing to do."""
     last_event_at = run.timeline[-1].at if run.timeline else run.committed_at
-    is_outdated = status.last_success is not None and last_event_at < status.last_success
+    is_outdated = idle_at is not None and last_event_at < idle_at
     return not is_outdated and not run.running
 
 
@@ -330,7 +389,7 @@ def _describe_failure(run: Run) -> str:
     return description
 
 
-def _add_state(status: SyncStatus, *, last_result: RunState | None) -> SyncStatus:
+def _add_state(status: SyncStatus, *, has_arrived: bool) -> SyncStatus:
     state: SyncState
     if status.paused:
         state = "paused"
@@ -344,7 +403,9 @@ def _add_state(status: SyncStatus, *, last_result: RunState | None) -> SyncStatu
         state = "proposed"
     elif status.problems:
         state = "problems"
-    elif status.last_success is None or last_result in (RunState.REJECTED, RunState.PROPOSED):  # The next pass tells.
+    elif status.rejected_runs:
+        state = "rejected"
+    elif not has_arrived:
         state = "pending"
     else:
         state = "in_sync"

@@ -5,7 +5,7 @@ A failed check, such as a value that the schema forbids, goes to ``Problems`` an
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Container, Iterable, Mapping, Sequence
 from typing import Any
 
@@ -15,7 +15,7 @@ from ledger.plan.model import NODE_ID
 from ledger.plan.validate import validate_operation
 from producers.planner.extract.mapping import CompiledMapping
 from producers.planner.extract.records import NodeRecord, SourceRecord
-from producers.planner.model import DesiredObject, Draft, Matches, PlanningContext, Row
+from producers.planner.model import Draft, Matches, PlanningContext, Row
 from producers.planner.problems import Problems
 
 
@@ -93,20 +93,6 @@ def warn_about_lookalikes(index: CollisionIndex, drafts: Sequence[Draft], proble
     """Return warnings about the keys that only look alike, among the objects that exist after the plan."""
     skipped = [draft.row for draft in drafts if draft.node is None and problems.is_skipped(draft.record)]
     return index.find_near_misses(ignored={identity_bytes(row.kind, row.ref.identity) for row in skipped})
-
-
-def warn_about_unwritable(objects: Iterable[DesiredObject], problems: Problems) -> list[str]:
-    """Return a warning for each kind and difference that Infrahub would ignore. It names the first object."""
-    groups: dict[tuple[str, str], list[Row]] = defaultdict(list)
-    for item in objects:
-        for reason in item.unwritable:
-            if not problems.is_skipped(item.record):
-                groups[item.row.kind, reason].append(item.row)
-    warnings = []
-    for (_, reason), rows in sorted(groups.items()):
-        others = f" and {len(rows) - 1:,} more" if len(rows) > 1 else ""
-        warnings.append(f"{rows[0].label}{others} will still differ from the source: {reason}.")
-    return warnings
 
 
 def warn_about_kind_order(mapping: CompiledMapping) -> list[str]:

@@ -306,6 +306,7 @@ class DesiredObject:
         peers: Relationships. An empty tuple means that the object has no peer.
         unwritable: A description of each difference that Infrahub would accept and then ignore.
         kept: A description of each difference that ``on_drift`` or ``create_only`` leaves alone.
+        kept_edits: The fields among those in which ``on_drift`` keeps a manual edit.
         conflicts: The values of the row that differ from those of their owners.
         rejected: Who rejected each value of the row that is skipped in this update, by field.
     """
@@ -318,6 +319,7 @@ class DesiredObject:
     peers: Mapping[str, tuple[ObjectRef, ...]]
     unwritable: tuple[str, ...] = ()
     kept: tuple[str, ...] = ()
+    kept_edits: frozenset[str] = frozenset()
     conflicts: tuple[FieldConflict, ...] = ()
     rejected: Mapping[str, str] = field(default_factory=dict)
 
@@ -409,6 +411,9 @@ class ComputedPlan:
         needs: Which operations cannot be applied without which others.
         holds: Those that the stages have found. Triage adds the holds of guards and approval rules.
         needs_second_pass: Whether some of the source can be planned only after Infrahub has copied a template.
+        blockers: What is in the way of each blocked delete of a sync. See ``DeletePlan``.
+        unwritable: The objects with a difference that Infrahub would accept and then ignore.
+        kept_edits: The number of fields in which ``on_drift`` keeps a manual edit.
         matches, drafts, problems: How the plan came about, for callers that add to it or explain it.
     """
 
@@ -421,6 +426,9 @@ class ComputedPlan:
     needs: Sequence[Need]
     holds: StageHolds
     needs_second_pass: bool
+    blockers: Mapping[str, Set[str]] = field(default_factory=dict)
+    unwritable: Sequence[DesiredObject] = ()
+    kept_edits: int = 0
     matches: Matches
     drafts: Sequence[Draft]
     problems: Problems

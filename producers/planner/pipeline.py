@@ -14,12 +14,11 @@ from dataclasses import dataclass, replace
 
 from ledger.plan.coverage import UnchangedLine
 from ledger.plan.manifest import Lineage
-from ledger.plan.report import Problem, SelectedObject
+from ledger.plan.report import Omissions, Problem, SelectedObject
 from producers.planner.checks import (
     check_drafts,
     warn_about_kind_order,
     warn_about_untracked_renames,
-    warn_about_unwritable,
 )
 from producers.planner.coverage import build_coverage
 from producers.planner.declared import Declaration, match_declared_objects
@@ -67,6 +66,7 @@ class DecidedPlan:
         parts: A safe plan, a held plan, or both in that order.
         unchanged: The further coverage lines of the first part, for objects that equal their rows.
         problems: What cannot be applied until something changes, by root cause.
+        omissions: What else stays different from the source.
         selected: The result for each object that ``--only`` names.
         needs_second_pass: Whether there may be more to plan once Infrahub has copied a template.
         wants_changes: Whether the source asks for any change, even one that triage has skipped.
@@ -75,6 +75,7 @@ class DecidedPlan:
     parts: Sequence[PlanPart]
     unchanged: Sequence[UnchangedLine]
     problems: Sequence[Problem]
+    omissions: Omissions
     selected: Sequence[SelectedObject]
     warnings: Sequence[str]
     needs_second_pass: bool
@@ -149,6 +150,7 @@ async def decide_plan(
         parts=triage.parts,
         unchanged=computed.unchanged,
         problems=[*problems, *triage.problems],
+        omissions=triage.omissions,
         selected=selected,
         warnings=warnings,
         needs_second_pass=computed.needs_second_pass,
@@ -203,7 +205,6 @@ def compute_plan(context: PlanningContext, extracted: Extracted) -> ComputedPlan
         *warn_about_unseen_nodes(context, resolution, problems),
         *ordered.warnings,
         *warn_about_kind_order(context.mapping),
-        *warn_about_unwritable(resolution.written.values(), problems),
         *warn_about_untracked_renames(context, diff.matches, ordered.drafts),
     ]
     coverage, unchanged = build_coverage(context, diff, ordered, undone, problems)
@@ -217,6 +218,9 @@ def compute_plan(context: PlanningContext, extracted: Extracted) -> ComputedPlan
         needs=needs,
         holds=holds.merge(undone.holds),
         needs_second_pass=needs_second_pass,
+        blockers=ordered.delete_plan.blockers,
+        unwritable=[item for item in resolution.written.values() if item.unwritable],
+        kept_edits=sum(len(item.kept_edits) for item in resolution.written.values()),
         matches=diff.matches,
         drafts=ordered.drafts,
         problems=problems,

@@ -45,6 +45,7 @@ def list_problems(source: str, computed: ComputedPlan) -> list[Problem]:
     """Return the problems of a plan of ``source``: first those of rows, then blocked deletes and open conflicts."""
     occurrences = [
         *_iter_row_faults(computed),
+        *_iter_unwritable(computed),
         *_iter_blocked_deletes(computed.coverage),
         *_iter_open_conflicts(source, computed.coverage),
     ]
@@ -77,6 +78,15 @@ def _iter_row_faults(computed: ComputedPlan) -> Iterator[Occurrence]:
     refs = {row.record: row.ref for row in computed.matches.rows}
     for record, fault in faults:
         yield Occurrence(fault.cause.key, record.describe(refs.get(record)), fault.finding)
+
+
+def _iter_unwritable(computed: ComputedPlan) -> Iterator[Occurrence]:
+    for item in computed.unwritable:
+        if computed.problems.is_skipped(item.record):
+            continue
+        message = f"{item.row.label} will still differ from the source: {'; '.join(item.unwritable)}."
+        finding = Finding(code=PlanningError.code, message=message, next_action="correct the source or the mapping")
+        yield Occurrence(RootCause(PlanningError.code, item.row.kind, "unwritable").key, item.row.label, finding)
 
 
 def _iter_blocked_deletes(coverage: Iterable[CoverageLine]) -> Iterator[Occurrence]:

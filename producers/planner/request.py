@@ -125,6 +125,7 @@ class LedgerState:
         proposed: The changes of that proposal, unless it is a revert.
         proposed_claims: The nodes that other sources claim in their open proposals, each with its proposal.
         deliver: How the plans of this pass will reach the destination.
+        requires_proposal: Whether the destination has every plan proposed, whatever its commit asks for.
         approval: The changes of this source for which the writer will require an approval.
         max_deletes: The number of objects that the writer lets one plan delete.
     """
@@ -147,6 +148,7 @@ class LedgerState:
     proposed: Sequence[HeldChange] = ()
     proposed_claims: Mapping[str, Proposal] = field(default_factory=dict)
     deliver: Delivery = "direct"
+    requires_proposal: bool = False
     approval: ApprovalPolicy = "never"
     max_deletes: int | None = None
 

@@ -12,7 +12,7 @@ from ledger.lifecycle.proposals import Backlog
 from ledger.plan.files import MANIFEST_FILE
 from ledger.plan.holds import Hold
 from ledger.plan.manifest import PlanManifest, decode_manifest, parse_manifest
-from ledger.plan.report import EndpointRows, Problem, SelectedObject
+from ledger.plan.report import EndpointRows, Omissions, Problem, SelectedObject
 from producers.cache import ReadMode
 
 
@@ -33,6 +33,7 @@ class Plan(BaseModel):
         destination_read: ``incremental`` if only the objects that changed since the last plan were fetched.
         full_read_due_at: When the caches stop serving the next plan. None if the plan was made without them.
         findings: What cannot be applied until something changes, by root cause.
+        omissions: What stays different from the source after this plan and the held one.
         warnings: What looks wrong but skips nothing, such as a column that no row has.
         holds: Why this plan will wait for a person's decision. Empty for a safe plan.
         needs_second_pass: Whether there may be more to plan once Infrahub has copied the templates that the plan uses.
@@ -61,6 +62,7 @@ class Plan(BaseModel):
     source_read_detail: SafeText | None = None
     destination_read: ReadMode
     findings: tuple[Problem, ...]
+    omissions: Omissions = Omissions()
     warnings: tuple[SafeText, ...] = ()
     is_repeatable: bool = Field(default=True, exclude=True)
     full_read_due_at: datetime | None = Field(default=None, exclude=True)
@@ -90,6 +92,11 @@ class Plan(BaseModel):
     def has_changes(self) -> bool:
         """Whether the plan creates, updates or deletes anything."""
         return bool(self.counts.get("create") or self.counts.get("update") or self.deletes_count)
+
+    @property
+    def skips_failed_write(self) -> bool:
+        """Whether the source still asks for a write that has failed, and the plan does not try it again."""
+        return any(problem.is_failed_write for problem in self.findings)
 
     @property
     def needs_apply(self) -> bool:

@@ -245,7 +245,9 @@ class PlanningRun:
         first = self._write_plan(
             self.directory, first_header, parts[0], created_at, decided.problems, decided.unchanged, decided.selected
         )
-        first = first.model_copy(update={"needs_second_pass": decided.needs_second_pass})
+        first = first.model_copy(
+            update={"needs_second_pass": decided.needs_second_pass, "omissions": decided.omissions}
+        )
         if len(parts) == 1:
             return first
         held_directory = create_run_directory(self.directory.parent, created_at)

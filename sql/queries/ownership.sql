@@ -23,7 +23,8 @@ where binding_id = $1 and to_position is null;
 
 -- name: conflicting_ownership
 select node_id, is_empty, to_json(o) as document from ledger.ownership o
-where binding_id = $1 and to_position is null and has_conflict;
+where binding_id = $1 and to_position is null and has_conflict
+  and not exists (select from ledger.finished_branch f where f.binding_id = $1);
 
 -- name: bindings_with_conflicts
 -- Every proposal leaves a finished branch behind, so a scrape of the metrics must not visit those one by one.

@@ -35,7 +35,7 @@ select ledger.pause_source($1, $2, $3, $4);
 -- name: record_pass
 -- action: record the pass
 -- Store the result of a source's latest pass.
-select ledger.record_pass($1, $2, $3, $4, $5, $6, $7);
+select ledger.record_pass($1, $2, $3, $4, $5, $6, $7, $8);
 
 -- name: sync_states
 -- Every source that has a schedule, a pass or a commit, unless it was forgotten since or its branch is finished.
@@ -61,7 +61,8 @@ select coalesce(s.name, source) as name, source, url, branch, b.id as binding_id
        case when not p.forgotten then p.checked_at end as last_check,
        case when not p.forgotten then p.warnings else '{}' end as warnings,
        nullif(p.error, '') as error, coalesce(p.problems, '[]')::text as problems,
-       p.succeeded_at as last_success
+       p.succeeded_at as last_success, p.idle_at,
+       case when not p.forgotten then p.summary::text else '{}' end as summary
 from ledger.schedule s
 full join ledger.last_pass p using (source, url, branch)
 full join committed c using (source, url, branch)
@@ -79,9 +80,16 @@ select name from ledger.schedule where source = $1 and url = $2 and branch = $3 
 -- The runs that determine the status of the sources $3 of binding $2, newest first. The roles are the fields of
 -- _NotableRuns, and $4 limits the rejected runs. $1 has the runs that replace stored ones, as in find_runs.
 with recent as (select * from jsonb_populate_recordset(null::ledger.run, $1))
-select s.source, wanted.role, to_jsonb(r) - 'details' - 'is_stored' || r.details as run
+select s.source, wanted.role, to_jsonb(r) - 'details' - 'is_stored' || r.details as run,
+       wanted.role = 'latest_whole' and r.committed_at > coalesce(p.checked_at, '-infinity') and exists (
+           select from ledger.artifact a join ledger.plan_coverage c using (plan_checksum)
+           where (a.binding_id, a.run_id) = (r.binding_id, r.run_id)
+             and c.operation_id is null and starts_with(c.line, '{"action":"skip"')
+       ) as has_unexplained_skips
 from unnest($3::text[]) as s (source)
-cross join (values ('latest', 1), ('latest_whole', 1), ('change', 1), ('success', 1), ('waiting', 1),
+join ledger.binding b on b.id = $2
+left join ledger.last_pass p on (p.source, p.url, p.branch) = (s.source, b.url, b.branch) and not p.forgotten
+cross join (values ('latest', 1), ('latest_whole', 1), ('change', 1), ('success', 1), ('waiting', 1), ('held', 1),
                    ('rejected', $4::integer)) as wanted (role, max_runs)
 cross join lateral (
     select * from (select *, true as is_stored from ledger.run union all select *, false from recent) r
@@ -89,7 +97,9 @@ cross join lateral (
       and (not is_stored or run_id not in (select run_id from recent))
       and case wanted.role
               when 'change' then applied > 0 or details #>> '{proposal,state}' = 'merged'
-              when 'success' then state in ('applied', 'proposed') or details -> 'approval' <> 'null'
+              when 'success' then (state in ('applied', 'proposed') or details -> 'approval' <> 'null')
+                                  and committed_at < coalesce(p.failed_since, 'infinity')
+              when 'held' then run_id = p.summary ->> 'held_run'
               when 'waiting' then state = 'waiting'
               when 'rejected' then state = 'rejected'
               else state <> 'superseded'
@@ -184,7 +194,7 @@ select w.*, convert_from(a.manifest, 'UTF8')::json ->> 'created_at' as planned_a
                where (r.binding_id, r.source) = ($1, $2) and r.state = 'applied' and not later.is_partial
                  and r.started_position > w.position)
        or exists (select from ledger.last_pass p where (p.source, p.url, p.branch) = ($2, b.url, b.branch)
-                  and p.succeeded_at > o.recorded_at) as has_later_pass
+                  and p.idle_at > o.recorded_at) as has_later_pass
 from repeated w
 join ledger.operation o on (o.binding_id, o.position) = ($1, w.position)
 join ledger.artifact a using (binding_id, run_id)

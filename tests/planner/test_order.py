@@ -61,7 +61,7 @@ async def test_reference_to_the_object_itself_is_left_out_with_a_warning(pipelin
     run = await pipeline.plan(groups(a={"parent": "a"}, b={"parent": "b"}), [GROUPS])
     assert [operation.field_values for operation in operations(run)] == [{"name": "b"}]
     assert run.counts["skip"] == 1
-    assert any("parent refers to the object itself" in warning for warning in run.warnings)
+    assert any("parent refers to the object itself" in problem.message for problem in run.findings)
 
 
 @pytest.mark.rules("H2", "G11")

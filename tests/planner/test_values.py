@@ -99,13 +99,15 @@ async def test_peer_is_found_under_any_notation_of_its_address(pipeline: Pipelin
 
 
 @pytest.mark.rules("H16")
-async def test_difference_that_infrahub_would_ignore_is_a_warning(pipeline: Pipeline) -> None:
+async def test_difference_that_infrahub_would_ignore_is_a_problem(pipeline: Pipeline) -> None:
     site = pipeline.add("LabSite", name="dc1")
     for name in "012":
         pipeline.add("LabDevice", name=name, site=site, settings={"x": 1})
     run = await pipeline.plan(devices(*({"settings": {"x": value}} for value in (1.0, True, 1))), [DEVICES])
     assert run.counts == {"create": 0, "update": 0, "remove": 0, "skip": 2, "none": 1}
-    assert any("and 1 more will still differ from the source: settings" in warning for warning in run.warnings)
+    [problem] = run.findings
+    assert problem.count == 2
+    assert "will still differ from the source: settings" in problem.message
 
 
 @pytest.mark.rules("A14", "G1")

@@ -142,14 +142,15 @@ async def test_status_says_why_run_was_refused(site: Installation) -> None:
 
 
 @pytest.mark.slow
-async def test_rejected_plan_is_pending_until_next_pass(site: Installation) -> None:
+async def test_rejected_delete_counts_while_the_sync_prunes(site: Installation) -> None:
     await site.sync()
     site.write("ab")
     run = str((await site.sync()).waiting_run)
     token = SecretStr((await create_token(site.context, "grace", Role.APPROVER)).text)
     await site.app.reject(run, reason="in use", token=token)
-    assert (await site.get_status()).state == "pending"
-    assert (await site.sync()).state == "in_sync"
+    assert (await site.get_status()).state == "rejected"
+    assert (await site.sync()).state == "rejected"
+    assert (await site.sync(prune=False)).state == "in_sync"
 
 
 @pytest.mark.slow

@@ -13,7 +13,7 @@ from ledger import PlanOptions, Policy
 from ledger.app.runs.execution import WaitOptions
 from ledger.app.settings import NotificationSettings
 from ledger.app.sync.passes import SyncResult
-from ledger.app.sync.schedules import list_syncs
+from ledger.app.sync.schedules import get_sync, list_syncs
 from ledger.app.worker.notifications import Notifier
 from ledger.core.errors import ConfigurationError
 from ledger.core.exit_codes import ExitCode
@@ -160,7 +160,7 @@ async def test_proposal_is_replaced_if_the_source_no_longer_asks_for_a_change(
     await propose(site, "abd", a=NEW)
     result = await propose(site, names, **fields)
     assert list_states(site) == ["closed", "open"]
-    assert "no longer asks for 1 proposed change" in result.plan.warnings[0]
+    assert "would skip, hold or alter 1 proposed change" in result.plan.warnings[0]
     merge(site)
     assert site.read() == {name: fields.get(name, {}).get("description", "old") for name in names}
 
@@ -476,3 +476,123 @@ async def test_only_a_plan_for_the_default_branch_can_be_proposed(site: Installa
     write(site, "a")
     site.cli.sandbox.store.create_branch("week1")
     assert "default branch" in site.cli.expect(ConfigurationError.exit_code, *SYNC, "--propose", "--branch", "week1")
+
+
+# A request or a proposal lives only while a fresh plan would deliver its changes in the same way.
+
+PROPOSING = Policy(deliver="proposed_change")
+
+
+async def test_proposal_is_closed_when_a_hand_made_object_blocks_its_delete(site: Installation) -> None:
+    await sync(site, "abc")
+    await propose(site, "ab", a=NEW)
+    site.cli.sandbox.store.create("LabTag", {"name": "hand-made", "parent": site.find("c")}, branch="main")
+    result = await propose(site, "ab", a=NEW)
+    assert list_states(site) == ["closed", "open"]
+    assert "cannot be deleted" in result.plan.findings[0].message
+    merge(site)
+    assert site.read() == {"a": "new", "b": "old", "c": "old"}
+
+
+async def test_request_loses_the_delete_that_is_now_blocked(site: Installation) -> None:
+    await sync(site, "abc")
+    await sync(site, "a")
+    site.cli.sandbox.store.create("LabTag", {"name": "hand-made", "parent": site.find("c")}, branch="main")
+    await sync(site, "a")
+    waiting = await (await site.context.get_ledger()).list_waiting_changes(1, "tags")
+    assert [change.target for change in waiting] == [site.find("b")]
+
+
+async def test_proposal_is_replaced_when_its_delete_needs_another_change_first(site: Installation) -> None:
+    await sync(site, "abc", a={"parent": "b"})
+    await propose(site, "ab", a={"parent": "b"})
+    site.cli.sandbox.store.update(site.find("a"), {"parent": site.find("c")}, branch="main")
+    result = await propose(site, "ab", a={"parent": "b"})
+    assert (list_states(site), result.plan.counts["update"], result.plan.deletes_count) == (["closed", "open"], 1, 1)
+
+
+async def test_proposal_stays_open_if_only_an_invalid_row_blocks_its_delete(site: Installation) -> None:
+    await sync(site, "abc", a={"parent": "c"})
+    await propose(site, "ab", a={"parent": "b"})
+    write(site, "ab", a={"parent": "unknown"})
+    result = await site.app.sync("config.yml", PlanOptions(prune=True, continue_on_error=True), policy=PROPOSING)
+    assert "cannot be deleted" in result.plan.findings[-1].message
+    assert list_states(site) == ["open"]
+
+
+async def test_proposal_is_closed_when_its_change_would_now_be_held(site: Installation) -> None:
+    await sync(site, "abc")
+    await propose(site, "ab")
+    site.cli.declare("require_approval = {deletes = true}")
+    site.cli.expect(ExitCode.APPROVAL_MISSING, *SYNC, "--prune", "--propose")
+    assert list_states(site) == ["closed"]
+
+
+async def test_proposing_pass_replaces_a_request_that_would_write_directly(site: Installation) -> None:
+    await sync(site, "abc")
+    direct, proposing = (await sync(site, "a")).held_run, (await propose(site, "a")).held_run
+    assert direct is not None
+    assert proposing is not None
+    assert (await site.app.get_run(direct.run_id)).state == "superseded"
+    assert (await propose(site, "a")).outcome == "duplicate"
+    await site.app.approve(proposing.run_id, reason="retired")
+    await site.app.wait(proposing.run_id)
+    assert (list_states(site), len(site.read())) == (["open"], 3)
+
+
+async def test_request_stands_if_the_destination_proposes_it_anyway(site: Installation) -> None:
+    await sync(site, "abc")
+    site.cli.declare('deliver = "proposed_change"')
+    write(site, "a")
+    outcomes = [site.cli.read(7, *SYNC, "--prune", *options)["outcome"] for options in ([], [], ["--propose"])]
+    assert outcomes == ["committed", "duplicate", "duplicate"]
+
+
+# The status
+
+
+async def test_rest_of_a_closed_proposal_keeps_the_sync_rejected_until_that_is_lifted(site: Installation) -> None:
+    closed = (await propose(site, "abc", a={"description": "typo"})).plan.run_id
+    site.cli.sandbox.store.proposed_changes.close(list_changes(site)[0].id)
+    await propose(site, "abc")
+    merge(site)
+    for _ in range(3):
+        result = await propose(site, "abc")
+        assert (await get_sync(site.context, "tags")).state == "rejected"
+    assert result.shortcut
+    assert f"apply-ledger approve {closed}" in site.cli.expect(0, "syncs")
+
+    await site.app.approve(closed, reason="only one row was wrong")
+    assert (await get_sync(site.context, "tags")).state == "pending"
+    await propose(site, "abc")
+    merge(site)
+    await propose(site, "abc")
+    assert ((await get_sync(site.context, "tags")).state, len(site.read())) == ("in_sync", 3)
+
+
+async def test_delete_that_waits_for_the_proposal_of_another_source_is_not_in_sync(site: Installation) -> None:
+    await sync(site, "abc")
+    await propose(site, "ab")
+    await propose_as_other(site, "cx")  # This closes the first proposal.
+    assert (await get_sync(site.context, "tags")).state == "pending"
+    await sync(site, "ab")
+    assert (await get_sync(site.context, "tags")).state == "pending"
+
+
+async def test_write_stays_failed_while_its_retry_waits_behind_a_proposal(site: Installation) -> None:
+    write(site, "ab", a={"description": "poison"})
+    site.cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.INVALID_VALUE, contains="poison", count=None))
+    for _ in range(2):
+        result = await site.app.sync("config.yml", PlanOptions(continue_on_error=True), policy=PROPOSING)
+        assert (result.exit_code, list_states(site)) == (ExitCode.STOPPED_MAYBE_WRITTEN, ["open"])
+
+
+async def test_conflict_is_listed_once_while_a_proposal_is_open_and_after_its_merge(site: Installation) -> None:
+    await sync(site, "a", a=NEW)
+    await propose_as_other(site, "a")
+    await propose(site, "a", a=NEW | {"serial": "1"})
+    assert len(site.cli.read(0, "conflicts")) == 1
+    merge(site)
+    assert len(site.cli.read(0, "conflicts")) == 1
+    await sync(site, "a")
+    assert site.cli.read(0, "conflicts") == []

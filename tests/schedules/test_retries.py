@@ -83,7 +83,10 @@ async def test_retries_come_last_and_take_turns(site: Installation) -> None:
     reject(site, "poison")
     result = await site.app.sync("config.yml", PlanOptions(continue_on_error=True))
     first, second, third = (run.failed_operation for run in result.earlier_runs)
-    assert (result.exit_code, [problem.count for problem in result.plan.findings]) == (ExitCode.DONE, [3])
+    assert (result.exit_code, [problem.count for problem in result.plan.findings]) == (
+        ExitCode.STOPPED_MAYBE_WRITTEN,
+        [3],
+    )
 
     write(site, a="poison a", b="poison b", c="poison c", d="new", e="new", f="new")
     runs = [(await site.app.sync("config.yml")).run for _ in range(3)]
@@ -207,7 +210,7 @@ def test_sync_gets_past_an_address_that_is_in_use(site: Installation) -> None:
     write_ports(cli.folder, "new", with_address=True)
 
     assert "With --continue-on-error" in cli.expect(5, *SYNC)
-    assert "e3" in cli.expect(0, *SYNC, "--continue-on-error")
+    assert "e3" in cli.expect(5, *SYNC, "--continue-on-error")
 
     ports = [node.values for node in nodes.values() if node.kind.name == "InterfacePhysical"]
     assert [port["name"] for port in ports if port["description"] == "old"] == ["e3"]

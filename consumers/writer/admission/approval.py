@@ -198,6 +198,9 @@ async def _find_duplicate(
     """Return the ending of a run whose changes already wait in a request that the run does not withdraw."""
     replaced = artifact.manifest.withdraws or {}
     for pending in await admission.ledger.list_pending_approvals(admission.binding_id, request.source):
+        deliveries = (pending.request.policy.deliver, admission.destination_policy.deliver)
+        if admission.asks_for_proposal and "proposed_change" not in deliveries:
+            continue  # Its approval would write directly.
         is_strict_enough = pending.request.needs_approver or not request.needs_approver
         if pending.covers(request.fingerprint) and is_strict_enough and pending.run_id not in replaced:
             return PlanSuperseded(plan_checksum=request.plan_checksum, superseded_by=pending.run_id, duplicate=True)

@@ -143,7 +143,10 @@ async def read_ledger_state(
     deployment_id = await reader.branches.read_deployment_id()
     policy = await predict_policy(context, binding)
     state = LedgerState(
-        approval=policy.get_approval_policy(source.name), max_deletes=policy.max_deletes, deliver=policy.deliver
+        approval=policy.get_approval_policy(source.name),
+        max_deletes=policy.max_deletes,
+        deliver=policy.deliver,
+        requires_proposal=policy.deliver == "proposed_change",
     )
     try:
         ledger = await context.get_ledger()

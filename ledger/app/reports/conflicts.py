@@ -68,27 +68,24 @@ async def find_conflicts(
 
 async def list_conflicts(ledger: Ledger, row: BindingRow, *, resolved: bool = False) -> list[ConflictView]:
     """Return the open conflicts by kind, name and field. ``resolved`` adds those that precedence decides."""
-    ownership = await ledger.read_conflicts(row.id)
-    node_ids = set(ownership.objects)
-    for owned in ownership.objects.values():
-        for claim in owned.claims.values():
+    conflicts = [item for item in await ledger.list_conflicts(row.id) if item.status == "open" or resolved]
+    node_ids = {item.node_id for item in conflicts}
+    for item in conflicts:
+        for claim in item.owned.claims.values():
             node_ids.update(claim.links.values())
     nodes = {node.key: node for node in await ledger.list_nodes([row.id], node_ids)}
 
     views = []
-    for node_id, owned in ownership.objects.items():
-        for conflict in owned.iter_conflicts():
-            status = conflict.get_status(owned.kind, ownership.precedence)
-            if status == "open" or resolved:
-                view = ConflictView(
-                    **NodeView.describe(nodes[node_id]),
-                    **_describe_values(conflict, owned, nodes),
-                    field=conflict.field,
-                    owner=conflict.owner,
-                    source=conflict.source,
-                    status=status,
-                )
-                views.append(view)
+    for node_id, owned, conflict, status in conflicts:
+        view = ConflictView(
+            **NodeView.describe(nodes[node_id]),
+            **_describe_values(conflict, owned, nodes),
+            field=conflict.field,
+            owner=conflict.owner,
+            source=conflict.source,
+            status=status,
+        )
+        views.append(view)
     return sorted(views, key=NodeView.get_sort_key)
 
 

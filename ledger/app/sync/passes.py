@@ -36,7 +36,14 @@ from ledger.app.runs.decisions import approve_plan
 from ledger.app.runs.execution import WaitOptions, get_run, wait_for_run
 from ledger.app.runs.submit import Receipt, commit_plan, resume_run, validate_reason
 from ledger.app.sync.retention import mark_disposable, remove_old_branches, remove_old_runs
-from ledger.app.sync.schedules import describe_error, get_sync, record_commit, record_failure, record_pass
+from ledger.app.sync.schedules import (
+    describe_error,
+    get_sync,
+    record_commit,
+    record_declined,
+    record_failure,
+    record_pass,
+)
 from ledger.app.sync.shortcut import PendingShortcut, Shortcut
 from ledger.core.errors import ApplyLedgerError, UsageError
 from ledger.core.exit_codes import ExitCode
@@ -50,6 +57,7 @@ from ledger.lifecycle.retries import RetryPolicy
 from ledger.lifecycle.run import Run
 from ledger.plan import SavedPlan
 from ledger.plan.read import load_plan_artifact
+from ledger.store.syncs import PassSummary
 from producers.errors import SyncBusyError
 from producers.planner.request import PlanOptions
 from producers.planner.result import Plan
@@ -189,11 +197,23 @@ class _Report:
 
     @property
     def ends_idle(self) -> bool:
-        """Whether the last round had nothing to do. The sync has then succeeded. Otherwise its last run decides."""
+        """Whether the last round had nothing to do. Otherwise its last run decides the state of the sync."""
         if self.last.runs or self.last.has_new_request or self.last.is_cut_short:
             return False
         held_run = self.last.held_run  # The request of an earlier pass may have been approved and written in this one.
         return held_run is None or (held_run.state is RunState.WAITING and not held_run.is_pending)
+
+    def summarise(self) -> PassSummary:
+        last = self.last
+        has_ended_well = self._choose_exit_code() in (ExitCode.DONE, ExitCode.APPROVAL_MISSING)
+        is_request_missing = last.plan.held_part is not None and last.held_run is None
+        is_proposed = any(run.proposal is not None for run in last.runs)
+        return PassSummary(
+            **dict(last.plan.omissions),
+            needs_next_pass=last.is_cut_short or is_request_missing or is_proposed or last.plan.needs_second_pass,
+            held_run=None if last.held_run is None else last.held_run.run_id,
+            has_failed_write=last.plan.skips_failed_write or (False if has_ended_well else None),
+        )
 
     def build_result(self) -> SyncResult:
         return SyncResult(
@@ -223,6 +243,12 @@ class _Report:
         return None if self.last.is_cut_short else self.proposed_run
 
     def _choose_exit_code(self) -> ExitCode:
+        code = self._choose_exit_code_of_round()
+        if self.last.plan.skips_failed_write and code in (ExitCode.DONE, ExitCode.APPROVAL_MISSING):
+            return ExitCode.STOPPED_MAYBE_WRITTEN  # The other code for a failed write would promise too much.
+        return code
+
+    def _choose_exit_code_of_round(self) -> ExitCode:
         last = self.last
         if last.held_run is not None:  # The safe changes have succeeded.
             return last.held_run.exit_code
@@ -378,7 +404,7 @@ class Pass:
         backs_off = self._is_unattended  # Somebody at a terminal has probably just corrected the cause.
         if not earlier:
             return RetryPolicy(backs_off=backs_off)
-        if len(earlier) == MAX_REPLANS:  # The last plan risks no retry, so that the pass can end well.
+        if len(earlier) == MAX_REPLANS:  # The last plan risks no retry, so that the other changes get through.
             return RetryPolicy(skip_after=0)
         pass_start = earlier[0].runs[0].committed_position  # What has failed in this pass is not tried again.
         return RetryPolicy(skip_after=pass_start, backs_off=backs_off)
@@ -431,10 +457,13 @@ class Pass:
                 mark_disposable(part)
 
     async def _record(self, report: _Report) -> None:
+        plan, target = report.last.plan, self.source.sync_target
         if not report.is_recorded:
+            if not self.options.only and any(part.has_changes for part in plan.parts):
+                await record_declined(self.context, target, plan)
             return
         if not self.options.only:  # A partial pass says nothing about the state of the whole sync.
-            await record_pass(self.context, self.source.sync_target, report.last.plan, is_idle=report.ends_idle)
+            await record_pass(self.context, target, plan, report.summarise(), is_idle=report.ends_idle)
         if not report.is_shortcut:  # It has added no run directory, and there can be many old ones.
             await remove_old_runs(self.context, self.source.name)
 

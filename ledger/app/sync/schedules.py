@@ -19,7 +19,7 @@ from ledger.app.settings import SyncSettings
 from ledger.app.sync.retention import remove_old_runs
 from ledger.core.errors import ApplyLedgerError, ConflictError, NotFoundError, format_sentence
 from ledger.database.errors import StoreError
-from ledger.store.syncs import OpenProblem, SyncAction, SyncStatus, SyncTarget
+from ledger.store.syncs import OpenProblem, PassSummary, SyncAction, SyncStatus, SyncTarget
 from producers.planner.result import Plan
 
 
@@ -125,19 +125,35 @@ async def declare_sync(context: Context, entry: SyncSettings) -> ResolvedSource 
 
 async def record_commit(context: Context, target: SyncTarget, plan: Plan) -> None:
     """Record that a pass has committed a plan, whose run now determines the state of the sync."""
+    summary = PassSummary(
+        **dict(plan.omissions),
+        # This stays if the pass is killed, before it has recorded its problems or requested a decision.
+        needs_next_pass=bool(plan.findings or plan.held_part or plan.needs_second_pass),
+        has_failed_write=True if plan.skips_failed_write else None,
+    )
     with suppress(StoreError):
         ledger = await context.get_ledger()
-        await ledger.record_pass(target, warnings=plan.warnings)
+        await ledger.record_pass(target, warnings=plan.warnings, summary=summary)
 
 
-async def record_pass(context: Context, target: SyncTarget, plan: Plan, *, is_idle: bool) -> None:
-    """Record a pass with the problems of its last plan. If it ends idle it has succeeded, or else its run decides."""
+async def record_declined(context: Context, target: SyncTarget, plan: Plan) -> None:
+    """Record that a sync is no longer in sync, because its plan was declined. Any other state says more, and stays."""
+    with suppress(StoreError):
+        ledger = await context.get_ledger()
+        for status in await ledger.list_syncs():
+            if SyncTarget(status.source, status.url, status.branch) == target and status.state == "in_sync":
+                summary = PassSummary(**dict(plan.omissions), needs_next_pass=True)
+                await ledger.record_pass(target, warnings=plan.warnings, summary=summary)
+
+
+async def record_pass(context: Context, target: SyncTarget, plan: Plan, summary: PassSummary, *, is_idle: bool) -> None:
+    """Record a pass with the problems of its last plan. Unless it ends idle, its run decides whether it succeeded."""
     with suppress(StoreError):
         ledger = await context.get_ledger()
         since = {problem.key: problem.since for problem in await ledger.list_open_problems(target)}
         now = context.clock()
         problems = [OpenProblem(**dict(problem), since=since.get(problem.key, now)) for problem in plan.findings]
-        await ledger.record_pass(target, succeeded=is_idle, problems=problems, warnings=plan.warnings)
+        await ledger.record_pass(target, is_idle=is_idle, problems=problems, warnings=plan.warnings, summary=summary)
 
 
 async def record_failure(context: Context, target: SyncTarget, message: str) -> None:

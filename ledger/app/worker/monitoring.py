@@ -118,6 +118,7 @@ METRICS = {
     "open_conflicts": MetricType("gauge", _BINDING, "Values on which a source disagrees with the field's owner."),
     "sync_state": MetricType("gauge", (*_BINDING, "sync", "state"), "1 for the current state of a sync."),
     "sync_problems": MetricType("gauge", (*_BINDING, "sync"), "Open problems of a sync, by root cause."),
+    "sync_kept_edits": MetricType("gauge", (*_BINDING, "sync"), "Fields in which a sync keeps a manual edit."),
     "sync_last_success_timestamp_seconds": MetricType(
         "gauge", (*_BINDING, "sync"), "Unix time of a sync's last successful pass, or 0."
     ),
@@ -273,6 +274,7 @@ async def _add_syncs(scrape: _Scrape, ledger: Ledger) -> None:
         last_success = sync.last_success.timestamp() if sync.last_success else 0
         scrape.add("sync_last_success_timestamp_seconds", last_success, *labels)
         scrape.add("sync_problems", len(sync.problems), *labels)
+        scrape.add("sync_kept_edits", sync.kept_edits, *labels)
         for state in get_args(SyncState):
             scrape.add("sync_state", state == sync.state, *labels, state)
 

@@ -176,7 +176,9 @@ class Outbox(BaseModel):
     def _check_syncs(self, syncs: Sequence[SyncStatus]) -> Iterator[Notification]:
         """Report a failing sync once, and again only after it has succeeded. Report new problems and proposals."""
         for sync in syncs:
-            if sync.state in ("in_sync", "problems"):  # A source can recover without a run.
+            has_failed_write = any(problem.is_failed_write for problem in sync.problems)
+            # A source can recover without a run.
+            if sync.state in ("in_sync", "problems", "rejected") and not has_failed_write:
                 self.failures.pop(f"{sync.binding_id}/{sync.source}", None)
             key = f"{sync.name} to {sync.url} [{sync.branch}]" if sync.url else sync.name
             is_active = sync.served or (sync.last_check is not None and sync.last_check >= self.since)
@@ -230,14 +232,12 @@ def _describe_request(row: BindingRow, approval: Approval) -> Notification:
 
 async def _describe_open_conflicts(ledger: Ledger, row: BindingRow) -> dict[str, str]:
     """Return the text of each open conflict, by a digest that also tells objects with the same text apart."""
-    ownership = await ledger.read_conflicts(row.id)
     texts = {}
-    for node_id, owned in ownership.objects.items():
-        for conflict in owned.iter_conflicts():
-            if conflict.get_status(owned.kind, ownership.precedence) == "open":
-                text = f"{conflict.source} disagrees with {conflict.owner} on {owned.kind}.{conflict.field}"
-                digest = hashlib.sha256(f"{node_id} {text}".encode()).hexdigest()[:16]
-                texts[digest] = text
+    for node_id, owned, conflict, status in await ledger.list_conflicts(row.id):
+        if status == "open":
+            text = f"{conflict.source} disagrees with {conflict.owner} on {owned.kind}.{conflict.field}"
+            digest = hashlib.sha256(f"{node_id} {text}".encode()).hexdigest()[:16]
+            texts[digest] = text
     return texts
 
 

@@ -189,12 +189,14 @@ STATES: Mapping[str, State] = {
         "quiet", "superseded", "A later pass withdrew or replaced its changes, or they were already waiting"
     ),
     # Syncs
-    "in_sync": State("good", "in sync", "The last pass left nothing to apply"),
+    "in_sync": State(
+        "good", "in sync", "Infrahub has what the source asks for, apart from what a setting leaves alone"
+    ),
     "syncing": State("busy", "syncing", "A run is queued or in progress"),
     "problems": State("warn", "problems", "The last pass found differences that it cannot apply"),
     "problem": State("warn", "problem", "A difference that cannot be applied until something changes"),
     "failing": State("bad", "failing", "The last pass or run did not succeed"),
-    "pending": State("quiet", "not synced yet", "No pass has succeeded yet, or since a plan was rejected"),
+    "pending": State("quiet", "not synced yet", "Only another pass can bring the data in sync, or confirm it"),
     "warning": State("warn", "warning", "The last pass succeeded in planning, but had warnings"),
     # Changes
     "create": State("good", "create", "A new object"),

@@ -47,6 +47,7 @@ class DeletePlan:
         prerequisites: The ids of the writes and deletes that each delete must follow, by its operation id.
         outer_causes: The result of :func:`find_outer_causes` for the blocked roots.
         needs: The prerequisites, as needs between changes.
+        blockers: For each blocked root, the objects that stay although they are in its cascade or refer to it.
     """
 
     objects: Mapping[str, RemovedObject] = field(default_factory=dict)
@@ -56,6 +57,7 @@ class DeletePlan:
     prerequisites: Mapping[str, Set[str]] = field(default_factory=dict)
     outer_causes: Mapping[str, RootCause] = field(default_factory=dict)
     needs: Sequence[Need] = ()
+    blockers: Mapping[str, Set[str]] = field(default_factory=dict)
 
 
 def plan_deletes(
@@ -98,7 +100,13 @@ def plan_deletes(
             removed.update(dict.fromkeys(cascade, operation.operation_id))
     needs = list_operation_needs([*operations, *(draft.operation for draft in drafts)], prerequisites)
     outer_causes = find_outer_causes(after_writes, blocked)
-    return DeletePlan(objects, blocked, operations, removed, prerequisites, outer_causes, needs)
+    blockers = {root: _find_affected(after_writes, root).difference(removed) for root in blocked}
+    return DeletePlan(objects, blocked, operations, removed, prerequisites, outer_causes, needs, blockers)
+
+
+def _find_affected(graph: DeleteGraph, root: str) -> set[str]:
+    cascade = graph.get_cascade(root)
+    return {*cascade, *(link.holder.id for link in graph.find_references(cascade))}
 
 
 def _explain_protected(context: PlanningContext, graph: DeleteGraph, node_id: str) -> str | None:

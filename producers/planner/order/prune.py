@@ -78,7 +78,7 @@ def prepare_prune(
 
     candidates = set(replaced)
     if context.options.prune_mode:
-        candidates.update(node_id for node_id in dropped if not _is_protected_as_adopted(context, node_id))
+        candidates.update(node_id for node_id in dropped if not is_protected_as_adopted(context, node_id))
     if not candidates:
         return nothing
     graph = _read_graph(context, read_cascades, candidates)
@@ -98,7 +98,7 @@ def plan_prune(context: PlanningContext, diff: Diff, prune: Prune, problems: Pro
         is_mapped = node is not None and node.kind in context.mapping.kinds
         if node_id in skipped or (is_mapped and node_id not in prune.dropped):
             return "may still be in the source"
-        if _is_protected_as_adopted(context, node_id) and node_id not in prune.replaced:
+        if is_protected_as_adopted(context, node_id) and node_id not in prune.replaced:
             return "was adopted (see --prune-adopted)"
         return None
 
@@ -110,7 +110,7 @@ def plan_prune(context: PlanningContext, diff: Diff, prune: Prune, problems: Pro
 
 def hold_replacements(context: PlanningContext, prune: Prune, dependencies: Dependencies) -> StageHolds:
     """Return the holds of the deletes that replace an adopted node, or make room for the same key in another kind."""
-    holds = {node_id: _ADOPTED for node_id in prune.replaced if _is_protected_as_adopted(context, node_id)}
+    holds = {node_id: _ADOPTED for node_id in prune.replaced if is_protected_as_adopted(context, node_id)}
     if context.options.prune_mode:  # It confirms all other deletes.
         return StageHolds(deletes=holds)
     for draft, nodes in dependencies.awaited_deletes.items():
@@ -128,7 +128,8 @@ def _is_own(context: PlanningContext, node_id: str) -> bool:
     return not claims.list_other_claimants(node_id) and claims.get_last_claimant(node_id) == context.source
 
 
-def _is_protected_as_adopted(context: PlanningContext, node_id: str) -> bool:
+def is_protected_as_adopted(context: PlanningContext, node_id: str) -> bool:
+    """Return whether pruning a node would take ``--prune-adopted``, which this pass lacks."""
     state = context.claims.get(node_id)
     return state is not None and state.created_by is None and not context.options.prune_adopted
 

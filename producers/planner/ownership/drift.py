@@ -133,7 +133,8 @@ def note_kept(item: DesiredObject, name: str) -> DesiredObject:
     """Return an object with the reason why a field differs from its row."""
     is_create_only = item.record.entry.get_field(name).create_only
     reason = f"{name} is create_only" if is_create_only else f"{name} keeps what was set in Infrahub"
-    return replace(item, kept=(*item.kept, reason))
+    kept_edits = item.kept_edits if is_create_only else item.kept_edits | {name}
+    return replace(item, kept=(*item.kept, reason), kept_edits=kept_edits)
 
 
 def _list_fields_to_judge(context: PlanningContext, draft: Draft) -> Sequence[str]:

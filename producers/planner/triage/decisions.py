@@ -8,7 +8,7 @@ is back, the next plan *withdraws* the change, which ends the request or the rej
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Sequence, Set
+from collections.abc import Iterable, Iterator, Sequence, Set
 from typing import Literal, NamedTuple
 
 from ledger.lifecycle.approvals import Approval
@@ -24,7 +24,7 @@ HeldItem = HeldChange | HeldClaim
 """A write or a claim of an earlier request."""
 
 _Fate = Literal["ended", "replaced", "kept"]
-"""An item has *ended* if the source has withdrawn it or it is now safe. It is *replaced* if the held plan has it."""
+"""An item has *ended* if it is outdated, given up or now safe. It is *replaced* if the held plan has it."""
 
 
 class EarlierChanges(NamedTuple):
@@ -65,15 +65,34 @@ def collect_earlier_changes(ledger: LedgerState) -> EarlierChanges:
 def find_rejected(wanted: WantedPlan, earlier: EarlierChanges) -> dict[TargetId, str]:
     """Return why each wanted change that was rejected is skipped, by target."""
     reasons = {}
+    for item, repeat in _iter_rejected_repeats(wanted, earlier):
+        reasons[repeat.target] = f"{repeat.action or 'release'} {item.approval.describe_rejection()}"
+    return reasons
+
+
+def count_rejected(wanted: WantedPlan, earlier: EarlierChanges) -> dict[str, int]:
+    """Return for each rejected run how many wanted changes it keeps out, in whole or in part. That can be 0."""
+    rejected: list[HeldItem] = [*earlier.forbidden, *earlier.doubted_renames, *earlier.rejected_claims]
+    counts = {item.approval.run_id: 0 for item in rejected}
+    for item, _ in _iter_rejected_repeats(wanted, earlier):
+        counts[item.approval.run_id] += 1
+    dropped = {(draft.desired.id, name) for draft in wanted.computed.drafts for name in draft.desired.rejected}
+    for change in earlier.forbidden:
+        if any((change.target, name) in dropped for name in change.change.observed):
+            counts[change.approval.run_id] += 1
+    return counts
+
+
+def _iter_rejected_repeats(wanted: WantedPlan, earlier: EarlierChanges) -> Iterator[tuple[HeldItem, Change]]:
+    """Yield each rejected item with the wanted change that it forbids."""
     for change in earlier.forbidden:
         repeat = wanted.find_repeat(change)
         if repeat is not None and change.forbids(repeat):
-            reasons[repeat.target] = f"{repeat.action} {change.approval.describe_rejection()}"
+            yield change, repeat
     for claim in earlier.rejected_claims:
         repeat = wanted.find_repeated_loss(claim)
         if repeat is not None and repeat.operation is None:  # Nobody has decided on a write, so that is held again.
-            reasons[repeat.target] = f"release {claim.approval.describe_rejection()}"
-    return reasons
+            yield claim, repeat
 
 
 def find_lasting_holds(
@@ -124,11 +143,13 @@ def _judge_write(
     wanted: WantedPlan, change: HeldChange, safe_targets: Set[TargetId], held_targets: Set[TargetId]
 ) -> _Fate:
     repeat = wanted.find_repeat(change)
-    if repeat is None:
-        return "ended" if wanted.is_withdrawn_if_absent(change) else "kept"
-    if repeat.target in safe_targets:
+    if repeat is not None and repeat.target in safe_targets:
         return "ended"
-    return "replaced" if repeat.target in held_targets else "kept"  # It is wanted, but this pass skips it.
+    if repeat is not None and repeat.target in held_targets:
+        return "replaced"
+    if change.is_rejected:
+        return "ended" if repeat is None and wanted.ends_rejection(change) else "kept"
+    return "ended" if wanted.is_outdated(change) else "kept"
 
 
 def _judge_claim(
@@ -143,7 +164,7 @@ def _judge_claim(
 
 
 def _judge_doubted_rename(wanted: WantedPlan, rename: HeldChange, unsettled: Set[str]) -> _Fate:
-    return "ended" if rename.target not in unsettled and wanted.is_withdrawn_if_absent(rename) else "kept"
+    return "ended" if rename.target not in unsettled and wanted.ends_rejection(rename) else "kept"
 
 
 def _find_unsettled_nodes(wanted: WantedPlan, safe_targets: Set[TargetId]) -> set[str]:
@@ -185,6 +206,8 @@ def _find_duplicate(
     repeated: list[HeldItem] = [change for change in earlier.waiting if _is_repeated_exactly(wanted, change)]
     repeated += [item for item in earlier.waiting_claims if _is_same_claim(item.change, claims.get(item.target))]
 
+    if any(change.target in held_targets and wanted.is_outdated(change) for change in earlier.waiting):
+        return None  # The held plan must be committed to replace it.
     requests = _find_lasting_requests(repeated, ended)
     if not held_targets or not held_targets.issubset(requests):
         return None

@@ -15,12 +15,13 @@ from typing import NamedTuple
 
 from ledger.core.errors import Finding
 from ledger.lifecycle.approval_rules import AGNOSTIC_HOLD, find_agnostic_targets, match_approval_rules
+from ledger.lifecycle.held_changes import HeldChange
 from ledger.plan.changes import PlanContent
 from ledger.plan.describe import format_object
-from ledger.plan.holds import Hold
+from ledger.plan.holds import HOLD_CAUSES, Hold
 from ledger.plan.ids import TargetId
 from ledger.plan.model import collect_removed
-from ledger.plan.report import Problem
+from ledger.plan.report import Omissions, Problem
 from ledger.plan.split import find_dependants, skip_with_dependants, split_at_holds
 from producers.errors import PlanningError
 from producers.planner.model import ComputedPlan, PlanningContext
@@ -29,6 +30,7 @@ from producers.planner.request import PlanRequest
 from producers.planner.triage.decisions import (
     EarlierChanges,
     collect_earlier_changes,
+    count_rejected,
     find_lasting_holds,
     find_rejected,
 )
@@ -36,7 +38,7 @@ from producers.planner.triage.guards import find_guard_holds
 from producers.planner.triage.losses import hold_mass_losses, record_held_loss
 from producers.planner.triage.parts import PlanPart, divide_changes
 from producers.planner.triage.proposals import ProposalQueue
-from producers.planner.triage.retries import find_retries, keep_new_row_ids, order_retries_last
+from producers.planner.triage.retries import RetryVerdicts, find_retries, keep_new_row_ids, order_retries_last
 from producers.planner.triage.selection import Selection
 from producers.planner.triage.wanted import WantedPlan
 
@@ -52,6 +54,7 @@ class Triage(NamedTuple):
     parts: list[PlanPart]
     problems: list[Problem]
     warnings: list[str]
+    omissions: Omissions = Omissions()
 
 
 def triage_changes(
@@ -64,34 +67,60 @@ def triage_changes(
     """Divide ``content``, which has all changes of the ``computed`` plan with their needs."""
     wanted = WantedPlan(context, computed, content)
     earlier = collect_earlier_changes(context.ledger)
-    queue = ProposalQueue(wanted, selection)
+    queue = ProposalQueue(wanted, _find_outdated_proposed(wanted, selection))
 
     # Guards and rules judge the full plan first, so that --only and max_deletes get nothing past them. For example, the
     # creates of a wrong export stay held although its deletes are skipped.
-    content, problems = _judge_full_plan(wanted, earlier, queue, request, selection)
+    content, attempted, retries = _judge_full_plan(wanted, earlier, queue, request, selection)
+    rejections = count_rejected(wanted, earlier)
     if selection is not None:
         content = selection.narrow_changes(content)
         earlier = selection.select_earlier_changes(content)  # It may withdraw only these.
 
     excess = _find_excess_deletes(context, content)
-    problems += _group_problems(content, excess.values(), excess)
+    excess_problems = _group_problems(content, excess.values(), excess)
     content = _skip_as_problems(content, excess)
 
     report = queue.skip_unready(content)
-    return Triage(divide_changes(wanted, report, earlier), problems, report.warnings)
+    skipped = wanted.content.written_targets - report.ready.written_targets
+    problems = _group_problems(attempted, retries.list_problems(skipped), retries.skipped) + excess_problems
+    omissions = Omissions(skipped_writes=len(skipped), rejections=rejections, kept_edits=computed.kept_edits)
+    return Triage(divide_changes(wanted, report, earlier), problems, report.warnings, omissions)
+
+
+def _find_outdated_proposed(wanted: WantedPlan, selection: Selection | None) -> list[HeldChange]:
+    """Return the proposed changes that are outdated, or would now be held for a cause that nobody has approved."""
+    proposed = wanted.context.ledger.proposed
+    if selection is not None:  # --only closes no proposal over a change that it was not asked about.
+        proposed = [item for item in proposed if selection.selects(item.change)]
+    if not proposed:
+        return []
+    # They are judged without the newer changes, which would count towards a rule such as ``more_than``.
+    targets = {item.target for item in proposed}
+    repeats = wanted.content.select([change for change in wanted.content.writes if change.target in targets])
+    approved = {hold.cause for hold in proposed[0].approval.request.holds}
+    held = set()
+    for target, holds in _find_holds(wanted, EarlierChanges(), repeats).items():
+        causes = {hold.cause for hold in holds} - approved
+        if any(HOLD_CAUSES[cause].waiver is None for cause in causes):  # The proposing pass may have had a waiver.
+            held.add(target)
+    return [item for item in proposed if item.target in held or wanted.is_outdated(item)]
 
 
 def _judge_full_plan(
     wanted: WantedPlan, earlier: EarlierChanges, queue: ProposalQueue, request: PlanRequest, selection: Selection | None
-) -> tuple[PlanContent, list[Problem]]:
-    """Skip what was rejected, is on its way or keeps failing, and give the other changes their holds."""
+) -> tuple[PlanContent, PlanContent, RetryVerdicts]:
+    """Skip what was rejected, is on its way or keeps failing, and give the other changes their holds.
+
+    Returns:
+        Those changes, the changes among which failures were looked for, and the verdicts on these.
+    """
     content = skip_with_dependants(wanted.content, find_rejected(wanted, earlier))
     content = skip_with_dependants(content, queue.find_queued())
 
     # A pass reports only the failures of the changes that it was asked to make.
     attempted = content if selection is None else selection.narrow_changes(content)
     retries = find_retries(attempted, request)
-    problems = _group_problems(attempted, retries.reported, retries.skipped)
     content = _skip_as_problems(content, retries.skipped)
     content = order_retries_last(content, retries.due)
 
@@ -100,7 +129,7 @@ def _judge_full_plan(
         content = keep_new_row_ids(wanted.context, content, attempted, holds.keys())
     changes = [replace(change, holds=holds.get(change.target, ())) for change in content.changes]
     changes = [record_held_loss(wanted.context, change, wanted.losses) for change in changes]
-    return replace(content, changes=changes), problems
+    return replace(content, changes=changes), attempted, retries
 
 
 # What is held

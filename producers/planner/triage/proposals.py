@@ -4,7 +4,7 @@ The changes of a source form a queue. Suppose that an update of device sw1 is pr
 the delete of sw2, and the source now adds sw3:
 
 1. The open proposal, with sw1, comes first. It is never edited. It stays until a person merges or closes it, or a pass
-   closes it because the source no longer asks for one of its changes, or because the pass writes sw1 directly.
+   closes it because one of its changes is outdated (see ``wanted``), or because the pass writes sw1 directly.
 2. The approved run, with sw2, is *deferred*. The first pass after the end of the proposal proposes it.
 3. New changes, such as sw3, are skipped until a pass that has nothing ahead of it.
 
@@ -30,7 +30,6 @@ from ledger.plan.ids import TargetId
 from ledger.plan.model import PlannedOperation, collect_removed
 from ledger.plan.split import find_dependants, find_held, skip_with_dependants
 from producers.planner.model import PlanningContext
-from producers.planner.triage.selection import Selection
 from producers.planner.triage.wanted import WantedPlan
 
 
@@ -60,14 +59,11 @@ class _DeferredRun(NamedTuple):
 class ProposalQueue:
     """The open proposal and the deferred runs of a source. A pass calls ``find_queued``, and later ``skip_unready``."""
 
-    def __init__(self, wanted: WantedPlan, selection: Selection | None) -> None:
+    def __init__(self, wanted: WantedPlan, outdated: Sequence[HeldChange]) -> None:
         self._context = wanted.context
         ledger = wanted.context.ledger
         self._is_proposing = ledger.deliver == "proposed_change"
-        proposed = ledger.proposed
-        if selection is not None:  # --only closes no proposal over a change that it was not asked about.
-            proposed = [item for item in proposed if selection.selects(item.change)]
-        self._outdated = [change for change in proposed if wanted.is_outdated(change)]
+        self._outdated = outdated
         # An outdated proposal is about to be closed, and a pass that writes directly does not wait for one.
         self._proposal_ahead = ledger.proposal if self._is_proposing and not self._outdated else None
         self._deferred = _list_deferred_runs(wanted)
@@ -92,7 +88,7 @@ class ProposalQueue:
         written = ready.written_targets
 
         if self._outdated:
-            withdrawn, cause = self._outdated, "the source no longer asks for"
+            withdrawn, cause = self._outdated, "a fresh plan would skip, hold or alter"
         else:  # Only a pass that writes directly has any of these. ``find_queued`` keeps them out of the others.
             withdrawn, cause = [change for change in ledger.proposed if change.target in written], "it replaces"
 
@@ -127,7 +123,7 @@ class ProposalQueue:
 
 
 def _list_deferred_runs(wanted: WantedPlan) -> list[_DeferredRun]:
-    """Return the deferred runs that the source still asks for in full, oldest first."""
+    """Return the deferred runs that have no outdated change, oldest first."""
     changes_by_run = defaultdict(list)
     for change in wanted.context.ledger.waiting:
         if change.approval.is_deferred:

@@ -21,6 +21,7 @@ from ledger.plan.coverage import CoverageLine
 from ledger.plan.describe import format_object
 from ledger.plan.ids import TargetId
 from ledger.plan.model import PlannedOperation, is_placeholder
+from ledger.plan.report import FAILED_WRITE_PREFIX
 from ledger.plan.split import find_dependants
 from producers.errors import PlanningError
 from producers.planner.model import PlanningContext
@@ -58,6 +59,11 @@ class RetryVerdicts:
     reported: Sequence[Occurrence]
     skipped: Mapping[TargetId, Occurrence]
     due: Sequence[Retry]
+
+    def list_problems(self, skipped: Set[TargetId]) -> list[Occurrence]:
+        """Return ``reported``, and the failures whose retry is due but ``skipped``, as behind an open proposal."""
+        postponed = [retry for retry in self.due if retry.target in skipped and not retry.attempts.is_retry_requested]
+        return [*self.reported, *(retry.problem for retry in postponed)]
 
 
 def find_retries(content: PlanContent, request: PlanRequest) -> RetryVerdicts:
@@ -130,7 +136,7 @@ def _get_written_values(line: CoverageLine) -> dict[str | None, Any]:
 def _describe_failure(operation: PlannedOperation, write: FailedWrite) -> Occurrence:
     # Infrahub gives its reason only as text. Writes of the same fields that fail alike probably have one cause.
     fields = ",".join(sorted(write.operation.field_values))
-    key = f"failed_write:{operation.action}:{operation.kind}:{fields}:{write.error}"
+    key = f"{FAILED_WRITE_PREFIX}{operation.action}:{operation.kind}:{fields}:{write.error}"
     advice = f"correct the cause in the source or in Infrahub. {_RETRY_ADVICE}"
     finding = Finding(code=write.error, message=write.message, next_action=advice)
     return Occurrence(key, format_object(operation.kind, operation.identity), finding)

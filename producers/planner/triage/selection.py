@@ -67,6 +67,7 @@ class Selection:
             computed,
             coverage=[line for line in computed.coverage if self._selects_line(line)],
             findings=computed.problems.list_errors(among=records),
+            unwritable=[item for item in computed.unwritable if item.record in records],
             problems=computed.problems.narrow(records),
         )
 

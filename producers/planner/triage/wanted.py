@@ -1,25 +1,30 @@
-"""Compare a change of an earlier pass with all that the source asks for now.
+"""A request or a proposal lives only while a fresh plan would deliver its changes in the same way (ADR 0049).
 
-Suppose that an update of the serial of device sw1 is waiting, was rejected or is proposed. There are three cases:
+Suppose that the delete of site ams is waiting or proposed. The next pass finds one of three cases:
 
-1. The row still has that serial, so the new plan *repeats* the change.
-2. The row has its old serial again. The plan lacks the change, so the source has *withdrawn* it.
-3. The row is invalid. The plan lacks the change too, but that proves nothing: the source may still want it.
+1. Its plan *repeats* the delete, and would deliver it in the same way. The earlier change stands.
+2. Its plan lacks the delete, because the row is back or a new device blocks it. Or the plan would propose what the
+   request would write directly. The earlier change is *outdated*, whatever the reason.
+3. The pass *could not have asked* for the delete, because it lacks ``--prune`` or has an invalid row that may be that
+   of ams. That proves nothing, so the earlier change stands.
 
-:class:`WantedPlan` only tells these cases apart. ``decisions`` and ``proposals`` act on them.
+:meth:`WantedPlan.is_outdated` is that rule. ``decisions`` and ``proposals`` act on it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Set
+from collections import defaultdict
+from collections.abc import Mapping, Set
 from functools import cached_property
 
 from ledger.lifecycle.held_changes import HeldChange, HeldClaim
 from ledger.plan.canonical import canonical_operation_id
 from ledger.plan.changes import Change, PlanContent
+from ledger.plan.holds import bypasses_proposal
 from ledger.plan.ids import NodeId, TargetId, get_create_target, get_node_target
 from producers.planner.extract.records import ObjectRef
 from producers.planner.model import ComputedPlan, End, PlanningContext
+from producers.planner.order.prune import is_protected_as_adopted
 from producers.planner.skipped import find_skipped_nodes
 from producers.planner.triage.losses import Loss, find_losses
 
@@ -56,20 +61,48 @@ class WantedPlan:
         return change if lost & self.losses.get(change.target, set()) else None
 
     def is_outdated(self, earlier: HeldChange) -> bool:
-        """Return whether the source has withdrawn a change or a part of it. Asking for further fields does neither."""
+        """Return whether a waiting or proposed change must be withdrawn. Asking for further fields is no reason."""
         repeat = self.find_repeat(earlier)
         if repeat is None:
-            return self.is_withdrawn_if_absent(earlier)
-        return not earlier.is_contained_in(repeat)
+            return self._could_plan(earlier)
+        return not earlier.is_contained_in(repeat) or not self._is_delivered_alike(earlier, repeat)
 
-    def is_withdrawn_if_absent(self, earlier: HeldChange) -> bool:
-        """Return True if lacking a change would be case 2, and False if it would be case 3."""
+    def ends_rejection(self, rejected: HeldChange) -> bool:
+        """Return whether the source has given up a rejected change that this plan lacks.
+
+        That takes more than being outdated. The source will ask for a blocked delete or a conflicting value again once
+        the obstacle is gone, and the rejection must then still hold.
+        """
+        if rejected.change.action == "delete":
+            return self._is_gone_or_has_row(rejected.target) or self._is_in_use(rejected.target)
+        fields = {(rejected.target, name) for name in rejected.change.observed}
+        return self._could_plan(rejected) and fields.isdisjoint(self._conflicting_fields)
+
+    # Would it be delivered in the same way?
+
+    def _is_delivered_alike(self, earlier: HeldChange, repeat: Change) -> bool:
+        ledger, approval = self.context.ledger, earlier.approval
+        if ledger.proposal is not None and ledger.proposal.run_id == approval.run_id:
+            # The writer checks a request again after its approval, but has no say in a merge.
+            return self._list_involved(earlier, repeat) <= self._earlier_writes[approval.run_id].keys()
+        has_no_choice = ledger.requires_proposal or approval.is_deferred or bypasses_proposal(approval.request.holds)
+        return has_no_choice or approval.request.policy.deliver == ledger.deliver
+
+    def _list_involved(self, earlier: HeldChange, repeat: Change) -> set[str]:
+        """Return the objects that this plan must write or delete to make an earlier change."""
+        if repeat.target != earlier.target or repeat.observed.keys() != earlier.change.observed.keys():
+            return set()  # The source asks for more by now, and the needs may be those of the addition.
+        needed = {target for target in repeat.needs if target in self._writes}
+        return {*needed, *(member.id for member in repeat.cascade)}
+
+    # Could this pass have asked for it?
+
+    def _could_plan(self, earlier: HeldChange) -> bool:
         if earlier.change.action == "create":
             return self._could_plan_create(earlier.change)
         if earlier.change.action == "update":
             return self._could_plan_update(earlier)
-        # A plan also lacks a delete without --prune, or if it is blocked. It therefore takes more than its absence.
-        return self._is_delete_obsolete(earlier)
+        return self._could_plan_delete(earlier)
 
     def could_plan_claim(self, earlier: HeldClaim) -> bool:
         """Return whether nothing keeps this plan from having an earlier claim, if the source still asks for it."""
@@ -84,20 +117,26 @@ class WantedPlan:
         fields = {(node_id, name) for name in update.change.observed}
         if node_id in self._skipped_nodes or fields & self._unusable_fields:
             return False
-        if update.forced & self._conflicting_fields:  # Only a pass with --force-conflicts would plan it.
-            return False
-        # Another source may have come to own a field. A waiting update then ends, because it can no longer be applied.
-        # A rejection stays, because the source still has the value and will write it when the conflict ends.
-        return not update.is_rejected or fields.isdisjoint(self._conflicting_fields)
+        return update.forced.isdisjoint(self._conflicting_fields)  # Those take --force-conflicts.
 
-    def _is_delete_obsolete(self, delete: HeldChange) -> bool:
+    def _could_plan_delete(self, delete: HeldChange) -> bool:
         node_id = delete.target
-        if self._is_gone_or_has_row(node_id):
+        if self._is_gone_or_has_row(node_id) or any(self._is_in_use(member.id) for member in delete.change.cascade):
+            return True  # No option would bring the delete back.
+        if node_id in self.computed.blockers:
+            return not all(self._may_be_cleared(blocker, delete) for blocker in self.computed.blockers[node_id])
+        may_have_row = node_id in self._skipped_nodes or node_id not in self._unmatched_nodes
+        lacks_option = not self.context.options.prune_mode or is_protected_as_adopted(self.context, node_id)
+        return not may_have_row and not lacks_option
+
+    def _may_be_cleared(self, blocker: str, delete: HeldChange) -> bool:
+        """Return whether the run of a delete moves an object out of its way, by a change that this pass cannot plan."""
+        clearing = self._earlier_writes[delete.approval.run_id].get(blocker)
+        if clearing is None:
+            return False
+        if clearing.change.action == "delete":  # If that one is outdated, it takes this one along.
             return True
-        if delete.is_rejected:
-            return self._is_in_use(node_id)
-        # A waiting delete also ends if a component is in use again, because it would take that along.
-        return any(self._is_in_use(member.id) for member in delete.change.cascade)
+        return blocker in delete.change.needs and not self._could_plan(clearing)
 
     def _is_gone_or_has_row(self, node_id: str) -> bool:
         if node_id in self._unmatched_nodes:
@@ -127,6 +166,15 @@ class WantedPlan:
             for member in change.cascade:
                 writes[get_node_target(NodeId(member.id))] = change
         return writes
+
+    @cached_property
+    def _earlier_writes(self) -> Mapping[str, Mapping[str, HeldChange]]:
+        """The waiting and proposed changes by run id, and then by each object that they write or delete."""
+        by_run: dict[str, dict[str, HeldChange]] = defaultdict(dict)
+        for earlier in [*self.context.ledger.waiting, *self.context.ledger.proposed]:
+            for target in [earlier.target, *(member.id for member in earlier.change.cascade)]:
+                by_run[earlier.approval.run_id][target] = earlier
+        return by_run
 
     @cached_property
     def _unmatched_nodes(self) -> Set[str]:

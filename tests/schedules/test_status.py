@@ -1,0 +1,93 @@
+"""A sync is ``in_sync`` only if Infrahub has what its source asks for, apart from what a setting leaves alone."""
+
+from __future__ import annotations
+
+import pytest
+
+from ledger import PlanOptions, Prompts
+from ledger.app.sync.schedules import get_sync
+from ledger.core.exit_codes import ExitCode
+from ledger.store.syncs import SyncStatus
+from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
+from tests.schedules.installation import Installation
+from tests.support.harness.cli import CONFIGURATION, make_tags
+
+pytestmark = pytest.mark.slow
+
+CONTINUING = PlanOptions(continue_on_error=True)
+PRUNING = PlanOptions(prune=True)
+
+
+async def get_status(site: Installation) -> SyncStatus:
+    return await get_sync(site.context, "tags")
+
+
+def deny(site: Installation, mutation: str) -> None:
+    rule = FaultRule(answer=FaultAnswer.PERMISSION_DENIED, mutation=mutation, count=None, branch=site.cli.branch)
+    site.cli.sandbox.faults.add(rule)
+
+
+async def test_pass_that_leaves_a_write_failed_is_no_success(site: Installation) -> None:
+    await site.app.sync("config.yml")
+    last_success = (await get_status(site)).last_success
+    deny(site, "BuiltinTagUpdate")
+    for names in ("abcd", "abcde", "abcdef", "abcdef", "abcdef"):  # The creates get through.
+        site.write(names, "new")
+        result = await site.app.sync("config.yml", CONTINUING)
+        status = await get_status(site)
+        assert result.exit_code is ExitCode.STOPPED_MAYBE_WRITTEN
+        assert (status.state, status.last_success) == ("problems", last_success)
+    assert (result.shortcut, len(site.read())) == (True, 6)
+
+    site.cli.sandbox.faults.clear()
+    assert (await site.app.sync("config.yml")).exit_code is ExitCode.DONE
+    status = await get_status(site)
+    assert status.state == "in_sync"
+    assert status.last_success != last_success
+
+
+async def test_kept_edits_are_in_sync_and_counted(site: Installation) -> None:
+    (site.cli.folder / "config.yml").write_text(f"{CONFIGURATION}on_drift: keep")
+    await site.sync()
+    site.edit("a", "edited")
+    for _ in range(2):
+        status = await site.sync()
+        assert (status.state, status.kept_edits) == ("in_sync", 1)
+    assert "Keeps 1 manual edit" in site.cli.expect(0, "syncs")
+    site.edit("a", "old")
+    assert (await site.sync()).kept_edits == 0
+
+
+async def test_failure_of_an_approved_run_is_not_hidden_by_a_newer_run(site: Installation) -> None:
+    await site.app.sync("config.yml")
+    for description in ("old", "new"):
+        site.write("a", description)
+        await site.app.sync("config.yml", PRUNING)
+    held = str((await get_status(site)).waiting_run)
+    deny(site, "BuiltinTagDelete")
+    await site.app.approve(held, reason="retired")
+    await site.app.wait(held)
+    assert (await get_status(site)).state == "failing"
+
+
+async def test_declined_plan_is_not_in_sync(site: Installation) -> None:
+    await site.app.sync("config.yml")
+    site.write("abcd")
+    await site.app.sync("config.yml", prompts=Prompts(confirm=lambda _: False))
+    assert (await get_status(site)).state == "pending"
+
+
+async def test_reverted_run_is_not_in_sync(site: Installation) -> None:
+    await site.app.sync("config.yml")
+    site.write(description="new")
+    run = (await site.app.sync("config.yml")).plan.run_id
+    site.cli.summary(site.cli.apply(site.cli.read(0, "revert", run)), 0)
+    assert (await get_status(site)).state == "pending"
+
+
+async def test_applied_plan_is_in_sync_unless_it_skips_a_row(site: Installation) -> None:
+    site.cli.summary(site.cli.apply(site.cli.plan()), 0)
+    assert (await get_status(site)).state == "in_sync"
+    site.cli.source(*make_tags("abcd"), {"name": None})
+    site.cli.summary(site.cli.apply(site.cli.plan("--continue-on-error")), 0)
+    assert (await get_status(site)).state == "pending"
