@@ -75,6 +75,11 @@ class HeldChange:
         """Whether the change was held because its row id seems to have been reassigned."""
         return self.change.action == "update" and self.hold is not None and self.hold.cause == "reassigned_ids"
 
+    def has_other_row_ids(self, later: Change) -> bool:
+        """Return whether both changes name the ids of their rows, and those differ."""
+        later_ids = later.claim.claim.rows if later.claim and later.claim.claim else {}
+        return bool(self.row_ids and later_ids) and later_ids != self.row_ids
+
     def overlaps(self, later: Change) -> bool:
         """Return whether both create the object, both delete it, or both give some field the same new value."""
         if later.action != self.change.action:

@@ -271,6 +271,18 @@ async def test_reassigned_id_is_not_trusted_until_it_is_replaced(site: Installat
     assert site.find("b") == node_of_b != site.find("a")
 
 
+@pytest.mark.slow
+async def test_rejected_rename_is_held_again_if_other_ids_lead_to_it(site: Installation) -> None:
+    for names in ("ab", "ba"):
+        write_tracked(site, *make_tags(names))
+        await site.sync()
+    await decide(site, approve=False)
+    await site.sync()  # This records the new ids.
+    write_tracked(site, *make_tags("ab"))
+    assert (await site.sync()).state == "waiting"
+    assert await describe_waiting(site) == dict.fromkeys("ab", "reassigned_ids")
+
+
 async def test_row_whose_write_keeps_failing_gets_its_new_id(site: Installation) -> None:
     await reject_swapped_ids_while_a_write_fails(site)
     node_of_b = site.find("b")

@@ -22,15 +22,15 @@ async def get_status(site: Installation) -> SyncStatus:
     return await get_sync(site.context, "tags")
 
 
-def deny(site: Installation, mutation: str) -> None:
-    rule = FaultRule(answer=FaultAnswer.PERMISSION_DENIED, mutation=mutation, count=None, branch=site.cli.branch)
+def deny(site: Installation, text: str) -> None:
+    rule = FaultRule(answer=FaultAnswer.PERMISSION_DENIED, contains=text, count=None, branch=site.cli.branch)
     site.cli.sandbox.faults.add(rule)
 
 
 async def test_pass_that_leaves_a_write_failed_is_no_success(site: Installation) -> None:
     await site.app.sync("config.yml")
     last_success = (await get_status(site)).last_success
-    deny(site, "BuiltinTagUpdate")
+    deny(site, site.find("a"))
     for names in ("abcd", "abcde", "abcdef", "abcdef", "abcdef"):  # The creates get through.
         site.write(names, "new")
         result = await site.app.sync("config.yml", CONTINUING)

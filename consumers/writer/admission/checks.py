@@ -321,8 +321,13 @@ def _find_rejected_changes(
     artifact: PlanArtifact, schema: DestinationSchema, rejected: Sequence[HeldChange]
 ) -> list[Finding]:
     # A rejection covers the identical change (by fingerprint) and similar changes to the object (by target). That of a
-    # rename whose row id seemed to be reassigned covers only the identical change.
-    by_fingerprint = {held.change.fingerprint: held for held in rejected if held.is_doubted_rename}
+    # rename whose row id seemed to be reassigned covers only the identical change by the same id. If the ids are
+    # reassigned once more, the planner asks once more.
+    writes = {change.target: change for change in artifact.content.writes}
+    by_fingerprint = {}
+    for held in rejected:
+        if held.is_doubted_rename and held.target in writes and not held.has_other_row_ids(writes[held.target]):
+            by_fingerprint[held.change.fingerprint] = held
     by_target: dict[TargetId, list[HeldChange]] = defaultdict(list)
     forbidden, _ = split_rejections(rejected)
     for held in forbidden:
