@@ -42,4 +42,11 @@ async def test_problem_appears_and_disappears(site: Installation, private_dsns: 
         await site.sync()
         await expect(state).to_have_text("in sync")
         await expect(problem).to_have_count(0)
+
+        site.write("a", description="corrected")
+        held = str((await site.sync(approve_deletes=False)).waiting_run)
+        await site.app.reject(held, reason="in use")
+        await expect(state).to_have_text("rejected")
+        await expect(page.locator("#attention")).to_contain_text(f"apply-ledger approve {held}")
+        await window.require_no_sideways_scroll()
         await window.require_clean()
