@@ -197,7 +197,9 @@ class FileDestination(InfrahubReader):
                 one={name: PeerPointer(*one[name]) if name in one else None for name in fields.one},
                 many=dict.fromkeys(fields.many, ()),
                 inherited=tuple(
-                    n for n in fields.origins if stored.get(n) is None and attributes[n].default is not None
+                    n
+                    for n in fields.attributes
+                    if n in fields.origins and stored.get(n) is None and attributes[n].default is not None
                 ),
             )
 

@@ -18,6 +18,7 @@ TEMPLATE_PREFIX = "Template"
 """Precedes a kind's name in the name of its templates."""
 
 TEMPLATE_FIELD = "object_template"
+PROFILE_PREFIX = "Profile"
 PROFILES_FIELD = "profiles"
 POOL_SUFFIX = "_from_resource_pool"
 """Follows a field's name in the relationship by which a template takes that field's value from a pool."""
@@ -191,11 +192,16 @@ class DestinationSchema:
     def find_suppliable_fields(self, kind: str, links: Container[str]) -> set[str]:
         """Return the fields that a new object can get from its template or profiles, if ``links`` names those."""
         fields: set[str] = set()
-        for link, supplier_kind in ((TEMPLATE_FIELD, TEMPLATE_PREFIX + kind), (PROFILES_FIELD, f"Profile{kind}")):
+        for link, supplier_kind in ((TEMPLATE_FIELD, TEMPLATE_PREFIX + kind), (PROFILES_FIELD, PROFILE_PREFIX + kind)):
             supplier = self.node(supplier_kind)
             if supplier is not None and link in links:
                 fields.update(supplier.attributes, supplier.relationships)
         return fields
+
+    def find_profile_links(self, kind: str) -> set[str]:
+        """Return the relationships in which a profile can give peers to an object of a kind."""
+        profile = self.node(PROFILE_PREFIX + kind)
+        return {name for name, link in profile.relationships.items() if link.kind != "Group"} if profile else set()
 
     def is_template(self, kind: str) -> bool:
         """Return whether a kind is the template of another one."""

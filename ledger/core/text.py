@@ -36,10 +36,11 @@ def escape_text(text: str) -> str:
     return text.translate(escapes)
 
 
-def remove_invisible(text: str) -> str:
-    """Return what a reader sees of a text: its visible characters, with one plain space between words."""
+def normalise_appearance(text: str) -> str:
+    """Return a text that is equal for texts that look alike: the visible characters in NFKC, with single spaces."""
     if not (text.isascii() and text.isprintable()):
         text = "".join(char for char in text if char.isspace() or not _is_invisible(char))
+        text = unicodedata.normalize("NFKC", text)
     return " ".join(text.split())
 
 

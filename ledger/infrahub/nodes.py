@@ -20,7 +20,7 @@ from ledger.plan.errors import UnserializablePayloadValueError
 from ledger.plan.keys import get_candidate_keys
 from ledger.plan.manifest import Account
 from ledger.plan.model import get_node_id
-from ledger.plan.values import normal_form
+from ledger.plan.values import normal_form, same_instant
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -35,7 +35,7 @@ class PeerPointer:
 class ObservedObject:
     """An object read from the destination, with the requested fields only and without normalization.
 
-    ``one`` and ``many`` hold the relationships of each cardinality. ``inherited`` names the attributes in
+    ``one`` and ``many`` hold the relationships of each cardinality. ``inherited`` names the fields in
     ``FieldSelection.origins`` whose value is not null and is a default or comes from a profile. ``updated_at`` is set
     only by the query for timestamps.
     """
@@ -53,7 +53,7 @@ class ObservedObject:
 class FieldSelection:
     """The attributes and the relationships (of cardinality ``one`` and ``many``) to read.
 
-    For the attributes in ``origins``, the reader also finds out whether the value is the object's own.
+    For the fields in ``origins``, the reader also finds out whether the value is the object's own.
     """
 
     attributes: Sequence[str] = ()
@@ -139,10 +139,10 @@ def is_readable(kind: Kind, name: str) -> bool:
 
 
 def is_unset(node: ObservedObject, name: str) -> bool:
-    """Return whether a field has no peer, or no value other than a default or that of a profile."""
+    """Return whether a field has no value or peer other than a default or that of a profile."""
     if name in node.attributes:
         return node.attributes[name] is None or name in node.inherited
-    return not get_pointers(node, name)
+    return not get_pointers(node, name) or name in node.inherited
 
 
 class NodeLookup:
@@ -243,7 +243,10 @@ class NodeLookup:
         """
         if value is None and is_unset(node, name):
             return True
-        return self._encode_current(node, name) == self._encode(self._schema.kinds[node.kind], name, value)
+        kind = self._schema.kinds[node.kind]
+        if name in node.attributes and same_instant(kind.attributes[name], node.attributes[name], value):
+            return True
+        return self._encode_current(node, name) == self._encode(kind, name, value)
 
     # Searching and comparing
 
@@ -324,11 +327,12 @@ class NodeLookup:
         readable = sorted(field for field in fields if is_readable(kind, field))
         attributes = tuple(field for field in readable if field in kind.attributes)
         links = [kind.relationships[field] for field in readable if field in kind.relationships]
+        optional = [field for field in attributes if kind.attributes[field].optional]
         return FieldSelection(
             attributes=attributes,
             one=tuple(link.name for link in links if link.cardinality == "one"),
             many=tuple(link.name for link in links if link.cardinality == "many"),
-            origins=tuple(field for field in attributes if kind.attributes[field].optional),
+            origins=(*optional, *sorted(self._schema.find_profile_links(name).intersection(readable))),
         )
 
     # Display

@@ -10,7 +10,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
-from ledger.core.schema import Attribute, Kind, require_graphql_name
+from ledger.core.schema import PROFILE_PREFIX, Attribute, Kind, require_graphql_name
 from ledger.infrahub.errors import DestinationReadError, DestinationUnavailableError, IncompleteExtractionError
 from ledger.infrahub.gateway import InfrahubGateway
 from ledger.infrahub.nodes import FieldSelection, ObservedObject, PeerPointer, Protection
@@ -18,6 +18,7 @@ from ledger.infrahub.responses import is_node_id
 from ledger.plan.manifest import Account
 
 _POINTER = "node { id __typename }"
+_LINK_SOURCE = "properties { source { id __typename } }"
 _BY_ID = "order: { disable: true }"
 """With ordering disabled, the server sorts by id."""
 
@@ -75,8 +76,9 @@ def _select_edges(fields: FieldSelection) -> str:
     for name in fields.attributes:
         properties = "value is_default is_from_profile" if name in fields.origins else "value"
         selections.append(f"{name} {{ {properties} }}")
-    selections += [f"{name} {{ {_POINTER} }}" for name in fields.one]
-    selections += [f"{name} {{ edges {{ {_POINTER} }} }}" for name in fields.many]
+    for name in (*fields.one, *fields.many):
+        edge = f"{_POINTER} {_LINK_SOURCE}" if name in fields.origins else _POINTER
+        selections.append(f"{name} {{ {edge} }}" if name in fields.one else f"{name} {{ edges {{ {edge} }} }}")
     return f"edges {{ node {{ {' '.join(selections)} }} }}"
 
 
@@ -128,13 +130,23 @@ def _parse_object(edge: Mapping[str, Any], kind: str, fields: FieldSelection) ->
         attributes={name: node[name]["value"] for name in fields.attributes},
         one={name: _parse_optional_peer(node[name]) for name in fields.one},
         many={name: _parse_peer_list(node[name]) for name in fields.many},
-        inherited=tuple(name for name in fields.origins if _is_inherited(node[name])),
+        inherited=tuple(name for name in fields.origins if _is_inherited(node, name, fields)),
         updated_at=updated_at if isinstance(updated_at, str) and updated_at.isascii() else None,
     )
 
 
-def _is_inherited(attribute: Mapping[str, Any]) -> bool:
-    return attribute["value"] is not None and bool(attribute["is_default"] or attribute["is_from_profile"])
+def _is_inherited(node: Mapping[str, Any], name: str, fields: FieldSelection) -> bool:
+    field = node[name]
+    if name in fields.attributes:
+        return field["value"] is not None and bool(field["is_default"] or field["is_from_profile"])
+    edges = get_edges(field) if name in fields.many else [field]
+    return bool(edges) and all(map(_is_from_profile, edges))
+
+
+def _is_from_profile(edge: Mapping[str, Any]) -> bool:
+    properties = edge["properties"] if edge["node"] and "properties" in edge else None
+    source = properties["source"] if properties else None
+    return source is not None and str(source["__typename"]).startswith(PROFILE_PREFIX)
 
 
 def _parse_optional_peer(relationship: Mapping[str, Any]) -> PeerPointer | None:

@@ -13,13 +13,13 @@ Key parts are compared as Infrahub compares them:
 
 from __future__ import annotations
 
-import unicodedata
 from collections import defaultdict
 from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
 from ledger.core.schema import TEMPLATE_FIELD, Attribute, DestinationSchema, KeyPath, Kind
+from ledger.core.text import normalise_appearance
 from ledger.plan.canonical import canonical_json_bytes, canonical_json_text, identity_bytes
 from ledger.plan.describe import SecretFields, format_objects, is_reference
 from ledger.plan.errors import DestinationIdentityCollisionError
@@ -244,7 +244,7 @@ class CollisionIndex:
 
     def _fold_value(self, value: Any) -> str:
         if isinstance(value, str):
-            return _fold_text(value)
+            return normalise_appearance(normalise_appearance(value).casefold())  # Folding can decompose a letter.
         return f"({self._fold_identity(value['identity'])})" if is_reference(value) else canonical_json_text(value)
 
     def _collision_error(self, collision: _Collision) -> DestinationIdentityCollisionError:
@@ -310,11 +310,3 @@ def _encode_attribute(
     else:
         return None
     return canonical_json_bytes(normal_form(attribute, value, kind=kind.kind))
-
-
-def _fold_text(value: str) -> str:
-    """Return a text that is equal for values that look alike: without case, composition and invisible characters."""
-    if value.isascii():
-        return value.lower()
-    visible = "".join(char for char in unicodedata.normalize("NFKC", value) if unicodedata.category(char) != "Cf")
-    return unicodedata.normalize("NFKC", visible.casefold())

@@ -5,11 +5,12 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Mapping
+from datetime import datetime
 from typing import Any, NamedTuple, assert_never
 
 from ledger.core.attribute_kinds import ValueType
 from ledger.core.schema import Attribute, DestinationSchema
-from ledger.plan.canonical import Identity, canonical_identity, canonical_json_bytes, canonical_value
+from ledger.plan.canonical import Identity, canonical_identity, canonical_json_bytes, canonical_value, same_bytes
 from ledger.plan.describe import format_value, is_reference
 
 # Normalisation
@@ -83,6 +84,36 @@ def _normalise_field(schema: DestinationSchema, attribute: Attribute | None, val
     if isinstance(value, list):
         return [_normalise_field(schema, None, item, kind) for item in value]
     return value
+
+
+# Equality
+#
+# Infrahub stores a time as it is spelt, so times have no normal form, and are compared as instants instead.
+
+_INSTANT = re.compile(r"(\d{4}-\d\d-\d\d[T ]\d\d:\d\d)(?:(:\d\d)(?:[.,](\d+))?)?(Z|[+-]\d\d(?::?\d\d)?)")
+
+
+def same_value(attribute: Attribute, left: Any, right: Any) -> bool:
+    """Return whether two values in normal form are equal."""
+    return same_bytes(left, right) or same_instant(attribute, left, right)
+
+
+def same_instant(attribute: Attribute, left: Any, right: Any) -> bool:
+    """Return whether two values of a DateTime attribute both have an offset, and name the same instant."""
+    instant = _parse_instant(left) if attribute.kind == "DateTime" else None
+    return instant is not None and instant == _parse_instant(right)
+
+
+def _parse_instant(value: Any) -> tuple[datetime, str] | None:
+    """Return the whole seconds and the digits of the fraction, of which ``datetime`` would keep only six."""
+    match = _INSTANT.fullmatch(value.upper()) if isinstance(value, str) else None
+    if match is None:
+        return None
+    minutes, seconds, fraction, offset = match.groups(default="")
+    try:
+        return datetime.fromisoformat(minutes + seconds + offset), fraction.rstrip("0")
+    except ValueError:
+        return None
 
 
 # Validation of type, range, length, pattern and choices

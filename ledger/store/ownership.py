@@ -99,6 +99,10 @@ class OwnershipQueries(Projector, BindingQueries):
             policies.setdefault(recipient, policies.get(source, {}))
         return policies
 
+    async def find_runs_without_claims(self, binding_id: int) -> set[str]:
+        """Return the ids of the runs whose plans have no claims, such as those of other tools."""
+        return {row["run_id"] for row in await self._session.fetch_all("runs_without_claims", binding_id)}
+
     async def read_conflicts(self, binding_id: int) -> Ownership:
         """Return the ownership of the objects on which sources disagree, even if precedence decides between them.
 

@@ -21,6 +21,7 @@ from diffsync.enum import DiffSyncActions, DiffSyncFlags
 from ledger.core.schema import TEMPLATE_FIELD
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.model import PlannedOperation
+from ledger.plan.values import same_instant
 from producers.errors import PlanningError
 from producers.planner.extract.records import NodeRecord, SourceRecord
 from producers.planner.model import (
@@ -132,6 +133,10 @@ def _encode_observed(item: DesiredObject, node: NodeRecord) -> dict[str, str]:
     for name in node.inherited:
         if name in item.values and item.values[name] is None:  # A default or a profile's value satisfies a null.
             fields[name] = canonical_json_text(None)
+    for name, value in item.values.items():
+        # A key is found by its spelling, so a new one must be written.
+        if same_instant(item.kind.attributes[name], value, node.values.get(name)) and name not in item.row.ref.identity:
+            fields[name] = canonical_json_text(value)
     return fields
 
 

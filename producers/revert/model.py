@@ -17,11 +17,11 @@ from typing import Any, NamedTuple
 from ledger.core.schema import DestinationSchema
 from ledger.infrahub.cascades import Link
 from ledger.infrahub.nodes import PeerPointer
-from ledger.plan.canonical import Identity, same_bytes
+from ledger.plan.canonical import Identity
 from ledger.plan.coverage import FieldConflict
 from ledger.plan.manifest import PlanManifest
 from ledger.plan.model import NODE_ID, RemovedObject
-from ledger.plan.values import normal_form
+from ledger.plan.values import normal_form, same_value
 from ledger.store.ledger import Ledger
 from producers.planner.extract.records import NodeRecord
 from producers.revert.ownership import OwnershipHistory
@@ -207,7 +207,7 @@ class RevertContext:
         if value is None and name in current.inherited:
             return True
         attribute = self.schema.kinds[node.kind].attributes[name]
-        return same_bytes(normal_form(attribute, value, kind=node.kind), current.values[name])
+        return same_value(attribute, normal_form(attribute, value, kind=node.kind), current.values[name])
 
     def is_edited(self, node: PeerPointer, name: str) -> bool:
         """Return whether an attribute that the run wrote has another value now."""

@@ -98,3 +98,9 @@ cross join lateral (
     select * from ledger.ownership where binding_id = $1 and node_id = wanted.node_id
     order by node_id desc, from_position desc limit 1
 ) o;
+
+-- name: runs_without_claims
+-- The runs of binding $1, and of its merged branches, whose plans were made without knowledge of ownership.
+select a.run_id from ledger.artifact a join ledger.plan p on p.checksum = a.plan_checksum
+where (a.binding_id = $1 or a.binding_id in (select branch_binding_id from ledger.merge where binding_id = $1))
+  and p.body::json ->> 'claims' is null;

@@ -82,3 +82,16 @@ def test_transfer_and_release_change_who_may_write(cli: CommandLine) -> None:
     assert "Released the claims of new" in cli.expect(0, "ownership", "release", "new", *options)
     sync_as(cli, "other", "b")
     assert cli.mutations() == 2
+
+
+@pytest.mark.slow
+def test_new_on_drift_is_recorded_without_a_change_and_survives_a_transfer(cli: CommandLine) -> None:
+    node = cli.sandbox.store.create("BuiltinTag", {"name": "a"}, branch=cli.branch)
+    sync_as(cli, "owner", "warm")
+    cli.source(*make_tags("a", "warm"), name="owner", on_drift="keep")
+    cli.expect(0, *SYNC)
+    cli.expect(0, "ownership", "transfer", "owner", "heir", "--reason", "renamed", "--branch", cli.branch, "--yes")
+    cli.sandbox.store.update(node, {"description": "edited"}, branch=cli.branch)
+    sync_as(cli, "second", "warm")
+    [drift] = cli.read(0, "drift", "--branch", cli.branch)
+    assert drift["current"] == "edited"

@@ -177,3 +177,17 @@ def test_second_owner_is_warned_and_takes_over_only_what_it_changes(live_program
     assert all(value["source"] == value["owner"] for value in values)
     assert [value["owner"]["display_label"] for value in values] == [USERS, ADMINS, USERS, ADMINS]
     assert [bool(value["is_protected"]) for value in values] == [True, True, True, False]
+
+
+async def test_peer_from_an_unmapped_profile_is_not_removed(live_branch: LiveBranch, tmp_path: Path) -> None:
+    kind, name = "OrganizationManufacturer", live_branch.name
+    tags = [{"id": create(live_branch, "BuiltinTag", name={"value": name})}]
+    profile = create(live_branch, f"Profile{kind}", profile_name={"value": name}, tags=tags)
+    create(live_branch, kind, name={"value": f"{name}-inherits"}, profiles=[{"id": profile}])
+    own = create(live_branch, kind, name={"value": f"{name}-own"}, tags=tags)
+    mapping = entry(kind, "addresses", ["name"], mapped("name"), mapped("tags", reference="BuiltinTag"))
+    rows = [{"name": f"{name}-{suffix}", "tags": []} for suffix in ("inherits", "own")]
+
+    run = await plan(live_branch, tmp_path / "plan", *rows, mapping=mapping)
+
+    assert [item.destination_id for item in read_saved_plan(run.run_dir).operations if item.action == "update"] == [own]

@@ -1,4 +1,4 @@
-"""The comparison of the ledger's last writes with the destination."""
+"""The comparison of the ledger's baselines with the destination."""
 
 from __future__ import annotations
 
@@ -11,13 +11,6 @@ from ledger.core.errors import UnavailableError
 from tests.support.harness.lab import Inventory, Lab
 
 
-async def list_drift(lab: Lab) -> list[tuple[str, str | None]]:
-    async with lab.pipeline.open_reader() as reader, lab.pipeline.open_ledger() as ledger:
-        row = await ledger.get_binding(lab.pipeline.binding)
-        assert row is not None
-        return [(item.name, item.field) for item in await find_drift(ledger, row, reader, None)]
-
-
 def build_inventory(note: str, place: str, tag: str) -> Inventory:
     host = {"note": note, "place": place, "tags": [tag]}
     return {"Campus": {"ams": {}, "fra": {}}, "Tag": {"red": {}, "blue": {}}, "Host": {"sw1": host}}
@@ -26,13 +19,13 @@ def build_inventory(note: str, place: str, tag: str) -> Inventory:
 @pytest.mark.slow
 async def test_manual_edit_is_drift_until_the_source_follows_it(lab: Lab) -> None:
     await lab.sync("netbox", build_inventory("old", "ams", "red"))
-    assert await list_drift(lab) == []
+    assert await lab.list_drift() == []
 
     lab.edit("sw1", note="new", place=lab.find("fra").id, tags=[lab.find("blue").id])
-    assert sorted(await list_drift(lab)) == [("sw1", "note"), ("sw1", "place"), ("sw1", "tags")]
+    assert sorted(await lab.list_drift()) == [("sw1", "note"), ("sw1", "place"), ("sw1", "tags")]
 
     await lab.sync("netbox", build_inventory("new", "fra", "blue"))
-    assert await list_drift(lab) == []
+    assert await lab.list_drift() == []
 
 
 @pytest.mark.parametrize(("has_live_lease", "advice"), [(True, "try again"), (False, "continue the run")])

@@ -105,3 +105,9 @@ def test_restoration_takes_neither_field_nor_existing_object(value: str) -> None
     device = build_device(netbox="core", cmdb=value)
     device.restore("cmdb", Restoration(owners={"note": "cmdb"}, created_by="cmdb"), is_new=False)
     assert (device.owners, device.created_by) == ({"note": "netbox"}, None)
+
+
+def test_transfer_to_a_source_with_another_value_keeps_the_baseline() -> None:
+    device = build_device(netbox="core", cmdb="edge")
+    device.transfer("netbox", "cmdb")
+    assert (device.get_value("note"), device.get_baseline().values) == ("edge", {"note": "core"})

@@ -154,12 +154,15 @@ async def test_null_overrides_optional_value_of_template(pipeline: Pipeline) -> 
     assert create.payload == {"name": "a", "note": None}
 
 
-async def test_peer_from_profile_satisfies_null(pipeline: Pipeline) -> None:
+@pytest.mark.parametrize("maps_profiles", [True, False])
+async def test_peer_from_profile_satisfies_null(pipeline: Pipeline, maps_profiles: bool) -> None:
     systems = {name: pipeline.add("LabSystem", name=name, code=name) for name in ("inherited", "own")}
     profile = pipeline.add("ProfileLabHost", profile_name="base", system=systems["inherited"])
     for name, system in systems.items():
         pipeline.add("LabHost", name=name, model="m", system=system, profiles=[profile])
-    fields = [mapped("name"), mapped("system", reference="LabSystem"), mapped("profiles", reference="CoreProfile")]
+    fields = [mapped("name"), mapped("system", reference="LabSystem")]
+    if maps_profiles:
+        fields.append(mapped("profiles", reference="CoreProfile"))
     rows: Rows = {"hosts": [{"name": name, "system": None, "profiles": ["base"]} for name in systems]}
     assert [item.identity for item in await pipeline.converge(rows, [{**HOSTS, "fields": fields}])] == [{"name": "own"}]
 

@@ -236,3 +236,15 @@ async def test_blame_follows_fields_that_swap_names(tags: Tags) -> None:
 
     await record_fields(tags, {"shade": "color"}, f1="color")  # The other field was removed.
     assert await read_values() == {"color": ("1", None)}
+
+
+async def test_merge_keeps_the_baseline_of_a_value_that_the_branch_did_not_write(server: Server) -> None:
+    await server.main.run("b", claims=[claim("red", color="2")])
+    await server.open(server.one)
+    await server.one.run("b", claims=[claim("red", color="2", shape="round")])
+    await server.main.run("a", claims=[claim("red", size=1)])
+    await server.close(server.one)
+
+    red = (await server.main.read_owned())[RED]
+    assert red.get_value("color") == "2"
+    assert red.get_baseline().values.items() >= {"color": "1", "shape": "round"}.items()

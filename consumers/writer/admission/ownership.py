@@ -24,12 +24,11 @@ from ledger.core.schema import DestinationSchema
 from ledger.infrahub.destination import OpenDestination
 from ledger.infrahub.nodes import NodeKey, PeerPointer
 from ledger.ownership.rules import ObjectOwnership, Ownership
-from ledger.plan.canonical import same_bytes
 from ledger.plan.claims import ClaimChange, OwnedValue
 from ledger.plan.describe import SecretFields, format_field, format_object
 from ledger.plan.errors import OwnershipConflictError
 from ledger.plan.read import PlanArtifact
-from ledger.plan.values import normal_form
+from ledger.plan.values import normal_form, same_value
 from ledger.store.ledger import Ledger
 
 _CACHED_OBJECTS = 1_024
@@ -279,7 +278,7 @@ class _Rules:
         if definition is None or name not in definition.attributes:
             return False
         attribute = definition.attributes[name]
-        return same_bytes(normal_form(attribute, left, kind=kind), normal_form(attribute, right, kind=kind))
+        return same_value(attribute, normal_form(attribute, left, kind=kind), normal_form(attribute, right, kind=kind))
 
     # Removed links
 

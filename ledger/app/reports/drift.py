@@ -1,11 +1,11 @@
-"""Finding drift: values that the ledger has written, and that the destination no longer has.
+"""Finding drift: fields that differ from their baselines, which the planner calls manual edits (ADR 0048).
 
 For example, a run has set the ``site`` of device ``sw1`` to ``ams``, and a person has since moved it to ``fra``.
 :func:`find_drift` reports that as ``changed``, in three steps:
 
-1. Read the last write of each field from the ledger.
-2. Replay the writes of relationships, because a write to a device's ``site`` also changes the site's ``devices``.
-3. Read the objects from the destination, and compare each written field.
+1. Read the baseline of each field from the ledger, and its last write to say where the value came from.
+2. Put each link on both of its ends, because the baseline of a device's ``site`` is also one of the site's ``devices``.
+3. Read the objects from the destination, and compare each of those fields.
 
 Throughout, ``node`` is an object as the ledger knows it, and ``observed`` is the same object at the destination.
 """
@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping, Sequence, Set
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any, Literal, NamedTuple
@@ -29,7 +29,7 @@ from ledger.app.runs.branches import try_noticing_endings
 from ledger.app.settings import DestinationSettings
 from ledger.core.errors import ConfigurationError, UnavailableError
 from ledger.core.models import Position
-from ledger.core.schema import DestinationSchema
+from ledger.core.schema import DestinationSchema, Kind
 from ledger.database.log import BindingRow
 from ledger.infrahub.nodes import (
     NodeLookup,
@@ -40,8 +40,8 @@ from ledger.infrahub.nodes import (
     list_peers,
 )
 from ledger.infrahub.reader import InfrahubReader
-from ledger.ownership.rules import ObjectOwnership
-from ledger.store.history import FieldWrite, Node
+from ledger.ownership.baseline import Baseline
+from ledger.store.history import FieldWrite, Node, Order
 from ledger.store.ledger import Ledger
 
 _BATCH_SIZE = 2000
@@ -50,20 +50,20 @@ _RECENT_EVENTS = 200
 
 
 class DriftView(NodeView):
-    """The last confirmed write of a field, which did not last."""
+    """A field that lacks the last value which the ledger wrote or saw in agreement."""
 
     field: str | None = Field(description="Null if the entry is about the whole object.")
-    written: Any
+    written: Any = Field(description="That value.")
     source: str
-    run_id: str
-    position: Position
+    run_id: str | None = Field(description="The last run that wrote the field. Null if none had to.")
+    position: Position | None
     repeats: int = Field(description="The number of consecutive runs of the source that wrote this same value.")
     status: Literal["changed", "deleted"]
     current: Any = Field(description="The destination's value.")
 
 
 async def check_drift(context: Context, target: Target = Target(), *, kind: str | None = None) -> list[DriftView]:
-    """Read one destination and return what differs from the values that the ledger last wrote.
+    """Read one destination and return what differs from its baselines.
 
     The address of ``target`` defaults to ``INFRAHUB_ADDRESS``, then to the only one in the ledger.
 
@@ -112,19 +112,20 @@ async def find_drift(ledger: Ledger, row: BindingRow, reader: InfrahubReader, ki
     await _require_no_write(ledger, row, after=start - 1)  # If the last event is a write, its run is not over.
     await ledger.wait_for_ownership(row.id)
 
-    # Read the writes of all kinds even if only one is compared, because a link can be written from either end.
-    objects = await _read_written_objects(ledger, row.id, schema)
+    # Read all kinds even if only one is compared, because a link can have its baseline on either end.
+    objects = await _read_objects(ledger, row.id, schema)
     lookup = NodeLookup(reader, schema)
-    await lookup.resolve(_list_peers_without_id(objects))
-    links = await asyncio.to_thread(_replay_links, objects, lookup, schema)
+    unclaimed_runs = await ledger.find_runs_without_claims(row.id)
+    await lookup.resolve(_list_peers_without_id(objects, unclaimed_runs))
+    links = await asyncio.to_thread(_collect_links, objects, unclaimed_runs, lookup, schema)
     comparison = _Comparison(lookup, links)
 
     kinds = schema.kinds if kind is None else schema.concrete_kinds(kind)
-    selected = sorted((item for item in objects if item.node.kind in kinds), key=lambda item: item.node.kind)
+    selected = [(item.node, item) for item in objects.values() if item.node and item.fields and item.kind in kinds]
+    selected.sort(key=lambda pair: pair[0].kind)
     found: list[DriftView] = []
     for batch in iter_batches(selected, _BATCH_SIZE):
-        ownership = await ledger.read_ownership(row.id, [item.node.key for item in batch])
-        found += await comparison.compare(batch, ownership.objects)
+        found += await comparison.compare(batch)
 
     await _require_no_write(ledger, row, after=start)
     return sorted(found, key=NodeView.get_sort_key)
@@ -146,26 +147,64 @@ async def _require_no_write(ledger: Ledger, row: BindingRow, *, after: int) -> N
         )
 
 
-# Step 1: the last writes
+# Step 1: the baselines
 
 
 @dataclass(frozen=True, slots=True)
-class _WrittenObject:
-    """An object that has not been deleted, and the last confirmed write of each field that can be compared."""
+class _KnownObject:
+    """An object that the ledger has not deleted.
 
-    node: Node
-    fields: dict[str, FieldWrite]
+    Attributes:
+        node: None if no plan has named the object. Its links then count only for its peers.
+        writes: The last confirmed write of each field that has one.
+        fields: The fields to compare.
+        owners: The owning source of each field that has one.
+        claimants: The sources that map the object.
+        orphan_of: The last one that did, if none does now.
+    """
+
+    id: str
+    kind: str
+    node: Node | None
+    baseline: Baseline
+    writes: dict[str, FieldWrite]
+    fields: list[str]
+    owners: dict[str, str]
+    claimants: list[str]
+    orphan_of: str | None
+
+    @property
+    def reference(self) -> dict[str, Any]:
+        return {"identity": self.node.identity if self.node else {"id": self.id}, "peer_kind": self.kind}
 
 
-async def _read_written_objects(ledger: Ledger, binding_id: int, schema: DestinationSchema) -> list[_WrittenObject]:
-    objects = []
-    for node_ids in iter_batches(sorted(await ledger.list_written_node_ids(binding_id)), _BATCH_SIZE):
+async def _read_objects(ledger: Ledger, binding_id: int, schema: DestinationSchema) -> dict[str, _KnownObject]:
+    ownership = (await ledger.read_ownership(binding_id)).follow_renames(schema)
+    base = await ledger.read_base(binding_id, ownership.position)
+    objects = {}
+    for node_ids in iter_batches(ownership.objects, _BATCH_SIZE):
         last_writes = _select_last_writes(await ledger.list_latest_writes(binding_id, node_ids))
-        for node in await ledger.list_nodes([binding_id], node_ids):
-            writes = last_writes.get(node.key, {})
-            fields = {name: write for name, write in writes.items() if _is_comparable(schema, node, write)}
-            if fields and not node.is_deleted:
-                objects.append(_WrittenObject(node, fields))
+        nodes = {node.key: node for node in await ledger.list_nodes([binding_id], node_ids)}
+        inherited = (await ledger.read_ownership(base.binding_id, node_ids)).objects if base and base.binding_id else {}
+        for node_id in node_ids:
+            owned, writes = ownership.objects[node_id], last_writes.get(node_id, {})
+            kind = schema.node(owned.kind)
+            if kind is None:
+                continue
+            baseline = _complete_baseline(kind, owned.get_baseline(), writes)
+            # A branch inherits baselines that can be newer than its data, so only its own writes are compared.
+            fields = [name for name in baseline.fields if name in writes or node_id not in inherited]
+            objects[node_id] = _KnownObject(
+                node_id,
+                owned.kind,
+                nodes.get(node_id),
+                baseline,
+                writes,
+                fields,
+                owned.owners,
+                owned.claimants,
+                owned.orphan_of,
+            )
     return objects
 
 
@@ -184,14 +223,22 @@ def _select_last_writes(writes: Sequence[FieldWrite]) -> dict[str | None, dict[s
     return last
 
 
-def _is_comparable(schema: DestinationSchema, node: Node, write: FieldWrite) -> bool:
-    """Return False for passwords (G12), and for fields that the schema no longer has in the written form."""
-    kind = schema.node(node.kind)
-    if kind is None or not is_readable(kind, write.field):
-        return False
-    is_relationship = write.field in kind.relationships
-    was_relationship = write.peer_ids is not None
-    return is_relationship == was_relationship
+def _complete_baseline(kind: Kind, recorded: Baseline, writes: Mapping[str, FieldWrite]) -> Baseline:
+    """Add the empty fields, which only their writes show, and drop those that cannot be compared."""
+    empty = Baseline()
+    for name, write in writes.items():
+        if write.peer_ids is None:
+            if write.new is None:
+                empty.values[name] = None
+        elif isinstance(write.new, list):
+            empty.peers[name] = []
+        else:
+            empty.links[name] = None
+    baseline = empty.overlay(recorded)
+    # Passwords are never read (G12), and the schema may no longer have a field in its recorded form.
+    dropped = [name for name in baseline.values if name not in kind.attributes or not is_readable(kind, name)]
+    dropped += [name for name in (*baseline.links, *baseline.peers) if name not in kind.relationships]
+    return baseline.omit(dropped)
 
 
 # Step 2: the expected links
@@ -231,19 +278,19 @@ class _Links:
             if peer.reverse is not None:
                 self._peers[_End(peer_id, peer.reverse)].pop(end.node_id, None)
 
-    def add(self, node: Node, field: str, peer_id: str | None, reference: Mapping[str, Any]) -> None:
-        """Link a node to a peer. ``peer_id`` is None if neither the ledger nor the destination knows the peer."""
-        end = _End(node.key, field)
+    def add(self, item: _KnownObject, field: str, peer_id: str | None, reference: Mapping[str, Any]) -> None:
+        """Link an object to a peer. ``peer_id`` is None if neither the ledger nor the destination knows the peer."""
+        end = _End(item.id, field)
         if peer_id is None:
             self._peers_without_id[end].append(reference)
             return
-        relationship = self._schema.kinds[node.kind].relationships[field]
+        relationship = self._schema.kinds[item.kind].relationships[field]
         reverse = self._schema.find_reverse(relationship, reference["peer_kind"])
         if reverse is not None:
             other_end = _End(peer_id, reverse.name)
             if reverse.cardinality == "one":  # Adding a device to a site takes it from its former site.
                 self.clear(other_end)
-            self._peers[other_end][node.key] = _Peer({"identity": node.identity, "peer_kind": node.kind}, field)
+            self._peers[other_end][item.id] = _Peer(item.reference, field)
         self._peers[end][peer_id] = _Peer(reference, None if reverse is None else reverse.name)
 
     def list_references(self, end: _End) -> list[Mapping[str, Any]]:
@@ -256,34 +303,49 @@ class _Links:
         return expected <= peer_ids and len(peer_ids - expected) == len(self._peers_without_id[end])
 
 
-def _list_written_peers(write: FieldWrite) -> list[tuple[str | None, Any]]:
-    """Return the node id, if the ledger knows it, and the reference of each peer. An attribute has no peers."""
+def _list_unknown_peers(write: FieldWrite) -> list[Any]:
+    """Return the references of the written peers whose node ids the ledger does not know."""
     if write.peer_ids is None:
         return []
-    return list(zip(write.peer_ids, list_peers(write.new), strict=True))
+    return [peer for peer_id, peer in zip(write.peer_ids, list_peers(write.new), strict=True) if peer_id is None]
 
 
-def _list_peers_without_id(objects: Sequence[_WrittenObject]) -> list[Any]:
+def _list_peers_without_id(objects: Mapping[str, _KnownObject], unclaimed_runs: Set[str]) -> list[Any]:
     """Return the references of the written peers that have to be searched for at the destination."""
     references = []
-    for item in objects:
-        for write in item.fields.values():
-            references += [reference for peer_id, reference in _list_written_peers(write) if peer_id is None]
+    for item in objects.values():
+        for write in item.writes.values():
+            if write.run_id in unclaimed_runs:
+                references += _list_unknown_peers(write)
     return references
 
 
-def _replay_links(objects: Sequence[_WrittenObject], lookup: NodeLookup, schema: DestinationSchema) -> _Links:
-    """Apply the last write of each relationship, in the order of the log. ``lookup`` has resolved the peers."""
-    writes: list[tuple[Node, FieldWrite]] = []
-    for item in objects:
-        writes += [(item.node, write) for write in item.fields.values() if write.peer_ids is not None]
+def _collect_links(
+    objects: Mapping[str, _KnownObject], unclaimed_runs: Set[str], lookup: NodeLookup, schema: DestinationSchema
+) -> _Links:
+    """Return the links of all baselines. ``lookup`` has resolved the peers without an id.
+
+    A plan without claims sets the baseline of only the end that it writes, and of only the peers that the ledger knows.
+    The ends are therefore taken in the order of their writes, and such a write replaces what came before.
+    """
+    ends = []
+    for item in objects.values():
+        for name in (*item.baseline.links, *item.baseline.peers):
+            ends.append((item.writes[name].order if name in item.writes else Order(0), _End(item.id, name)))
 
     links = _Links(schema)
-    for node, write in sorted(writes, key=lambda pair: pair[1].order):
-        links.clear(_End(node.key, write.field))
-        for recorded_id, reference in _list_written_peers(write):
-            peer_id = recorded_id or lookup.get_peer_ids(reference).pop()  # One reference gives one id, or None.
-            links.add(node, write.field, peer_id, reference)
+    for _, end in sorted(ends):
+        item, name = objects[end.node_id], end.field
+        write, single_peer = item.writes.get(name), item.baseline.links.get(name)
+        if name in item.baseline.links:
+            links.clear(end)
+        if write is not None and write.run_id in unclaimed_runs and single_peer is None:
+            links.clear(end)
+            for reference in _list_unknown_peers(write):
+                links.add(item, name, lookup.get_peer_ids(reference).pop(), reference)  # One id, or None.
+        for peer_id in item.baseline.peers.get(name) or list_peers(single_peer):
+            by_id = {"identity": {"id": peer_id}, "peer_kind": schema.kinds[item.kind].relationships[name].peer}
+            links.add(item, name, peer_id, objects[peer_id].reference if peer_id in objects else by_id)
     return links
 
 
@@ -292,85 +354,67 @@ def _replay_links(objects: Sequence[_WrittenObject], lookup: NodeLookup, schema:
 
 @dataclass(frozen=True, slots=True)
 class _Comparison:
-    """Compares batches of written objects with the destination."""
+    """Compares batches of objects with the destination."""
 
     lookup: NodeLookup
     links: _Links
 
-    async def compare(
-        self, objects: Sequence[_WrittenObject], ownership: Mapping[str, ObjectOwnership]
-    ) -> list[DriftView]:
-        observed_by_id = await self.lookup.read((item.node.kind, item.node.key, item.fields) for item in objects)
+    async def compare(self, objects: Sequence[tuple[Node, _KnownObject]]) -> list[DriftView]:
+        observed_by_id = await self.lookup.read((item.kind, item.id, item.fields) for _, item in objects)
         found = []
-        drifted: list[tuple[Node, ObservedObject, FieldWrite]] = []
-        for item in objects:
-            observed, owned = observed_by_id.get(item.node.key), ownership.get(item.node.key)
-            if observed is None:
-                # Once no source maps an object, deleting it is what its recorded delete asks for.
-                if owned is not None and owned.claimants:
-                    found.append(_describe_deletion(item))
-                continue
-            for write in item.fields.values():
-                if self._has_drifted(observed, write, owned):
-                    drifted.append((item.node, observed, write))
+        drifted: list[tuple[Node, _KnownObject, str]] = []
+        for node, item in objects:
+            if observed := observed_by_id.get(item.id):
+                drifted += [(node, item, name) for name in item.fields if not self._has_baseline(item, observed, name)]
+            elif item.claimants:  # Once no source maps an object, deleting it is what its recorded delete asks for.
+                found.append(_build_view(node, item, field=None, expected=None, current=None))
 
         # Naming the current peers takes requests, so the values of the whole batch are described at once.
-        values = await self.lookup.describe([(observed, write.field) for _, observed, write in drifted])
-        for (node, observed, write), value in zip(drifted, values, strict=True):
-            found.append(self._describe_change(node, observed, write, value))
+        values = await self.lookup.describe([(observed_by_id[item.id], name) for _, item, name in drifted])
+        for (node, item, name), value in zip(drifted, values, strict=True):
+            found.append(_build_view(node, item, name, self._describe_baseline(item, name), value))
         return found
 
-    def _has_drifted(self, observed: ObservedObject, write: FieldWrite, owned: ObjectOwnership | None) -> bool:
-        if self._has_written_value(observed, write):
+    def _has_baseline(self, item: _KnownObject, observed: ObservedObject, name: str) -> bool:
+        if name in observed.attributes:
+            return self.lookup.matches(observed, name, item.baseline.values[name])
+        end, peers = _End(item.id, name), get_pointers(observed, name)
+        if name in observed.inherited and self.links.matches(end, set()):
+            return True
+        peer_ids = {peer.id for peer in peers}
+        if self.links.matches(end, peer_ids):
+            return True
+        if name not in observed.many or name not in item.writes:
             return False
-        # If the sources have followed a manual edit, no run will ever write it, and it is not drift.
-        return owned is None or not self._has_claimed_value(observed, write, owned)
+        # A written list can have peers that nobody claims: of a kind that is not mapped, or set by ``create_only``.
+        write = item.writes[name]
+        claimed_kinds = {peer["peer_kind"] for peer in self.links.list_references(end)}
+        unknown_kinds = {peer["peer_kind"] for peer in _list_unknown_peers(write)}
+        written = [peer for peer in peers if peer.id in (write.peer_ids or ()) or peer.kind in unknown_kinds]
+        return self.links.matches(end, peer_ids - {peer.id for peer in written if peer.kind not in claimed_kinds})
 
-    def _has_written_value(self, observed: ObservedObject, write: FieldWrite) -> bool:
-        if write.field in observed.attributes:
-            return self.lookup.matches(observed, write.field, write.new)
-        peer_ids = {peer.id for peer in get_pointers(observed, write.field)}
-        return self.links.matches(_End(observed.id, write.field), peer_ids)
-
-    def _has_claimed_value(self, observed: ObservedObject, write: FieldWrite, owned: ObjectOwnership) -> bool:
-        field = write.field
-        if field in observed.many:  # A list of peers has no owner. Every source adds its own.
-            claimed_ids = {peer for claim in owned.claims.values() for peer in claim.peers.get(field, ())}
-            return bool(claimed_ids) and claimed_ids == {peer.id for peer in observed.many[field]}
-        if field not in owned.owners:
-            return False
-        claimed = owned.get_owned_value(field).value
-        if field in observed.attributes:
-            return self.lookup.matches(observed, field, claimed)
-        # The claim of a single link is the peer's node id. One that only repeats the write proves nothing, because a
-        # later write to the other end may have replaced the link.
-        repeats_write = [claimed] == write.peer_ids
-        return not repeats_write and self.lookup.matches(observed, field, {"destination_id": claimed})
-
-    def _describe_change(self, node: Node, observed: ObservedObject, write: FieldWrite, current: Any) -> DriftView:
-        view = _describe_write(node, write, current)
-        if write.field in observed.attributes:
-            return view
-        peers = self.links.list_references(_End(observed.id, write.field))  # Also those written from the other end.
-        expected = peers if write.field in observed.many else next(iter(peers), None)
-        return view.model_copy(update={"written": expected})
+    def _describe_baseline(self, item: _KnownObject, name: str) -> Any:
+        if name in item.baseline.values:
+            return item.baseline.values[name]
+        peers = self.links.list_references(_End(item.id, name))
+        return peers if name in item.baseline.peers else next(iter(peers), None)
 
 
-def _describe_deletion(item: _WrittenObject) -> DriftView:
-    last_write = max(item.fields.values(), key=lambda write: write.order)
-    view = _describe_write(item.node, last_write, current=None)
-    return view.model_copy(update={"status": "deleted", "field": None, "written": None})
-
-
-def _describe_write(node: Node, write: FieldWrite, current: Any) -> DriftView:
+def _build_view(node: Node, item: _KnownObject, field: str | None, expected: Any, current: Any) -> DriftView:
+    """Return the entry of a changed field or, without a field, of a deleted object."""
+    claimant = next(iter(item.claimants), item.orphan_of or "")
+    if field is None:
+        write = max(item.writes.values(), key=lambda write: write.order, default=None)
+    else:
+        write, claimant = item.writes.get(field), item.owners.get(field, claimant)
     return DriftView(
         **NodeView.describe(node),
-        field=write.field,
-        written=write.new,
-        source=write.source,
-        run_id=write.run_id,
-        position=write.position,
-        repeats=write.repeats,
-        status="changed",
+        field=field,
+        written=expected,
+        source=write.source if write else claimant,
+        run_id=write.run_id if write else None,
+        position=write.position if write else None,
+        repeats=write.repeats if write else 0,
+        status="deleted" if field is None else "changed",
         current=current,
     )

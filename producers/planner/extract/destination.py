@@ -12,7 +12,6 @@ from dataclasses import dataclass, field, replace
 from functools import cache, cached_property
 from typing import Any
 
-from ledger.core.schema import PROFILES_FIELD
 from ledger.infrahub.errors import IncompleteExtractionError
 from ledger.infrahub.nodes import FieldSelection, ObservedObject, PeerPointer
 from ledger.plan.canonical import canonical_json_text
@@ -133,22 +132,8 @@ async def load_destination(
         pending = sorted(peer_kinds - side.by_id.keys())
     extraction.require_all_peers()
     await reader.save()  # This frees the cache, so the identities can take its memory.
-    _mark_inherited_links(side, mapping)
     _identify_nodes(side, mapping)
     return side
-
-
-def _mark_inherited_links(side: DestinationSide, mapping: CompiledMapping) -> None:
-    """Mark each relationship that has the same peers as in one of the object's profiles."""
-    for kind in mapping.kinds:
-        for node in side.get_nodes(kind):
-            for pointer in node.many.get(PROFILES_FIELD, ()):
-                profile = side.by_id[pointer.kind][pointer.id]
-                node.inherited += tuple(
-                    name
-                    for name in mapping.find_profile_links(profile.kind)
-                    if set(node.get_pointers(name)) == set(profile.get_pointers(name))
-                )
 
 
 class _Extraction:
@@ -202,13 +187,14 @@ class _Extraction:
     def _select_fields(self, kind: str) -> FieldSelection:
         """Return the fields to read.
 
-        For each attribute that a row can set to null, ``origins`` also asks whether its value is a default or comes
+        For each field that a row can set to null, ``origins`` also asks whether its value is a default or comes
         from a profile, because such a value satisfies the null.
         """
         selection, mapped = self._mapping.select_fields(kind), self._mapping.kinds.get(kind)
         if mapped is None:
             return selection
-        names = set(mapped.fields).intersection(selection.attributes).difference(mapped.identifiers)
+        inheritable = self._mapping.schema.find_profile_links(kind).union(selection.attributes)
+        names = inheritable.intersection(mapped.fields).difference(mapped.identifiers)
         return replace(selection, origins=tuple(sorted(names)))
 
     def _build_node(self, item: ObservedObject) -> NodeRecord:

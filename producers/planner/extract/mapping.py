@@ -13,7 +13,7 @@ from itertools import chain
 from typing import Any
 
 from ledger.core.errors import ApplyLedgerError
-from ledger.core.schema import PROFILES_FIELD, TEMPLATE_FIELD, Attribute, DestinationSchema, KeyPath, Kind, Relationship
+from ledger.core.schema import TEMPLATE_FIELD, Attribute, DestinationSchema, KeyPath, Kind, Relationship
 from ledger.core.text import with_close_match
 from ledger.infrahub.nodes import FieldSelection
 from ledger.plan.canonical import canonical_json_bytes
@@ -196,22 +196,13 @@ class CompiledMapping:
                     siblings.update(self.schema.concrete_kinds(generic.kind))
         return tuple(sorted(siblings - set(self.kinds)))
 
-    def find_profile_links(self, kind: str) -> set[str]:
-        """Return the mapped relationships that a profile kind can supply to the kinds that refer to it."""
-        fields: set[str] = set()
-        for mapped in self.kinds.values():
-            if kind in mapped.peer_kinds.get(PROFILES_FIELD, ()):
-                fields.update(mapped.fields)
-        links = self.schema.kinds[kind].relationships
-        return {name for name in fields if name in links and links[name].kind != "Group"}
-
     def select_fields(self, kind: str) -> FieldSelection:
         """Return the fields to read from the destination: mapped fields, identifiers and key parts.
 
         The collision check needs key parts even if they are not mapped.
         """
         mapped, definition = self.kinds.get(kind), self.schema.kinds[kind]
-        names = {*self.get_identifiers(kind), *self.find_profile_links(kind)}
+        names = set(self.get_identifiers(kind))
         if kind == NAMESPACE_KIND:
             names.add(DEFAULT_NAMESPACE_FLAG)
         if has_namespace(definition):

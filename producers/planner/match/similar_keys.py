@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 
-from ledger.core.text import remove_invisible
+from ledger.core.text import normalise_appearance
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.holds import Hold
 from producers.planner.extract.records import ObjectRef
@@ -34,16 +34,16 @@ def _hold_in_kind(context: PlanningContext, kind: str, rows: Sequence[Row]) -> S
     for ref in existing + new:
         spellings[_get_visible_text(ref)].add(ref)
 
-    reason = f"a new key of {kind} differs from another one only in invisible characters"
+    reason = f"a new key of {kind} differs from another one only in invisible characters or in Unicode form"
     hold = Hold(cause="similar_key", reason=reason)
     writes, deletes = {}, {}
     for row in rows:
         visible = _get_visible_text(row.ref)
         others = spellings[visible] - {row.ref}
         nodes = [node for ref in others for node in context.destination.find(ref)]
-        # Of two new keys that look alike, the one without invisible characters is taken to be right.
-        has_invisible = visible != row.ref.text
-        if nodes or (others and has_invisible):
+        # Of two new keys that look alike, the one in the plain form is taken to be right.
+        is_unusual = visible != row.ref.text
+        if nodes or (others and is_unusual):
             writes[row.record] = hold
         for node in nodes:
             deletes[node.id] = hold
@@ -51,6 +51,8 @@ def _hold_in_kind(context: PlanningContext, kind: str, rows: Sequence[Row]) -> S
 
 
 def _get_visible_text(ref: ObjectRef) -> str:
-    """Return the text of an identity without invisible characters in its attributes. Peers have their own check."""
-    visible = {name: remove_invisible(part) if isinstance(part, str) else part for name, part in ref.identity.items()}
+    """Return the text of an identity with its attributes as they look. Peers have their own check."""
+    visible = {
+        name: normalise_appearance(part) if isinstance(part, str) else part for name, part in ref.identity.items()
+    }
     return ref.text if visible == ref.identity else canonical_json_text(visible)

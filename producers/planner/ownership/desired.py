@@ -11,6 +11,7 @@ from dataclasses import replace
 
 from ledger.core.schema import PROFILES_FIELD, TEMPLATE_FIELD, DestinationSchema
 from ledger.plan.canonical import same_bytes
+from ledger.plan.values import same_instant
 from producers.planner.model import DesiredObject, End, Matches, ObjectId, PlanningContext, Row
 
 
@@ -21,9 +22,11 @@ def build_desired_objects(context: PlanningContext, matches: Matches) -> dict[Ob
         if row.has_valid_identity:
             item = _build_object(context, matches, row)
             item = _drop_supplied_nulls(item, context.schema)
+            item = _drop_inherited_links(item)
             item = _drop_derived_nulls(item)
             item = _drop_self_references(item)
             item = _drop_type_changes(item)
+            item = _share_spelling_of_times(context, item)
             objects.setdefault(item.id, item)
     for object_id, name in _find_nulls_set_by_peers(context, matches, objects):
         objects[object_id] = objects[object_id].without(name)
@@ -63,6 +66,30 @@ def _drop_supplied_nulls(item: DesiredObject, schema: DestinationSchema) -> Desi
         field = item.kind.attributes.get(name) or item.kind.relationships[name]
         if name in inherited or (name in suppliable and not field.optional):
             item = item.without(name)
+    return item
+
+
+def _drop_inherited_links(item: DesiredObject) -> DesiredObject:
+    """Drop the empty relationships whose peers come from a profile, because the object has none of its own."""
+    for name in item.node.inherited if item.node else ():
+        if name in item.peers and not item.peers[name]:
+            item = item.without(name)
+    return item
+
+
+def _share_spelling_of_times(context: PlanningContext, item: DesiredObject) -> DesiredObject:
+    """Spell an instant as another source has claimed it, because claims are compared without the schema."""
+    state = context.claims.get_shared(item.id)
+    if state is None:
+        return item
+    for name, value in item.values.items():
+        if name in item.row.ref.identity or name not in state.owners:
+            continue
+        for source in (state.owners[name], *sorted(state.claims)):
+            claimed = state.claims[source].values.get(name)
+            if source != context.source and same_instant(item.kind.attributes[name], value, claimed):
+                item = item.with_field(name, claimed)
+                break
     return item
 
 

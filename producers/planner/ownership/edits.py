@@ -21,7 +21,7 @@ from typing import Any, NamedTuple
 from ledger.core.schema import Relationship
 from ledger.infrahub.nodes import PeerPointer
 from ledger.ownership.rules import ObjectOwnership
-from ledger.plan.canonical import same_bytes
+from ledger.plan.values import same_value
 from producers.planner.extract.records import NodeRecord
 from producers.planner.model import End, Matches, ObjectId, PlanningContext
 
@@ -66,9 +66,10 @@ class EditFinder:
         if name not in baseline and self._is_adopted(node, name):
             return Edit.NONE
         expected = baseline.get(name)
-        if _has_value(node, name, expected):
+        if self._has_value(node, name, expected):
             return Edit.NONE
-        return Edit.REPAIR if same_bytes(wanted, expected) else Edit.REPLACE
+        attribute = self._context.schema.kinds[node.kind].attributes[name]
+        return Edit.REPAIR if same_value(attribute, wanted, expected) else Edit.REPLACE
 
     def find_link_edits(self, change: PeerChange) -> list[Edit]:
         """Return what a change does on each single end that already exists or, if there is none, to the link itself."""
@@ -90,7 +91,7 @@ class EditFinder:
         overrides, claimed = state.baseline_overrides, state.combine_claims()
         agreed = []
         for name in overrides.values.keys() & node.values.keys():
-            if _has_value(node, name, claimed.values.get(name)):
+            if self._has_value(node, name, claimed.values.get(name)):
                 agreed.append(name)
         for name, peer_id in overrides.links.items():
             current_id = self._find_current_peer((node.id, name))
@@ -103,6 +104,11 @@ class EditFinder:
             if current_ids & in_question == claimed_ids & in_question:
                 agreed.append(name)
         return sorted(agreed)
+
+    def _has_value(self, node: NodeRecord, name: str, value: Any) -> bool:
+        if value is None and name in node.inherited:  # A default, or the value of a profile.
+            return True
+        return same_value(self._context.schema.kinds[node.kind].attributes[name], node.values.get(name), value)
 
     def _is_link_read(self, node: NodeRecord, name: str, peer_id: str | None) -> bool:
         """Return whether a link from a single end to a peer would have been read, from either of its ends."""
@@ -130,6 +136,8 @@ class EditFinder:
         expected_id, current_id = baseline.get(name), self._find_current_peer(end)
         if current_id == expected_id:  # Both are None if the end is empty, as expected.
             return Edit.NONE
+        if expected_id is None and name in self._nodes[node_id].inherited:
+            return Edit.NONE
         is_lost_with_peer = current_id is None and expected_id not in self._nodes
         if is_lost_with_peer:  # The deletion of the peer is the edit, not the empty end.
             return Edit.NONE
@@ -149,7 +157,8 @@ class EditFinder:
             is_expected = node.id in self._get_baseline(peer.id).peers.get(reverse.name, ())
         if change.is_added:
             return Edit.REPAIR if is_expected else Edit.NONE
-        return Edit.NONE if is_expected or self._is_adopted(node, change.name) else Edit.REPAIR
+        is_from_profile = change.name in node.inherited
+        return Edit.NONE if is_expected or is_from_profile or self._is_adopted(node, change.name) else Edit.REPAIR
 
     # The peers of single ends. The indexes are built only if a plan needs them.
 
@@ -180,8 +189,3 @@ class EditFinder:
                 for ref in refs:
                     peers |= self._context.find_single_ends(row.kind, (object_id, name), self._matches.get_pointer(ref))
         return peers
-
-
-def _has_value(node: NodeRecord, name: str, value: Any) -> bool:
-    is_default = value is None and name in node.inherited  # That includes the value of a profile.
-    return is_default or same_bytes(node.values.get(name), value)

@@ -38,6 +38,7 @@ from producers.planner.triage.guards import find_guard_holds
 from producers.planner.triage.losses import hold_mass_losses, record_held_loss
 from producers.planner.triage.parts import PlanPart, divide_changes
 from producers.planner.triage.proposals import ProposalQueue
+from producers.planner.triage.relinks import restore_links
 from producers.planner.triage.retries import RetryVerdicts, find_retries, keep_new_row_ids, order_retries_last
 from producers.planner.triage.selection import Selection
 from producers.planner.triage.wanted import WantedPlan
@@ -122,6 +123,7 @@ def _judge_full_plan(
     attempted = content if selection is None else selection.narrow_changes(content)
     retries = find_retries(attempted, request)
     content = _skip_as_problems(content, retries.skipped)
+    content = restore_links(wanted, content, attempted, retries.skipped)
     content = order_retries_last(content, retries.due)
 
     holds = _find_holds(wanted, earlier, content)

@@ -124,7 +124,11 @@ class FakeDestination(InfrahubReader):
             attributes={name: value(name) for name in fields.attributes},
             one={name: item.one.get(name) for name in fields.one},
             many={name: tuple(item.many.get(name, ())) for name in fields.many},
-            inherited=tuple(n for n in fields.origins if item.attributes.get(n) is None and value(n) is not None),
+            inherited=tuple(
+                n
+                for n in fields.attributes
+                if n in fields.origins and item.attributes.get(n) is None and value(n) is not None
+            ),
         )
 
     def add(self, kind: str, /, **fields: Any) -> StoredObject:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any
 
+from ledger.app.reports.drift import find_drift
 from ledger.core.exit_codes import ExitCode
 from ledger.ownership.rules import ObjectOwnership, Ownership
 from ledger.plan import read_saved_plan
@@ -93,6 +94,12 @@ class Lab:
         assert await self.apply(run) is ExitCode.DONE, self.pipeline.log[-2:]
         assert is_settled(await self.plan(source, inventory, **options))
         return run
+
+    async def list_drift(self) -> list[tuple[str, str | None]]:
+        async with self.pipeline.open_reader() as reader, self.pipeline.open_ledger() as ledger:
+            row = await ledger.get_binding(self.pipeline.binding)
+            assert row is not None
+            return [(item.name, item.field) for item in await find_drift(ledger, row, reader, None)]
 
     def find(self, name: str) -> Any:
         nodes = self.pipeline.sandbox.store.branches[self.pipeline.branch].nodes

@@ -9,7 +9,7 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, NamedTuple
 
 from graphql import FieldNode, GraphQLField, GraphQLInterfaceType, GraphQLObjectType, GraphQLSchema, SelectionSetNode
 from graphql.execution.values import get_argument_values
@@ -94,6 +94,14 @@ class ReadContext:
         return cached
 
 
+class _Link(NamedTuple):
+    """The object and the relationship through which a peer is read, and when they were linked."""
+
+    holder: Node
+    field: str
+    since: str
+
+
 class Projector:
     """Compiles the selections of a document into getters."""
 
@@ -157,7 +165,7 @@ class Projector:
             if len(peers) > 1:
                 raise ResolverError("At most, one relationship expected")
             for peer_id, since in peers.items():
-                return edge(context.branch.nodes[peer_id], context, since)
+                return edge(context.branch.nodes[peer_id], context, _Link(node, item.name, since))
             return dict(empty)
 
         return get
@@ -179,31 +187,35 @@ class Projector:
             total = sum(node.count_edges(end.slot, peer.id) for peer in peers)
             result: dict[str, Any] = dict.fromkeys(counts, total)
             for key, edge in edge_keys:
-                result[key] = [edge(peer, context, edges[peer.id]) for peer in paginate(peers, arguments)]
+                result[key] = [
+                    edge(peer, context, _Link(node, item.name, edges[peer.id])) for peer in paginate(peers, arguments)
+                ]
             return result
 
         return get
 
-    def _compile_edge(self, item: SelectedField) -> Callable[[Node, ReadContext, str | None], dict[str, Any]]:
+    def _compile_edge(self, item: SelectedField) -> Callable[[Node, ReadContext, _Link | None], dict[str, Any]]:
         """Return the getter for an edge: its node and metadata."""
         parts = self._selector.collect(item.selections, _NO_TYPES)
         getters = [(part.key, self._compile_edge_part(part)) for part in parts]
 
-        def edge(node: Node, context: ReadContext, since: str | None) -> dict[str, Any]:
-            return {key: get(node, context, since) for key, get in getters}
+        def edge(node: Node, context: ReadContext, link: _Link | None) -> dict[str, Any]:
+            return {key: get(node, context, link) for key, get in getters}
 
         return edge
 
-    def _compile_edge_part(self, part: SelectedField) -> Callable[[Node, ReadContext, str | None], Any]:
+    def _compile_edge_part(self, part: SelectedField) -> Callable[[Node, ReadContext, _Link | None], Any]:
         if part.name == "node":
             project = self.compile_object(part.selections)
-            return lambda node, context, _since: project(node, context)
+            return lambda node, context, _link: project(node, context)
         keys = [(field.key, field.name) for field in self._selector.collect(part.selections, _NO_TYPES)]
         if part.name == "node_metadata":
-            return lambda node, _context, _since: {key: _get_node_metadata(node, name) for key, name in keys}
+            return lambda node, _context, _link: {key: _get_node_metadata(node, name) for key, name in keys}
         if part.name == "__typename":
-            return lambda _node, _context, _since: "Edge"
-        return lambda _node, _context, since: {key: _get_edge_property(name, since) for key, name in keys}
+            return lambda _node, _context, _link: "Edge"
+        return lambda peer, context, link: {
+            key: _get_edge_property(context.branch, name, link, peer) for key, name in keys
+        }
 
     def _get_definition(self, type_name: str, name: str) -> GraphQLField:
         named_type = self._schema.type_map[type_name]
@@ -221,9 +233,22 @@ def _get_node_metadata(node: Node, name: str) -> Any:
     return node.created_at if name == "created_at" else None
 
 
-def _get_edge_property(name: str, since: str | None) -> Any:
-    if name == "updated_at":
-        return since
+def _find_supplying_profile(branch: BranchStore, link: _Link, peer: Node) -> dict[str, str] | None:
+    """Return the profile from which a link counts as inherited: any of the object's that has the same link."""
+    profiles = link.holder.kind.ends.get("profiles")
+    for profile_id in link.holder.peer_ids(profiles.slot) if profiles else ():
+        profile = branch.nodes[profile_id]
+        end = profile.kind.ends.get(link.field)
+        if end is not None and peer.id in profile.peer_ids(end.slot):
+            return {"id": profile.id, "__typename": profile.kind.name}
+    return None
+
+
+def _get_edge_property(branch: BranchStore, name: str, link: _Link | None, peer: Node) -> Any:
+    if link is not None and name == "updated_at":
+        return link.since
+    if link is not None and name == "source":
+        return _find_supplying_profile(branch, link, peer)
     return False if name == "is_protected" else None
 
 

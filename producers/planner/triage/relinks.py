@@ -1,0 +1,116 @@
+"""Put back the links that were removed for a replacement which has failed (ADR 0048).
+
+Suppose that campus ams becomes a room of the same name. The plan unlinks its hosts, deletes the campus, creates the
+room and links the hosts to that. If Infrahub denies the delete, the hosts are left without a place. While plans skip
+the delete, they therefore link the hosts to the campus again, which their source still claims.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Mapping, Set
+
+from ledger.infrahub.nodes import PeerPointer
+from ledger.plan.changes import Change, PlanContent
+from ledger.plan.coverage import CoverageLine, Difference
+from ledger.plan.ids import TargetId
+from ledger.plan.model import collect_removed
+from producers.planner.extract.records import NodeRecord
+from producers.planner.model import Draft, Matches, PlanningContext
+from producers.planner.operations import build_operation
+from producers.planner.ownership.edits import Edit, EditFinder, PeerChange
+from producers.planner.triage.wanted import WantedPlan
+
+_REASON = "restores the links that were removed for a replacement which has failed"
+
+
+def restore_links(
+    wanted: WantedPlan, content: PlanContent, attempted: PlanContent, failed: Collection[TargetId]
+) -> PlanContent:
+    """Return ``content`` with an update for each object that was unlinked from a node whose delete is now skipped.
+
+    ``attempted`` is the plan before the ``failed`` changes and their dependants were skipped.
+    """
+    context, matches = wanted.context, wanted.computed.matches
+    staying = set(collect_removed(attempted.deletes)).difference(collect_removed(content.deletes))
+    if not staying:
+        return content
+    finder = _UnlinkFinder(context, matches, staying)
+    dependants = (attempted.targets - content.targets).difference(failed)
+    lines = {change.target: change.line for change in attempted.changes if change.target in dependants}
+
+    repairs = []
+    for draft in wanted.computed.drafts:
+        node, line = draft.node, lines.get(draft.operation.target)
+        if node is None or line is None or node.ref != draft.row.ref:  # A skipped rename leaves no name to write under.
+            continue
+        if missing := finder.find_missing_peers(node, draft.list_changed_links()):
+            repairs.append(_build_repair(context, matches, draft, node, line, missing))
+    repaired = {change.target for change in repairs}
+    other_lines = [line for line in content.other_lines if line.destination_id not in repaired]
+    return content.select([*repairs, *content.changes], other_lines)
+
+
+class _UnlinkFinder:
+    """Finds the links to the ``staying`` nodes that the source claims, and that the ledger itself has removed."""
+
+    def __init__(self, context: PlanningContext, matches: Matches, staying: Set[str]) -> None:
+        self._context = context
+        self._edits = EditFinder(context, matches)
+        self._staying = staying & context.destination.nodes.keys()
+        self._referrers: dict[str, set[str]] = defaultdict(set)  # The staying nodes that claim a link to each node.
+        for node_id in self._staying:
+            for peer_id in self._list_claimed_peers(node_id):
+                self._referrers[peer_id].add(node_id)
+
+    def find_missing_peers(self, node: NodeRecord, names: Collection[str]) -> dict[str, list[PeerPointer]]:
+        """Return the peers to link again, by relationship."""
+        peer_ids = (self._staying & set(self._list_claimed_peers(node.id))) | self._referrers[node.id]
+        missing = defaultdict(list)
+        for peer_id in sorted(peer_ids):
+            peer = PeerPointer(self._context.destination.nodes[peer_id].kind, peer_id)
+            for name in names:
+                if self._was_unlinked(node, name, peer):
+                    missing[name].append(peer)
+        return missing
+
+    def _was_unlinked(self, node: NodeRecord, name: str, peer: PeerPointer) -> bool:
+        is_taken = node.one.get(name) is not None or peer in node.get_pointers(name)
+        if is_taken or not self._context.claims.has_own_link(node, name, peer):
+            return False
+        reverse = self._context.mapping.get_reverse(node.kind, name, peer.kind)
+        edits = self._edits.find_link_edits(PeerChange(node, name, peer, reverse, is_added=True))
+        return all(edit is Edit.NONE for edit in edits)
+
+    def _list_claimed_peers(self, node_id: str) -> list[str]:
+        claim = self._context.claims.get_own_claim(node_id)
+        return claim.list_peers() if claim else []
+
+
+def _build_repair(
+    context: PlanningContext,
+    matches: Matches,
+    draft: Draft,
+    node: NodeRecord,
+    line: CoverageLine,
+    missing: Mapping[str, list[PeerPointer]],
+) -> Change:
+    """Narrow a skipped update and its line to the missing links. The claim has them already, and stays as it is."""
+    item = draft.desired
+    for name, peers in missing.items():
+        item = item.with_field(name, tuple(map(matches.name_peer, [*node.get_pointers(name), *peers])))
+    operation = build_operation(item, missing, context.schema)
+    differences = {}
+    for name in missing:
+        differences[name] = Difference(observed=line.differences[name].observed, desired=operation.field_values[name])
+    narrowed = {
+        "tier": operation.tier,
+        "reason": _REASON,
+        "differences": differences,
+        "peer_ids": {name: ids for name, ids in line.peer_ids.items() if name in missing},
+        "protected": {name: owners for name, owners in line.protected.items() if name in missing},
+        "inherited": [name for name in line.inherited if name in missing],
+        "undone_edits": [],
+        "conflicts": [conflict for conflict in line.conflicts if conflict.is_lost],
+    }
+    return Change(operation.target, node.kind, operation, line=line.model_copy(update=narrowed))
