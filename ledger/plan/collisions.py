@@ -78,7 +78,7 @@ class CollisionIndex:
         self._schema = schema
         self._rules_by_kind: dict[str, tuple[_Rule, ...]] = {}
         self._rules: dict[tuple[str, frozenset[str]], _Rule] = {}
-        self._lookalikes: dict[tuple[str, str], list[_Object]] = defaultdict(list)  # By kind and name, see _fold_text.
+        self._lookalikes: dict[tuple[str, str], list[_Object]] = defaultdict(list)  # By kind and folded name.
         self._peers: dict[bytes, bytes] = {}  # The normalised encoding of each peer, by its encoding as given.
         self._created_kinds: set[str] = set()
         self._create_rules: set[_Rule] = set()

@@ -49,7 +49,9 @@ async def read_node_writes(tx: Transaction, run_id: str, run: RunProgress) -> di
     writes: dict[str, NodeWrites] = defaultdict(NodeWrites)
     relinked = set()
     for node_ids in split_batches(sorted(run.just_written_kinds)):
-        for record in await tx.session.fetch_all("fold_read_baseline_writes", tx.binding_id, node_ids, run_id):
+        for record in await tx.session.fetch_all(
+            "fold_read_baseline_writes", tx.binding_id, node_ids, run_id, run.is_revert
+        ):
             row = FieldWriteRow(**record)
             writes[row.node_id].rows.append(row)
             if row.peer_ids is not None:
@@ -102,7 +104,7 @@ def record_writes(owned: ObjectOwnership, writes: NodeWrites, run: RunProgress, 
         elif isinstance(value, list):
             # Only what the write changed counts, because it also repeats the peers that people have added.
             added, removed = _compare_peers(row, writes.old_peers.get(row.field, ()))
-            listed = _collect_listed_peers(owned, name, run.source, planned)
+            listed = _collect_listed_peers(owned, name, run, planned)
             baseline.change_peers(name, added=added & listed, removed=removed - listed)
         elif value is None:
             baseline.links[name] = None
@@ -127,11 +129,12 @@ def _record_other_ends(
         if run.get_node_id(target) in writes.linked_by:
             baseline.links[name] = run.get_node_id(target)
     for name in {*baseline.peers, *planned.peers}:
-        listed = _collect_listed_peers(owned, name, run.source, planned)
+        listed = _collect_listed_peers(owned, name, run, planned)
         baseline.change_peers(name, added=writes.linked_by & listed, removed=writes.unlinked_by - listed)
 
 
-def _collect_listed_peers(owned: ObjectOwnership, name: str, source: str, planned: Claim) -> set[str]:
+def _collect_listed_peers(owned: ObjectOwnership, name: str, run: RunProgress, planned: Claim) -> set[str]:
     """Return the peers that any source claims in a list once the whole plan is applied."""
-    claims = owned.claims | {source: planned}
-    return {peer_id for claim in claims.values() for peer_id in claim.peers.get(name, ())}
+    claims = owned.claims | {run.source: planned}
+    targets = {target for claim in claims.values() for target in claim.peers.get(name, ())}
+    return {run.get_node_id(target) or target for target in targets}

@@ -63,7 +63,7 @@ cross join lateral (
 
 -- name: fold_read_baseline_writes
 -- The last confirmed write to each field of the nodes $2, if run $3 made it. That of a create is left out if the
--- claims imply it, which spares a first load nearly all of its rows.
+-- claims imply it, which spares a first load nearly all of its rows. Those of a revert ($4) imply nothing.
 select w.*
 from unnest($2::text[]) as wanted (node_id)
 left join lateral (
@@ -76,7 +76,7 @@ cross join lateral (
     order by field, position desc, branch_position desc
 ) w
 where w.run_id = $3
-  and (w.action = 'update' or o.has_overrides
+  and ($4 or w.action = 'update' or o.has_overrides
        or not (o.owners ->> w.field is not distinct from w.source
                or w.peer_ids is not null and jsonb_typeof(w.new) = 'array'));
 

@@ -88,7 +88,8 @@ def test_transfer_and_release_change_who_may_write(cli: CommandLine) -> None:
 def test_new_on_drift_is_recorded_without_a_change_and_survives_a_transfer(cli: CommandLine) -> None:
     node = cli.sandbox.store.create("BuiltinTag", {"name": "a"}, branch=cli.branch)
     sync_as(cli, "owner", "warm")
-    cli.source(*make_tags("a", "warm"), name="owner", on_drift="keep")
+    config = cli.folder / "config.yml"
+    config.write_text(f"on_drift: keep\n{config.read_text()}")
     cli.expect(0, *SYNC)
     cli.expect(0, "ownership", "transfer", "owner", "heir", "--reason", "renamed", "--branch", cli.branch, "--yes")
     cli.sandbox.store.update(node, {"description": "edited"}, branch=cli.branch)

@@ -46,7 +46,7 @@ def restore_links(
             continue
         if missing := finder.find_missing_peers(node, draft.list_changed_links()):
             repairs.append(_build_repair(context, matches, draft, node, line, missing))
-    repaired = {change.target for change in repairs}
+    repaired: set[str] = {change.target for change in repairs}
     other_lines = [line for line in content.other_lines if line.destination_id not in repaired]
     return content.select([*repairs, *content.changes], other_lines)
 
