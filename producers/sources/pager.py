@@ -17,13 +17,18 @@ A source uses the first of these reads that its API allows:
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from itertools import pairwise
 
+from producers.errors import SourceUnreadableError
 from producers.sources.pages import FIRST_PAGE, PagedEndpoint, PageRequest, Row, SourcePage
 
 _MAX_ATTEMPTS = 3  # For one page, and for one scan of all pages.
 _MAX_STEPS_BACK = 20
+_PAGES_BEFORE_PROBE = 50
+_FAR_POSITION = 10_000_000  # A page number or an offset that no endpoint reaches.
+_MAX_UNCOUNTED_PAGES = 20_000
 
 
 def read_by_id(endpoint: PagedEndpoint) -> Iterator[Row]:
@@ -151,18 +156,40 @@ def read_in_sequence(endpoint: PagedEndpoint, first: SourcePage, on_doubt: Calla
     total = None if counts_only_its_page else first.hints.trusted_total
 
     progress = _Progress(rows=0, pages=0, last=first, total=total)
-    for page in _follow_pages(endpoint, first):
-        if total is not None and page.hints.total not in (None, total):
-            raise endpoint.build_incomplete_error(f"its total changed from {total} to {page.hints.total} rows")
-        yield from page.rows
-        progress = _Progress(progress.rows + len(page.rows), progress.pages + 1, page, total)
-        if progress.has_reached_count:
-            break  # Some APIs answer a request beyond the last page with an error.
+    try:
+        for page in _follow_pages(endpoint, first):
+            if total is not None and page.hints.total not in (None, total):
+                raise endpoint.build_incomplete_error(f"its total changed from {total} to {page.hints.total} rows")
+            yield from page.rows
+            progress = _Progress(progress.rows + len(page.rows), progress.pages + 1, page, total)
+            if progress.has_reached_count:
+                break  # Some APIs answer a request beyond the last page with an error.
+            _require_end(endpoint, progress)
+    except SourceUnreadableError:
+        # If the request only tested a total that may well be right, its failure leaves the read doubtful.
+        if progress.rows != first.hints.total or progress.last.hints.promises_more:
+            raise
 
     if shortfall := progress.describe_shortfall():
         raise endpoint.build_incomplete_error(shortfall)
     if endpoint.settings.paged and not progress.has_proof_of_end:
         on_doubt()
+
+
+def _require_end(endpoint: PagedEndpoint, progress: _Progress) -> None:
+    """Raise if a read would go on for ever, as when the server repeats rows that have no ids and keep changing."""
+    if progress.total is not None and progress.rows > progress.total:
+        raise endpoint.build_incomplete_error(f"{progress.rows} of {progress.total} rows arrived")
+    if progress.pages > max(_MAX_UNCOUNTED_PAGES, progress.total or 0):
+        raise endpoint.build_incomplete_error(f"it has not ended after {progress.pages:,} pages")
+
+    param = endpoint.settings.page_param or endpoint.settings.offset_param
+    is_blind = not (progress.has_proof_of_end or progress.last.hints.promises_more or progress.last.has_ids)
+    if param is None or not is_blind or progress.pages != _PAGES_BEFORE_PROBE:
+        return
+    with suppress(SourceUnreadableError):  # An error shows that the pages end somewhere.
+        if endpoint.fetch(PageRequest({param: _FAR_POSITION})).rows:
+            raise endpoint.build_incomplete_error(f"its pages never end, because it sends rows for any {param}")
 
 
 def _follow_pages(endpoint: PagedEndpoint, first: SourcePage) -> Iterator[SourcePage]:
@@ -180,8 +207,19 @@ def _follow_pages(endpoint: PagedEndpoint, first: SourcePage) -> Iterator[Source
         is_copy = page.repeats(previous)
         # If an API numbers its pages from 1, page 1 is a copy of the first page, whose request had no number.
         is_page_one = request.query == {endpoint.settings.page_param: 1}
+        if is_page_one and not is_copy and not page.has_ids:
+            is_copy = _repeats_stable_values(endpoint, first, page)
         if is_copy and not is_page_one:
             return
         if not is_copy:
             yield page
         previous = page
+
+
+def _repeats_stable_values(endpoint: PagedEndpoint, first: SourcePage, page: SourcePage) -> bool:
+    """Return whether a page equals the first, apart from the columns that differ when the first is read again."""
+    again = endpoint.fetch(FIRST_PAGE)
+    stable = [name for name in first.rows[0] if first.list_values([name]) == again.list_values([name])]
+    if not stable:
+        raise endpoint.build_incomplete_error("its rows have no id, and change with each request")
+    return page.list_values(stable) == first.list_values(stable)

@@ -51,9 +51,9 @@ class SourcePage:
         if not self.rows:
             return False
         columns = self._list_identifying_columns()
-        ids = self._list_values(columns)
+        ids = self.list_values(columns)
         if columns and len(set(ids)) == len(ids):
-            return ids == other._list_values(columns)
+            return ids == other.list_values(columns)
         are_both_first = self.hints.page_number == other.hints.page_number == 1
         return are_both_first or self.rows == other.rows
 
@@ -66,7 +66,8 @@ class SourcePage:
         # Those may be ids of parents: one page has the port eth0 of each device, and the next has eth1.
         return id_columns + [column for column in self.rows[0] if column.endswith("name")]
 
-    def _list_values(self, columns: Sequence[str]) -> list[str]:
+    def list_values(self, columns: Sequence[str]) -> list[str]:
+        """Return a text for each row, which is equal for rows that agree in these columns."""
         return [repr([row.get(name) for name in columns]) for row in self.rows]
 
 

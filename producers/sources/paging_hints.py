@@ -25,7 +25,9 @@ _TOTAL = re.compile(rf"total(count|size|{_ROWS}(count)?)?|{_ROWS}total|numfound|
 _COUNT = re.compile(rf"({_ROWS})?count|num{_ROWS}")
 _PAGE_COUNT = re.compile(r"(total|num|nb)?pages|(total)?pagecount|lastpage")
 _PAGE_NUMBER = re.compile(r"(current)?page(number)?")
-_HAS_MORE = re.compile(rf"(has|is)?(more|next)(pages?|data|{_ROWS})?(available)?|(is)?truncated")
+_HAS_MORE = re.compile(rf"(has|is)?(more|next)(pages?|data|{_ROWS})?(available)?")
+_TRUNCATED = re.compile(r"(is)?truncated")
+_PAGE_SIZE = re.compile(r"limit|pagesize|(items)?perpage|maxresults")
 _IS_LAST = re.compile(r"(is)?last(page)?|done")
 _NEXT = re.compile(r"(odata|links?)?next(page|records)?(cursor|token|id|key|marker|offset|number|link|url|uri|href)?")
 _CURSOR = re.compile(r"(end)?cursor|after|continuation(token)?|pag(e|ing)token|continue|marker|scrollid|bookmark")
@@ -69,14 +71,20 @@ def parse_hints(
     totals = _select_path(envelope, settings.total_path) if settings.total_path else _select(values, _TOTAL)
     total = _find_number(totals)
     count = _find_number(_select(values, _COUNT))
-    trusted_count = None if count == row_count else count
+    trusted_total = total
+    if total is None and count != row_count:
+        trusted_total = count
+    elif total == row_count and _may_have_more_pages(values, row_count, settings):
+        trusted_total = None
 
     successors = _select_path(envelope, settings.cursor_path) if settings.cursor_path else _list_successors(values)
     cursors = [value for value in _select(values, _CURSOR) if isinstance(value, str | int | None)]
     if settings.cursor_param and not successors and not any(cursors):
         successors = cursors  # The user says that the API has cursors, so an empty one marks the last page.
     # Go by a flag if there is one, because some APIs name a next page even after the last.
-    signs_of_more = _list_flags(values) or successors
+    # "Not truncated" may be about this page alone, so it does not outweigh a next one.
+    truncated = [value for value in _select(values, _TRUNCATED) if isinstance(value, bool)]
+    signs_of_more = [*(_list_flags(values) or successors), *truncated]
 
     page_number = _find_number(_select(values, _PAGE_NUMBER))
     last_page = _find_number([values.get("lastpage")])
@@ -85,7 +93,7 @@ def parse_hints(
 
     return PagingHints(
         total=count if total is None else total,
-        trusted_total=trusted_count if total is None else total,
+        trusted_total=trusted_total,
         page_count=_find_number(_select(values, _PAGE_COUNT)),
         page_number=page_number if settings.page_param else None,
         offset=_find_number([values.get("offset")]),
@@ -94,6 +102,18 @@ def parse_hints(
         next=next(filter(None, successors), None),
         cursor=next(filter(None, cursors), None),
     )
+
+
+def _may_have_more_pages(values: Mapping[str, Any], row_count: int, settings: RestSettings) -> bool:
+    """Return whether there is a reason to doubt a total that equals the number of rows in its own page."""
+    if not row_count or settings.total_path or not settings.paged:
+        return False
+    if page_count := _find_number(_select(values, _PAGE_COUNT)):
+        return page_count > 1
+    if page_size := _find_number(_select(values, _PAGE_SIZE)):
+        return row_count >= page_size
+    has_cursor = any(_select(values, _CURSOR))
+    return bool(settings.page_param or settings.offset_param) or has_cursor or row_count == settings.page_size
 
 
 def _collect_values(response: httpx.Response, envelope: Mapping[str, Any]) -> dict[str, Any]:

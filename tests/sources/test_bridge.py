@@ -145,6 +145,8 @@ async def test_adapter_gets_no_credential_of_the_destination(tmp_path: Path) -> 
         ("import vendor_sdk", {}, "No module named 'vendor_sdk'"),
         ("import os; os._exit(9)", {}, "ended with status 9"),
         ("", {"python": "./missing"}, "cannot be run"),
+        ("import threading; threading.Event().wait(5)", {"adapter_timeout": "0.1"}, "did not finish within 0.1 s"),
+        ("", {"adapter_timeout": "soon"}, "'adapter_timeout' is not a positive number"),
         ("", {"python": None}, "names no interpreter"),
     ],
 )

@@ -179,3 +179,48 @@ def test_page_with_the_same_parents_is_no_copy(server: RestServer, monkeypatch: 
     source = RestSource(settings=settings, base_directory=Path(), context=SourceContext(), overridden=())
     with closing(source):
         assert [row["name"] for row in source.rows("ports")] == ["eth1"] * 3 + ["eth2"] * 3
+
+
+@pytest.mark.parametrize("settings", [PAGE, OFFSET])
+def test_total_of_one_page_does_not_end_the_read(server: RestServer, settings: dict[str, Any]) -> None:
+    assert read(server, lambda at, more: {"total": len(ROWS[at : at + 3])}, **settings) == (7, None)
+
+
+def test_total_of_one_full_page_is_doubtful(server: RestServer) -> None:
+    _, doubt = read(server, lambda at, more: {"total": 3, "per_page": 3})
+    assert doubt is not None
+
+
+def test_link_is_followed_although_the_page_is_not_truncated(server: RestServer) -> None:
+    assert read(server, lambda at, more: {"truncated": False, "next": more and f"?after={more}"}) == (7, None)
+
+
+def read_changing_rows(server: RestServer, last_page: int, beyond: int = 200, **body: Any) -> tuple[list[int], bool]:
+    """Return the names of rows without ids, and whether the read is doubtful. Pages after the last one repeat it."""
+    uptimes = iter(range(300))  # A read that never ends runs out of these.
+
+    def respond(request: httpx.Request) -> httpx.Response:
+        number = int(request.url.params.get("page", 1))
+        end = 3 * min(number, last_page)
+        rows = [{"name": name, "uptime": next(uptimes)} for name in range(end - 3, end)]
+        return httpx.Response(beyond if number > last_page else 200, json={"results": rows, **body})
+
+    settings = {"url": server.url, "auth_method": "none", "verify_ssl": False, "attempts": 1, **PAGE}
+    source = RestSource(settings=settings, base_directory=Path(), context=SourceContext(), overridden=())
+    with pytest.MonkeyPatch.context() as patch, closing(source):
+        patch.setattr(server, "respond", respond)
+        return [row["name"] for row in source.rows("hosts")], source.incomplete_read is not None
+
+
+def test_changing_rows_of_the_first_page_count_once(server: RestServer) -> None:
+    assert read_changing_rows(server, last_page=2, total=6) == (list(range(6)), False)
+
+
+@pytest.mark.parametrize(("body", "message"), [({}, "pages never end"), ({"total": 7}, "9 of 7 rows")])
+def test_changing_rows_do_not_make_a_read_loop(server: RestServer, body: dict[str, Any], message: str) -> None:
+    with pytest.raises(ApplyLedgerError, match=message):
+        read_changing_rows(server, last_page=2, **body)
+
+
+def test_total_of_one_page_is_doubtful_if_the_next_is_an_error(server: RestServer) -> None:
+    assert read_changing_rows(server, last_page=1, beyond=404, total=3) == ([0, 1, 2], True)

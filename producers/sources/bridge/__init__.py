@@ -13,6 +13,7 @@ import json
 import os
 import re
 import subprocess
+import time
 from collections.abc import Iterator, Mapping, Set
 from contextlib import suppress
 from functools import cached_property
@@ -36,6 +37,8 @@ _WITHHELD_PREFIXES = ("INFRAHUB_", "APPLY_LEDGER_")
 _ADAPTER_PATHS_VARIABLE = "INFRAHUB_SYNC_ADAPTER_PATHS"
 _UNMISTAKABLE_LENGTH = 12
 _HEARTBEAT_SECONDS = 0.5
+_TIMEOUT_SETTING = "adapter_timeout"  # Many adapters have a ``timeout`` of their own, for one request.
+_DEFAULT_TIMEOUT = 3600
 _TYPE_NAMES = {
     ValueType.NUMBER: "int",
     ValueType.BOOLEAN: "bool",
@@ -70,6 +73,7 @@ class AdapterSource:
         self._heartbeat = context.heartbeat
         self._settings = dict(settings)
         self._python = _locate_interpreter(self._settings.pop(INTERPRETER_SETTING, None), base_directory)
+        self._timeout = _parse_timeout(self._settings.pop(_TIMEOUT_SETTING, _DEFAULT_TIMEOUT))
         extra_paths = context.environ.get(_ADAPTER_PATHS_VARIABLE, "").split(os.pathsep)
         self._adapter_paths = [*filter(None, extra_paths), *(config.adapters_path or ())]
         self._spec = config.source.adapter or config.source.name
@@ -147,11 +151,16 @@ class AdapterSource:
         """Send the request, and return the process's stdout and stderr when it has ended."""
         with suppress(BrokenPipeError):  # The process has ended already, which the caller reports.
             cast("IO[bytes]", process.stdin).write(request)  # communicate() stops sending at its first timeout.
-        while True:
+        deadline = time.monotonic() + self._timeout
+        while time.monotonic() < deadline:
             try:
                 return process.communicate(timeout=_HEARTBEAT_SECONDS)
             except subprocess.TimeoutExpired:
                 self._heartbeat()
+        raise SourceUnreadableError(
+            f"The adapter of the source {self._config.source.name!r} did not finish within {self._timeout:g} seconds.",
+            next_action=f"check the system that it reads, or raise source.settings.{_TIMEOUT_SETTING}",
+        )
 
     def _build_request(self) -> dict[str, Any]:
         """Return what the runner needs. Of the destination, it learns only the shape of the mapped kinds."""
@@ -196,6 +205,14 @@ def _locate_interpreter(setting: object, base_directory: Path) -> str:
         )
     # Links are not resolved, because that would leave the virtual environment.
     return str(base_directory / os.path.expanduser(setting)) if "/" in setting else setting
+
+
+def _parse_timeout(setting: object) -> float:
+    with suppress(ValueError):
+        seconds = float(str(setting))
+        if seconds > 0:
+            return seconds
+    raise build_setting_error(_TIMEOUT_SETTING, "is not a positive number of seconds")
 
 
 def _build_references(peers: Any, loaded: Set[str]) -> Any:
