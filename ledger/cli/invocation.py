@@ -20,7 +20,7 @@ import typer
 
 from ledger.app.context import Context
 from ledger.app.settings import Settings, load_settings
-from ledger.cli.output import TerminalReporter
+from ledger.cli.output import TerminalReporter, reserve_stdout
 from ledger.core.telemetry import configure_logging, export_spans
 
 T = TypeVar("T")
@@ -68,7 +68,7 @@ def call_app(
         async with Context.open(settings, reporter=TerminalReporter(), actor=actor) as app:
             return await use_case(app)
 
-    with export_spans() if traced else nullcontext():
+    with reserve_stdout(), export_spans() if traced else nullcontext():
         return asyncio.run(call())
 
 

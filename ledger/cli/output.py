@@ -6,10 +6,11 @@ import json
 import sys
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, redirect_stdout
+from contextvars import ContextVar
 from datetime import UTC, datetime
 from enum import StrEnum
-from typing import Any
+from typing import Any, TextIO
 
 from rich.cells import cell_len
 from rich.console import Console
@@ -45,6 +46,8 @@ stderr = Console(stderr=True, highlight=False, markup=False, soft_wrap=True)
 LINE_INTERVAL = 10.0
 """Seconds between two progress lines when stderr is not a terminal."""
 
+_reserved_stdout: ContextVar[TextIO] = ContextVar("reserved_stdout")
+
 
 class OutputFormat(StrEnum):
     """The format of the data on stdout."""
@@ -54,9 +57,26 @@ class OutputFormat(StrEnum):
     NDJSON = "ndjson"
 
 
+@contextmanager
+def reserve_stdout() -> Iterator[None]:
+    """Send what other code prints to stderr, so that a source plug-in cannot corrupt the data."""
+    token = _reserved_stdout.set(get_stdout())
+    try:
+        with redirect_stdout(sys.stderr):
+            yield
+    finally:
+        _reserved_stdout.reset(token)
+
+
+def get_stdout() -> TextIO:
+    """Return the stream for data, also inside :func:`reserve_stdout`."""
+    return _reserved_stdout.get(sys.stdout)
+
+
 def get_stdout_console() -> Console:
     """Return a console for tables, as wide as the terminal or ``PIPE_WIDTH`` in a pipe."""
-    return Console(highlight=False, markup=False, width=None if sys.stdout.isatty() else PIPE_WIDTH)
+    stdout = get_stdout()
+    return Console(file=stdout, highlight=False, markup=False, width=None if stdout.isatty() else PIPE_WIDTH)
 
 
 def format_time(value: datetime | None) -> str:
@@ -71,7 +91,7 @@ def shorten_timestamp(timestamp: str | None) -> str:
 
 def write_document(document: Mapping[str, Any] | Sequence[Any]) -> None:
     """Write one indented JSON document, in which terminal control characters are escaped."""
-    sys.stdout.write(escape_json(json.dumps(document, indent=2, ensure_ascii=False)) + "\n")
+    get_stdout().write(escape_json(json.dumps(document, indent=2, ensure_ascii=False)) + "\n")
 
 
 def write_records(records: Iterable[Mapping[str, Any]], *, stream: str) -> None:
@@ -88,7 +108,7 @@ def write_stream_header(stream: str) -> None:
 
 def write_record_line(record: Mapping[str, Any]) -> None:
     """Write one record of an NDJSON stream."""
-    sys.stdout.write(escape_json(json.dumps(record, ensure_ascii=False, separators=(",", ":"))) + "\n")
+    get_stdout().write(escape_json(json.dumps(record, ensure_ascii=False, separators=(",", ":"))) + "\n")
 
 
 def write_result(record: Mapping[str, Any], output: OutputFormat, *, stream: str) -> None:

@@ -16,7 +16,7 @@ from ledger.app.destinations import Target
 from ledger.app.lookup import require_kind
 from ledger.app.planning.inputs import ConfigSource, DocumentSource, Source
 from ledger.app.planning.review import Review, review_plan
-from ledger.app.runs.execution import format_apply_command
+from ledger.app.runs.execution import format_apply_command, format_run_arguments
 from ledger.cli.invocation import call_app
 from ledger.cli.options import (
     BranchOption,
@@ -38,7 +38,7 @@ from ledger.cli.output import (
     write_records,
     write_result,
 )
-from ledger.cli.runs import suggest_decision
+from ledger.cli.runs import suggest_decision, suggest_target
 from ledger.core.errors import UsageError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
@@ -278,13 +278,16 @@ def show(
 
 def _suggest_next_step(review: Review) -> None:
     saved = review.plan
+    binding = saved.manifest.destination_binding
+    target = suggest_target(binding.url) if binding else Target()
     if review.ledger.committed:
-        print_next(suggest_decision(review.ledger.approval, review.run) or f"apply-ledger runs show {review.run}")
+        decision = suggest_decision(review.ledger.approval, format_run_arguments(review.run, target))
+        print_next(decision or f"apply-ledger runs show {review.run}")
     elif review.needs_replan:
         print_next(review.replan_command)
     elif saved.claims or not saved.summary.in_sync:
         policy = Policy(allow_deletes=saved.summary.deletes > 0 and not saved.manifest.holds)
-        print_next(format_apply_command(review.run, saved.manifest.plan_checksum, policy))
+        print_next(format_apply_command(review.run, saved.manifest.plan_checksum, policy, target))
 
 
 def snapshot(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator, Sequence
 from typing import Annotated, Any
 
@@ -9,7 +10,7 @@ import typer
 from rich.text import Text
 
 from ledger.app.context import Context, describe_ledger
-from ledger.app.destinations import Target
+from ledger.app.destinations import Target, get_default_address
 from ledger.app.lookup import get_replan_command
 from ledger.app.reports.bindings import BindingView, list_bindings
 from ledger.app.runs.execution import format_continue_command, format_run_arguments, get_run, list_runs
@@ -96,7 +97,11 @@ def show_run(context: typer.Context, run: RunArgument, output: OutputOption = Ou
     write_result(result.model_dump(mode="json"), output, stream="run-summary")
     if output is OutputFormat.TABLE:
         print_run(result)
-        print_advice(result, run, get_replan_command(get_settings(context).cache_dir, run))
+        plan_command = get_replan_command(get_settings(context).cache_dir, run)
+        # A plan that was sent to another destination may have a run on both.
+        is_ambiguous = result.policy.allow_destination_change
+        target = Target(result.url, result.branch) if is_ambiguous else suggest_target(result.url)
+        print_advice(result, run, plan_command, target)
 
 
 def _print_run_table(latest: Sequence[Run], bindings: Sequence[BindingView]) -> None:
@@ -249,6 +254,12 @@ def print_advice(run: Run, name: str, plan_command: str, target: Target = Target
         stderr.print("This is the result of the earlier commit. Use `resume` to check the plan again.")
     for command in suggest_commands(run, name, plan_command, target):
         print_next(command)
+
+
+def suggest_target(url: str) -> Target:
+    """Return the options that a suggested command needs to reach a server: none if the environment names it."""
+    address = get_default_address(os.environ) or ""
+    return Target() if address.rstrip("/") == url else Target(url)
 
 
 def _format_selection(name: str, target: Target) -> str:

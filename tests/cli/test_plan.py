@@ -18,6 +18,7 @@ from scripts.paths import ROOT
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.cli import (
     PLAN,
+    SYNC,
     CommandLine,
     make_tags,
     reviewed,
@@ -173,3 +174,26 @@ def test_tutorial_on_documents_prints_what_it_shows(cli: CommandLine) -> None:
         if target:
             (cli.folder / target).write_text(result.stdout)
     assert cli.sandbox.store.count("IpamVRF", branch=cli.branch) == 3
+
+
+@pytest.mark.parametrize("command", [PLAN, SYNC])
+def test_print_of_a_source_goes_to_stderr(
+    cli: CommandLine, monkeypatch: pytest.MonkeyPatch, command: tuple[str, ...]
+) -> None:
+    cli.source({"name": "a", "description": "old"})
+    monkeypatch.setattr("producers.sources.files.JsonLinesSource.count", lambda *_: print("counting"))
+    result = cli.run(*command, "--output", "json")
+    assert cli.summary(result, 0)
+    assert "counting" in result.stderr
+
+
+def test_shown_commands_name_a_server_that_the_environment_does_not(cli: CommandLine) -> None:
+    cli.source({"name": "a", "description": "old"})
+    planned = cli.read(0, *PLAN)
+    elsewhere = {"INFRAHUB_ADDRESS": "http://other.example"}
+    reviewing = cli.expect(0, "show", planned["run"], **elsewhere)
+    cli.expect(0, "commit", *reviewed(planned))
+    queued = cli.expect(0, "runs", "show", planned["run"], **elsewhere)
+    for output in (reviewing, queued):
+        [suggested] = re.findall(r"apply-ledger (apply .+ --expected-checksum \w+)", output)
+        assert cli.read(0, *suggested.split(), **elsewhere)["applied"] == 1
