@@ -237,7 +237,7 @@ def test_plan_without_a_binding_goes_to_the_named_destination(
 ) -> None:
     folder = Path(planned["run_dir"]) / "plan"
     manifest = json.loads((folder / "manifest.json").read_bytes())
-    del manifest["destination_binding"]
+    del manifest["destination_binding"], manifest["server"]  # A plan of another tool has neither.
     manifest["plan_checksum"] = plan_checksum(manifest, (folder / "operations.jsonl").read_bytes())
     (folder / "manifest.json").write_bytes(canonical_json_bytes(manifest))
     cli.expect(0, "apply", planned["run"], "--expected-checksum", manifest["plan_checksum"], "--url", other.url)
@@ -245,7 +245,9 @@ def test_plan_without_a_binding_goes_to_the_named_destination(
 
 
 @pytest.mark.rules("G2", "A64")
-def test_alias_shares_the_binding_of_its_destination(cli: CommandLine) -> None:
+def test_alias_shares_the_binding_of_its_destination(cli: CommandLine, other: RunningSandbox) -> None:
+    cli.sandbox = other  # A server that the ledger knows would refuse the alias until it is declared.
+    (cli.folder / "apply-ledger.toml").unlink()
     alias = cli.sandbox.url.replace("127.0.0.1", "localhost")
     cli.source(*make_tags("a"))
     planned = cli.read(0, *PLAN, INFRAHUB_ADDRESS=alias)
