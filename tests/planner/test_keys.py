@@ -95,7 +95,7 @@ async def test_identifiers_must_cover_a_key_that_the_plan_can_write(
 
 @pytest.mark.rules("P36", "P47", "H32")
 async def test_unusual_values_are_keys_and_a_repeated_create_finds_them(pipeline: Pipeline) -> None:
-    texts = ["caf\u00e9", "cafe\u0301", " padded ", "\u200b", "a\u2028b", "0", "None", "x" * 1000, "X", "x"]
+    texts = ["caf\u00e9", "the\u0301", " padded ", "\u200b", "a\u2028b", "0", "None", "x" * 1000, "X", "x"]
     rows: Rows = {"tags": [{"name": text} for text in texts], "units": [{"number": 0, "live": False}]}
     warnings = (await pipeline.plan(rows, [TAGS, UNITS])).warnings
     assert any("objects look alike but will stay separate" in warning for warning in warnings)

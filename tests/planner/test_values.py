@@ -58,6 +58,7 @@ EQUIVALENT: list[tuple[str, Any, Any]] = [
     ("address", "::ffff:10.0.0.1", "::FFFF:A00:1/128"),
     ("network", "10.0.0.0/255.0.0.0", "10.0.0.0/8"),
     ("enabled", None, True),
+    ("since", "2026-01-01T10:00:00Z", "2026-01-01T10:00:00+00:00"),
 ]
 DIFFERENT: list[tuple[str, Any, Any]] = [
     ("labels", [1, 2], [2, 1]),
@@ -68,7 +69,7 @@ DIFFERENT: list[tuple[str, Any, Any]] = [
     ("settings", {}, []),
     ("settings", {"x": 2**53}, {"x": 2**53 + 1}),
     ("settings", {"x": 1}, {"x": "1"}),
-    ("since", "2026-01-01T10:00:00Z", "2026-01-01T10:00:00+00:00"),
+    ("since", "2026-01-01T10:00:00Z", "2026-01-01T10:00:00+01:00"),
     ("height", 0, None),
     ("address", "10.0.0.1", None),
     ("tags", ["a", "b"], ["a", "c"]),

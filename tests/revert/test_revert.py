@@ -168,7 +168,11 @@ async def test_recreated_object_lists_what_is_lost_and_stays_unclaimed(lab: Reve
     lost = "the password key was not stored; a previous peer in place has been deleted since the run"
     assert list_reasons(revert) == [f"not restorable: {lost}"]
     assert lost in revert.warnings[0]
-    assert (await lab.get_state("h")).model_dump(exclude_defaults=True) == {"kind": "LabHost", "former_ids": [old]}
+    assert (await lab.get_state("h")).model_dump(exclude_defaults=True) == {
+        "kind": "LabHost",
+        "former_ids": [old],
+        "baseline_overrides": {"values": {"name": "h"}},
+    }
 
 
 @pytest.mark.slow
