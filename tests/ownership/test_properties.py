@@ -18,6 +18,7 @@ from typing import Any
 import pytest
 
 from consumers.writer.lease import LeaseLostError
+from consumers.writer.recovery.checks import check_leftover_writes
 from consumers.writer.run import RunOutcome
 from consumers.writer.settings import Failpoint, WriterHooks
 from ledger.core.exit_codes import ExitCode
@@ -193,6 +194,9 @@ class History:
         log.info("crashed: %s", self.pipeline.kinds(run_id))
         if planned.is_stopped:
             assert {finding.code for finding in outcome.findings} <= {StoppedBeforeStartError.code}
+            # A stop can end the check of the last write. The commands complete it before they plan, so do the same.
+            async with self.pipeline.open_ledger(), self.pipeline.writer().claim() as session:
+                await check_leftover_writes(session)
             await self.check_partial(planned)
             await self.postpone(planned)
         else:

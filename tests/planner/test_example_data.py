@@ -31,7 +31,8 @@ class DailyPlans:
         self.day0 = asyncio.run(plan(netbox("day0"), destination, folder))
         destination.apply(operations(self.day0))
         self.after_day0 = destination.copy()
-        self.day1 = asyncio.run(plan(netbox("day1"), destination, folder))
+        # Day 1 clears the ASNs of most sites, which would otherwise be held.
+        self.day1 = asyncio.run(plan(netbox("day1"), destination, folder, allow_rowcount_drop=True))
         destination.apply(operations(self.day1))
         self.after_day1 = destination
         self.replanned = asyncio.run(plan(netbox("day1"), destination, folder))
