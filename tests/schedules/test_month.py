@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import hashlib
 import os
 import random
+from collections.abc import Callable
+from functools import cache
 from pathlib import Path
 from unittest import mock
 
@@ -14,34 +17,44 @@ from ledger import load_settings
 from ledger.app.context import Context
 from ledger.app.reports.audit import rebuild_projections, verify
 from ledger.app.tokens import Role, create_token
-from tests.schedules.month.checks import Checks
-from tests.schedules.month.delivery import ScheduledDelivery, build_schedules
+from tests.schedules.month.delivery import Delivery, build_schedules
+from tests.schedules.month.history import History
 from tests.schedules.month.model import Model
 from tests.schedules.month.person import Person
 from tests.schedules.month.proposals import MonthWithProposals
 from tests.schedules.month.servers import run_servers
 from tests.schedules.month.simulation import Clock, Month
+from tests.schedules.month.stories import STORIES
 from tests.support.harness.cli import CommandLine, accept_test_cluster
 
 SEEDS_VARIABLE = "MONTH_SEEDS"
 
 
-def list_seeds() -> range:
-    """Return the seeds that the variable selects, as in ``7`` or ``1-100``. The default is the first."""
-    first, _, last = os.environ.get(SEEDS_VARIABLE, "1").partition("-")
-    return range(int(first), int(last or first) + 1)
+def list_seeds() -> list[int]:
+    """Return the seeds that the variable selects, as in ``7`` or ``1-50,72``. The default is the first."""
+    seeds: list[int] = []
+    for part in os.environ.get(SEEDS_VARIABLE, "1").split(","):
+        first, _, last = part.partition("-")
+        seeds += range(int(first), int(last or first) + 1)
+    return seeds
 
 
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("seed", list_seeds())
 @pytest.mark.parametrize("deliver", ["direct", pytest.param("proposed_change", marks=pytest.mark.slow)])
 async def test_month_harms_no_object_and_ends_equal_to_the_model(
-    deliver: str, seed: int, tmp_path: Path, private_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
+    deliver: str,
+    seed: int,
+    tmp_path: Path,
+    private_dsns: dict[str, str],
+    monkeypatch: pytest.MonkeyPatch,
+    record_property: Callable[[str, object], None],
 ) -> None:
     rng, clock = random.Random(seed), Clock()
-    model = Model(rng)
+    model = Model(rng, seed)
     log: list[str] = []
     accept_test_cluster(monkeypatch)
+    monkeypatch.setattr(hashlib, "scrypt", cache(hashlib.scrypt))  # It is slow on purpose.
     monkeypatch.chdir(tmp_path)
     (tmp_path / "apply-ledger.toml").write_text(build_schedules(model, deliver))
     variables = {"APPLY_LEDGER_DSN": private_dsns["admin"], "APPLY_LEDGER_WRITER__SETTLE_SECONDS": "0"}
@@ -53,11 +66,13 @@ async def test_month_harms_no_object_and_ends_equal_to_the_model(
                 context.clock = clock.read
                 token = await create_token(context, "grace", Role.APPROVER)
                 person = Person(context, SecretStr(token.text), model, log)
-                delivery = ScheduledDelivery(context, private_dsns["admin"], monkeypatch)
+                delivery = Delivery(context, private_dsns["admin"], monkeypatch)
                 month_class = Month if deliver == "direct" else MonthWithProposals
+                month = month_class(rng, model, servers, delivery, person, History(model), clock, log)
                 try:
-                    await month_class(rng, model, servers, delivery, person, Checks(model), clock, log).run()
+                    await month.run(STORIES)
                 finally:  # pytest shows this if the test fails.
                     print(f"Repeat this month with {SEEDS_VARIABLE}={seed}.", *log, sep="\n")
+                    record_property("situations", dict(month.counts))
                 assert [report.problems for report in (await verify(context)).reports if not report.is_intact] == []
                 assert [binding for binding in await rebuild_projections(context) if not binding.equal] == []

@@ -6,6 +6,7 @@ import gc
 import os
 import tempfile
 import uuid
+from collections import Counter
 from collections.abc import Iterator
 from unittest import mock
 
@@ -42,6 +43,19 @@ def _has_room_in_memory() -> bool:
         return False
     status = os.statvfs(_MEMORY_FOLDER)
     return status.f_bavail * status.f_frsize > 2 * 1024**3 and not status.f_flag & os.ST_NOEXEC
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    """Show how often each situation has occurred in each simulation that counts them, and in all together."""
+    counts: dict[str, Counter[str]] = {}
+    for report in terminalreporter.getreports("passed") + terminalreporter.getreports("failed"):
+        if situations := dict(getattr(report, "user_properties", ())).get("situations"):
+            counts[report.nodeid.rpartition("[")[2].removesuffix("]")] = Counter(situations)
+    if len(counts) > 1:
+        counts[f"all {len(counts)} months"] = sum(counts.values(), Counter())
+    for name, counter in counts.items():
+        listed = ", ".join(f"{situation} {count}" for situation, count in sorted(counter.items()))
+        terminalreporter.write_line(f"Situations in {name}: {listed}")
 
 
 def pytest_collection_finish() -> None:

@@ -1,17 +1,23 @@
-"""A simulated month of three sources and one person, for ``test_month.py``.
+"""A simulated month of four sources and one person, for ``test_month.py``.
 
+``invariants``
+    What must be true. Read this first.
+``history``, ``nodes``
+    The facts by which the invariants judge.
 ``model``
     The network as it really is, and what each source says about it. It knows nothing of the product.
 ``servers``
     The sources' APIs, the sync configurations, and Infrahub.
 ``actions``
     What can happen on a day.
+``stories``
+    The days with several steps, which chance would rarely put in the right order.
 ``person``
-    The operator, who uses only what the HTTP API offers.
+    The operator, who uses only the product's commands.
 ``delivery``
     How a source's rows reach Infrahub. This is the only module that knows about schedules.
-``checks``
-    The invariants.
+``reports``
+    What the product shows, in the terms of the invariants.
 ``simulation``
     The loop that puts these together.
 ``reviewer``
@@ -22,4 +28,4 @@
 
 import pytest
 
-pytest.register_assert_rewrite("tests.schedules.month.checks", "tests.schedules.month.proposals")
+pytest.register_assert_rewrite("tests.schedules.month.proposals")

@@ -8,23 +8,30 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
-from tests.schedules.month.checks import Edit
 from tests.schedules.month.delivery import Delivery
+from tests.schedules.month.history import History
 from tests.schedules.month.model import (
     CABINET,
     DEVICE,
     DEVICE_SOURCES,
     ENDPOINTS,
     FACILITIES,
+    MONITORING,
     PORT,
     RACK,
+    SENSOR,
     SITE,
+    TAGS,
     Item,
     Model,
+    Watch,
 )
-from tests.schedules.month.servers import Node, Servers
+from tests.schedules.month.nodes import HAND_MADE, Node, find_pinned
+from tests.schedules.month.servers import Servers
 
 _MIN_OBJECTS = 2
+
+DENIED_DELETES = FaultRule(answer=FaultAnswer.PERMISSION_DENIED, action="Delete", contains="Lab", count=None)
 
 
 class Event(NamedTuple):
@@ -42,18 +49,66 @@ class Event(NamedTuple):
 
 @dataclass
 class Scene:
-    """What an action can change. It happens in one ``source``."""
+    """What an action can change. It happens in one ``source``.
+
+    Attributes:
+        leaving: The ids of the nodes whose rename or delete the ledger knows of, but has not applied.
+    """
 
     rng: random.Random
     model: Model
     servers: Servers
     delivery: Delivery
-    edits: list[Edit]
+    history: History
     source: str
+    leaving: set[str]
 
     def pick(self, *kinds: str) -> Item | None:
         """Return one of the source's objects, by default of any kind."""
-        return self.pick_from(self.model.select(*kinds or ENDPOINTS, source=self.source))
+        twins = {*self.model.twins, *self.model.twins.values()}  # They stay as they are until they are corrected.
+        items = self.model.select(*kinds or ENDPOINTS, source=self.source)
+        return self.pick_from([item for item in items if twins.isdisjoint([item, item.parent])])
+
+    def pick_for_new_key(self, *kinds: str) -> Item | None:
+        """Return an object that may change its key or its source.
+
+        Two sources can tell only by the key that they mean the same object, so both must have found its node first.
+        """
+        item = self.pick(*kinds)
+        if item is None or ((item in self.model.watches or self.is_pinned(item)) and not self.find_synced_node(item)):
+            return None
+        return item
+
+    def find_synced_node(self, item: Item) -> Node | None:
+        """Return the node of an object if it has the object's name, and all its sources have seen it there."""
+        for node in self.servers.read_nodes().values():
+            if (node.identity, node.name) == (item.identity, item.name) and not item.typos:
+                is_synced = self.history.list_sources_that_need(node) == self.model.list_sources(item.identity)
+                return node if is_synced else None
+        return None
+
+    def is_mistakable(self, name: str, source: str, item: Item | None = None) -> bool:
+        """Return whether a source would find a name on another source's object, with no sign that it is outdated.
+
+        Its row would look like a second opinion on that object. This is one of the documented limits.
+        """
+        served = {row.identity for row in self.model.export(source)}
+        for node in self.servers.read_nodes().values():
+            if node.name == name and self.model.find(node.identity) not in (None, item):
+                is_own = node.identity in served and source in self.history.list_sources_that_have(node)
+                if not is_own and node.id not in self.leaving:
+                    return True
+        return False
+
+    def is_pinned(self, item: Item) -> bool:
+        """Return whether a hand-made object keeps an object's node for good, so that nothing can replace it."""
+        nodes = self.servers.read_nodes()
+        return any(nodes[node_id].identity == item.identity for node_id in find_pinned(nodes))
+
+    def edit(self, node: Node, field: str, value: Any) -> Event:
+        self.history.note_edit(node, field, value)
+        self.servers.edit(node, field, value)
+        return Event(f"somebody sets the {field} of {node} to {value}")
 
     def pick_from(self, items: Sequence[Item]) -> Item | None:
         return self.rng.choice(items) if items else None
@@ -70,7 +125,7 @@ class Scene:
     def pick_name(self, kind: str) -> str:
         """Return a name that another object has given up, if there is one, or else a new one."""
         free_names = self.model.free_names[ENDPOINTS[kind]]
-        if free_names and self.rng.random() < 0.7:
+        if free_names and not self.is_mistakable(free_names[-1], self.source) and self.rng.random() < 0.7:
             return free_names.pop()
         return self.model.invent(ENDPOINTS[kind].removesuffix("s"))
 
@@ -90,7 +145,9 @@ def describe(scene: Scene) -> Event | None:
     return Event(f"{item} is described as {item.description}")
 
 
-def add(scene: Scene) -> Event:
+def add(scene: Scene) -> Event | None:
+    if scene.source == MONITORING:
+        return None
     if scene.source != FACILITIES:
         item = scene.model.add_device(scene.source, scene.pick_site(), scene.pick_name(DEVICE))
     elif scene.rng.random() < 0.4:
@@ -101,13 +158,14 @@ def add(scene: Scene) -> Event:
 
 
 def retire(scene: Scene) -> Event | None:
-    item = scene.pick()
+    item = scene.pick_for_new_key()
     if item is None or (item.parent is None and len(scene.model.select(item.kind, source=item.source)) <= _MIN_OBJECTS):
         return None
     if any(item in (device.site, device.backup_site) for device in scene.model.select(DEVICE)):
         return None
     scene.model.remove(item)
-    scene.release_name(item)
+    if not scene.is_pinned(item):
+        scene.release_name(item)
     return Event(f"{item} is retired")
 
 
@@ -120,11 +178,59 @@ def relocate(scene: Scene) -> Event | None:
     return Event(f"the {field} of {item} becomes {site.name}")
 
 
+def set_null(scene: Scene) -> Event | None:
+    item = scene.pick()
+    if item is None:
+        return None
+    field = scene.rng.choice(["description", "backup_site"]) if item.kind == DEVICE else "description"
+    setattr(item, field, None)
+    return Event(f"the {field} of {item} becomes null")
+
+
+def change_peer_list(scene: Scene) -> Event | None:
+    is_monitoring = scene.source == MONITORING
+    device = scene.pick_from(list(scene.model.watches)) if is_monitoring else scene.pick(DEVICE)
+    if device is None:
+        return None
+    row = scene.model.watches[device] if is_monitoring else device
+    row.tags ^= set(scene.rng.sample(TAGS[:-1], scene.rng.randint(1, 2)))
+    return Event(f"{scene.source} gives {device} the tags {sorted(row.tags)}")
+
+
+# Objects in two sources
+
+
+def share_device(scene: Scene) -> Event | None:
+    device = scene.pick(DEVICE)
+    if device is None or device in scene.model.watches or not scene.find_synced_node(device):
+        return None
+    scene.model.watches[device] = Watch(scene.model.invent_row_id())
+    return Event(f"monitoring gets {device} too", other_source=MONITORING)
+
+
+def unshare_device(scene: Scene) -> Event | None:
+    if scene.source != MONITORING or len(scene.model.watches) <= _MIN_OBJECTS:
+        return None
+    device = scene.rng.choice(list(scene.model.watches))
+    del scene.model.watches[device]
+    scene.history.note_departure(device, MONITORING)
+    return Event(f"monitoring drops {device}")
+
+
+def disagree(scene: Scene) -> Event | None:
+    device = scene.pick_from(list(scene.model.watches))
+    if scene.source != MONITORING or device is None:
+        return None
+    description = scene.rng.choice([None, scene.model.invent("outdated")])
+    scene.model.watches[device].deviations["description"] = description
+    return Event(f"monitoring describes {device} as {description}")
+
+
 # Identity
 
 
 def rename(scene: Scene) -> Event | None:
-    item = scene.pick()
+    item = scene.pick_for_new_key()
     if item is None:
         return None
     name = scene.pick_name(item.kind)
@@ -135,7 +241,7 @@ def rename(scene: Scene) -> Event | None:
 
 
 def swap_names(scene: Scene) -> Event | None:
-    first, second = scene.pick(DEVICE), scene.pick(DEVICE)
+    first, second = scene.pick_for_new_key(DEVICE), scene.pick_for_new_key(DEVICE)
     if first is None or second is None or first is second:
         return None
     event = Event(f"{first} and {second} swap their names")
@@ -145,8 +251,8 @@ def swap_names(scene: Scene) -> Event | None:
 
 def replace_device(scene: Scene) -> Event | None:
     """Replace a device. Its name goes to a new device or to a spare, and the old one may be kept under another."""
-    old, spare = scene.pick(DEVICE), scene.pick(DEVICE)
-    if old is None or spare is None:
+    old, spare = scene.pick_for_new_key(DEVICE), scene.pick_for_new_key(DEVICE)
+    if old is None or spare is None or scene.is_pinned(old):
         return None
     name, description = old.name, f"{old} is replaced"
     if spare is old or len(scene.model.select(DEVICE, source=scene.source)) <= _MIN_OBJECTS or scene.rng.random() < 0.5:
@@ -164,7 +270,7 @@ def replace_device(scene: Scene) -> Event | None:
 
 def change_kind(scene: Scene) -> Event | None:
     item = scene.pick(RACK, CABINET)
-    if item is None:
+    if item is None or scene.is_pinned(item):
         return None
     event = Event(f"{item} changes its kind")
     item.kind = CABINET if item.kind == RACK else RACK
@@ -172,12 +278,15 @@ def change_kind(scene: Scene) -> Event | None:
 
 
 def move_to_other_source(scene: Scene) -> Event | None:
-    device = scene.pick(DEVICE)
+    device = scene.pick_for_new_key(DEVICE)
     if device is None or len(scene.model.select(DEVICE, source=scene.source)) <= _MIN_OBJECTS:
         return None
     [other] = set(DEVICE_SOURCES) - {scene.source}
+    if scene.is_mistakable(device.name, other, device):
+        return None
     event = Event(f"{device} moves to {other}", other_source=other)
     for item in scene.model.list_family(device):
+        scene.history.note_departure(item, scene.source)
         item.source, item.row_id, item.is_hidden = other, scene.model.invent_row_id(), False
     return event
 
@@ -211,7 +320,18 @@ def spoil_row(scene: Scene) -> Event | None:
     return Event(f"the row of {item} gets {item.typos}")
 
 
-def reject_write(scene: Scene) -> Event | None:
+def add_twin(scene: Scene) -> Event | None:
+    """Add a device with the name of another, and with a port that the other lacks."""
+    original = scene.pick(DEVICE)
+    if original is None or not scene.find_synced_node(original):
+        return None
+    twin = scene.model.add_device(scene.source, scene.pick_site(), original.name)
+    scene.model.add(PORT, scene.source, "eth9", parent=twin)
+    scene.model.twins[twin] = original
+    return Event(f"{twin} is added as a twin of {original}")
+
+
+def refuse_value(scene: Scene) -> Event | None:
     item = scene.pick()
     if item is None:
         return None
@@ -231,7 +351,7 @@ def change_token(scene: Scene) -> Event:
 
 def export_wrong_data(scene: Scene) -> Event:
     model = scene.model
-    if scene.source == FACILITIES or scene.rng.random() < 0.5:
+    if scene.source not in DEVICE_SOURCES or scene.rng.random() < 0.5:
         model.sources[scene.source].wrong_export = []
         return Event(f"{scene.source} exports nothing")
     devices = [model.build(DEVICE, scene.source, site=scene.pick_site()) for _ in range(3)]
@@ -251,18 +371,42 @@ def correct_source(scene: Scene) -> Event | None:
         source.token = scene.model.invent("token")
         corrections.append("its token")
     for item in items:
-        if item.typos or item.description.startswith("forbidden"):
+        if item.typos or (item.description or "").startswith("forbidden"):
             item.description = scene.model.invent("text")
             corrections.append(str(item))
         item.typos, item.is_hidden = {}, False
+        if scene.model.twins.pop(item, None):
+            item.name = scene.model.invent("device")
+            corrections.append(f"the name of {item}")
+    for device, watch in scene.model.watches.items():
+        if scene.source == MONITORING and watch.deviations:
+            watch.deviations = {}
+            corrections.append(str(device))
     return Event(f"{scene.source} corrects {', '.join(corrections)}") if corrections else None
+
+
+def deny_deletes(scene: Scene) -> Event | None:
+    event = retire(scene)
+    if event is None:
+        return None
+    scene.servers.infrahub.faults.add(DENIED_DELETES)
+    return Event(f"{event.description}, but Infrahub denies deletes")
+
+
+def lose_response(scene: Scene) -> Event | None:
+    event = scene.rng.choice([add, describe, rename, retire])(scene)
+    if event is None:
+        return None
+    is_written = scene.rng.random() < 0.7
+    scene.servers.infrahub.faults.add(FaultRule(answer=FaultAnswer.DROP, write=is_written, contains="Lab"))
+    return Event(f"{event.description}, and the next {'response' if is_written else 'request'} is lost")
 
 
 def allow_writes(scene: Scene) -> Event | None:
     if not scene.servers.infrahub.faults.active():
         return None
     scene.servers.infrahub.faults.clear()
-    return Event("Infrahub accepts every description again")
+    return Event("Infrahub accepts every write again")
 
 
 # Manual edits and crashes
@@ -273,10 +417,30 @@ def edit_by_hand(scene: Scene) -> Event | None:
     if node is None:
         return None
     field = scene.rng.choice(["description", "description", "name"])
-    edit = Edit(node.id, field, scene.model.invent("manual"), previous=node.values[field])
-    scene.edits.append(edit)
-    scene.servers.infrahub.store.update(node.id, {field: edit.value})
-    return Event(f"somebody sets the {field} of {node} to {edit.value}")
+    return scene.edit(node, field, scene.model.invent("manual"))
+
+
+def link_by_hand(scene: Scene) -> Event | None:
+    node = scene.pick_node(DEVICE)
+    if node is None:
+        return None
+    tag = scene.rng.choice([TAGS[-1], *(tag for tag in TAGS if node.values[tag])])
+    return scene.edit(node, tag, None if node.values[tag] else True)
+
+
+def create_by_hand(scene: Scene) -> Event | None:
+    """Add a port to a device, or a sensor to a place. That object may leave its source at once."""
+    item = scene.pick(DEVICE, RACK, CABINET)
+    node = scene.find_synced_node(item) if item else None
+    if item is None or node is None:
+        return None
+    kind, field = (PORT, "device") if node.kind == DEVICE else (SENSOR, "place")
+    name = scene.model.invent(HAND_MADE)
+    scene.servers.infrahub.store.create(kind, {"name": name, "serial": name, field: node.id})
+    if scene.rng.random() < 0.5:
+        return Event(f"somebody adds {kind} {name} to {node}")
+    scene.model.remove(item)
+    return Event(f"somebody adds {kind} {name} to {node}, which is retired")
 
 
 def delete_by_hand(scene: Scene) -> Event | None:
@@ -298,6 +462,11 @@ WEIGHTS: dict[Callable[[Scene], Event | None], int] = {
     add: 4,
     retire: 5,
     relocate: 3,
+    set_null: 3,
+    change_peer_list: 4,
+    share_device: 3,
+    unshare_device: 2,
+    disagree: 4,
     rename: 4,
     swap_names: 2,
     replace_device: 5,
@@ -305,20 +474,25 @@ WEIGHTS: dict[Callable[[Scene], Event | None], int] = {
     move_to_other_source: 4,
     rebuild_source: 2,
     spoil_row: 3,
-    reject_write: 3,
+    add_twin: 2,
+    refuse_value: 3,
     change_token: 2,
     export_wrong_data: 2,
     correct_source: 12,
-    allow_writes: 1,
+    deny_deletes: 2,
+    lose_response: 4,
+    allow_writes: 4,
+    link_by_hand: 4,
+    create_by_hand: 3,
     edit_by_hand: 4,
     delete_by_hand: 1,
-    crash: 4,
+    crash: 3,
 }
 
 
-def act(scene: Scene) -> Event:
-    """Take a random action that is possible."""
+def act(scene: Scene) -> tuple[str, Event]:
+    """Take a random action that is possible, and return its name too."""
     while True:
         [action] = scene.rng.choices(list(WEIGHTS), list(WEIGHTS.values()))
         if event := action(scene):
-            return event
+            return action.__name__, event

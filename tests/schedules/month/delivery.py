@@ -1,18 +1,20 @@
-"""How a source's rows reach Infrahub. The rest of the simulation knows only :class:`Delivery`."""
+"""How a source's rows reach Infrahub. This is the only module that knows about schedules."""
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
-from typing import Any, Protocol
+from typing import Any
 
 import asyncpg
 import pytest
 
+from consumers.writer import narrowing
 from consumers.writer.settings import Failpoint
 from consumers.writer.writer import BindingWriter
-from ledger import Application
+from ledger import Application, PlanOptions
 from ledger.app.context import Context
 from ledger.app.planning import plans
 from ledger.app.planning.inputs import ResolvedSource
@@ -20,11 +22,13 @@ from ledger.app.planning.plans import plan_source
 from ledger.app.runs import local_writer
 from ledger.app.sync.schedules import get_sync
 from ledger.app.worker.scheduler import PassEnd, run_pass
+from ledger.events.commit import Policy
 from ledger.lifecycle.held_changes import HeldChange
 from ledger.plan.coverage import CoverageLine
 from ledger.store.syncs import SyncStatus
+from producers import run_directory
 from producers.planner.result import Plan
-from tests.schedules.month.model import Model
+from tests.schedules.month.model import Model, Source
 from tests.support.ledgers.store import expire_lease
 from tests.support.plans.artifacts import read_coverage
 
@@ -58,21 +62,7 @@ class PassReport:
     status: SyncStatus
     coverage: Sequence[CoverageLine]
     proposed: Sequence[HeldChange]
-
-
-class Delivery(Protocol):
-    """A way to run passes. ``failpoints`` are the places at which its writer can crash."""
-
-    failpoints: Sequence[Failpoint]
-
-    async def run_pass(self, source: str) -> PassReport:
-        """Run a complete pass, and repeat it if it crashes."""
-
-    async def apply_queued_runs(self) -> None:
-        """Apply what has been approved."""
-
-    def crash_at(self, failpoint: Failpoint) -> None:
-        """Make the writer die when it next reaches a failpoint."""
+    took_shortcut: bool
 
 
 def build_schedules(model: Model, deliver: str) -> str:
@@ -80,7 +70,7 @@ def build_schedules(model: Model, deliver: str) -> str:
     lines = []
     for source in model.sources.values():
         lines += ["[[sync]]", f'name = "{source.name}"', f'config_file = "{source.name}.yml"', 'schedule = "@daily"']
-        lines += ["prune = true", f"approve_deletes = {str(source.approve_deletes).lower()}"]
+        lines += [f"approve_deletes = {str(source.approve_deletes).lower()}"]
         lines.append(f'deliver = "{deliver}"')
     return "\n".join(lines)
 
@@ -89,7 +79,7 @@ class _Crash(BaseException):
     """The death of the worker, which no handler of the product may survive."""
 
 
-class ScheduledDelivery:
+class Delivery:
     """Runs scheduled passes and their writer in this process."""
 
     def __init__(self, context: Context, admin_dsn: str, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -105,16 +95,30 @@ class ScheduledDelivery:
         self._create_writer = local_writer.create_writer
         monkeypatch.setattr(plans, "plan_source", self._plan_and_read_coverage)
         monkeypatch.setattr(local_writer, "create_writer", self._create_mortal_writer)
+        numbers = itertools.count(1)
+        for module in (run_directory, narrowing):  # Random run ids would make a seed unrepeatable.
+            monkeypatch.setattr(module, "generate_run_id", lambda now: f"20260101T0000-{next(numbers):08x}")
 
-    async def run_pass(self, source: str) -> PassReport:
-        [entry] = [entry for entry in self._context.settings.sync if entry.name == source]
+    async def run_pass(self, source: Source) -> PassReport:
+        """Run a complete pass, and repeat it if it crashes."""
+        [entry] = [entry for entry in self._context.settings.sync if entry.name == source.name]
+        entry = entry.model_copy(update={"prune": source.prune})
+        earlier_coverage = self._coverage.get(source.sync_name)
         is_complete = False
         while not is_complete:
             async with self._restarting_after_crash():
                 assert await run_pass(self._context, entry) is PassEnd.FINISHED, "The pass found its source busy."
                 is_complete = True
-        status = await get_sync(self._context, source)
-        return PassReport(status, self._coverage.get(source, []), await self._list_proposed(status))
+        status = await get_sync(self._context, source.name)
+        coverage = self._coverage.get(source.sync_name, [])
+        return PassReport(status, coverage, await self._list_proposed(status), coverage is earlier_coverage)
+
+    async def force_conflicts(self, source: Source) -> None:
+        """Sync by hand with ``--force-conflicts``."""
+        options = PlanOptions(prune=source.prune, continue_on_error=True, force_conflicts=True)
+        policy = Policy(deliver=self._context.settings.sync[0].deliver)
+        async with self._restarting_after_crash():
+            await self._app.sync(f"{source.name}.yml", options, policy=policy)
 
     async def apply_queued_runs(self) -> None:
         ledger = await self._context.get_ledger()
@@ -123,6 +127,7 @@ class ScheduledDelivery:
                 await self._app.wait(command.run_id)
 
     def crash_at(self, failpoint: Failpoint) -> None:
+        """Make the writer die when it next reaches a failpoint."""
         self._failpoint = failpoint
 
     async def _list_proposed(self, status: SyncStatus) -> list[HeldChange]:

@@ -4,18 +4,35 @@ from __future__ import annotations
 
 import itertools
 import random
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, Literal, NamedTuple
 
 SITE, RACK, CABINET, DEVICE, PORT = "LabSite", "LabRack", "LabCabinet", "LabDevice", "LabPort"
+SENSOR, TAG = "LabSensor", "LabTag"
 
 FACILITIES = "facilities"
-"""The source of sites, racks and cabinets."""
+"""The source of sites, racks, cabinets and sensors."""
 DEVICE_SOURCES = ("east", "west")
 """The sources of devices and ports. They refer to sites by name."""
-SOURCES = (FACILITIES, *DEVICE_SOURCES)
+MONITORING = "monitoring"
+"""A second source for some of the devices."""
+SOURCES = (FACILITIES, *DEVICE_SOURCES, MONITORING)
 
-ENDPOINTS = {SITE: "sites", RACK: "places", CABINET: "places", DEVICE: "devices", PORT: "ports"}
+ENDPOINTS = {SITE: "sites", RACK: "places", CABINET: "places", SENSOR: "sensors", DEVICE: "devices", PORT: "ports"}
+ATTRIBUTES = ("name", "serial", "description", "status")
+PARENT_FIELDS = {RACK: "site", CABINET: "site", PORT: "device"}
+TAGS = ("red", "green", "blue", "personal")
+"""The peers in a device's list. Each counts as a field of its own, which is True or None. No source uses the last."""
+
+OnDrift = Literal["overwrite", "keep", "hold"]
+_POLICIES: list[tuple[OnDrift, ...]] = [
+    ("overwrite", "overwrite", "keep", "hold"),
+    ("keep", "keep", "hold", "overwrite"),
+    ("hold", "hold", "overwrite", "overwrite"),
+    ("keep", "keep", "overwrite", "keep"),
+    ("keep", "hold", "keep", "overwrite"),
+]
+"""The ``on_drift`` of each source. The seeds take turns."""
 
 
 class Identity(NamedTuple):
@@ -31,8 +48,8 @@ class Item:
 
     Attributes:
         parent: The site of a rack or a cabinet, or the device of a port. It is part of the key.
-        site, backup_site: The mandatory and the optional peer of a device. It always has both, because a null leaves
-            a link as it is.
+        site, backup_site: The mandatory and the optional peer of a device.
+        place: The rack or cabinet of a sensor, which is optional.
         typos: The columns that are wrong in its row.
         is_hidden: Whether the source's token may not see it.
     """
@@ -42,10 +59,12 @@ class Item:
     source: str
     row_id: int
     name: str
-    description: str = "new"
+    description: str | None = "new"
     parent: Item | None = None
     site: Item | None = None
     backup_site: Item | None = None
+    place: Item | None = None
+    tags: frozenset[str] = frozenset()
     typos: dict[str, Any] = field(default_factory=dict)
     is_hidden: bool = False
 
@@ -58,13 +77,16 @@ class Item:
 
     @property
     def values(self) -> dict[str, Any]:
-        """The mapped fields besides the parent, with peers by name."""
+        """The mapped fields besides the parent, with sites by name and places by serial."""
         values: dict[str, Any] = {"name": self.name, "serial": self.serial, "description": self.description}
         values["status"] = "active"
         if self.site is not None:
             values["site"] = self.site.name
-        if self.backup_site is not None:
-            values["backup_site"] = self.backup_site.name
+            if self.source != MONITORING:
+                values["backup_site"] = self.backup_site and self.backup_site.name
+            values |= {tag: tag in self.tags or None for tag in TAGS}
+        if self.kind == SENSOR:
+            values["place"] = self.place and self.place.serial
         return values
 
     @property
@@ -75,7 +97,19 @@ class Item:
         row = {"id": self.row_id, "kind": self.kind, **self.exported_values}
         if self.parent is not None:
             row["parent"] = {"id": self.parent.row_id}
+        if self.place is not None:
+            row["place"] = {"id": self.place.row_id}
+        row["tags"] = sorted(self.tags)
         return row
+
+
+@dataclass
+class Watch:
+    """The row of a device in monitoring. It has its own tags, and otherwise agrees except in its ``deviations``."""
+
+    row_id: int
+    tags: frozenset[str] = frozenset()
+    deviations: dict[str, Any] = field(default_factory=dict)
 
 
 @dataclass
@@ -84,36 +118,55 @@ class Source:
 
     Attributes:
         wrong_export: What it serves instead of its own rows, if anything.
+        sync_name: The name by which the ledger knows it.
+        former_on_drift: Its earlier setting, which binds other sources until the new one is recorded.
     """
 
     name: str
-    on_drift: Literal["overwrite", "keep", "hold"]
+    sync_name: str
+    on_drift: OnDrift
     approve_deletes: bool
+    prune: bool
     token: str = "token-0"
     wrong_export: list[Item] | None = None
+    former_on_drift: OnDrift | None = None
+
+    @property
+    def policies(self) -> set[OnDrift]:
+        return {self.on_drift, self.former_on_drift or self.on_drift}
 
 
 class Model:
-    """The objects, of which no two ever have the same key.
+    """The objects. Only twins have the same key.
 
     Attributes:
         items: The objects that exist, parents first.
         free_names: The names that objects have given up, by endpoint.
+        watches: The devices that monitoring has too.
+        twins: The devices that were given the name of another by mistake, each with that other one.
+        with_reused_id: The devices that were given the row id of a retired one.
     """
 
-    def __init__(self, rng: random.Random) -> None:
+    def __init__(self, rng: random.Random, seed: int) -> None:
         self._numbers = itertools.count(1)
         self.items: list[Item] = []
         self.free_names: dict[str, list[str]] = {endpoint: [] for endpoint in ENDPOINTS.values()}
-        policies: list[Any] = rng.sample(["overwrite", "keep", "hold"], 3)
-        rules = rng.sample([True, False, False], 3)
-        self.sources = {name: Source(name, policies.pop(), rules.pop()) for name in SOURCES}
+        self.watches: dict[Item, Watch] = {}
+        self.twins: dict[Item, Item] = {}
+        self.with_reused_id: set[Item] = set()
+        self.sources: dict[str, Source] = {}
+        with_rule, without_prune = rng.sample(SOURCES, 2)
+        for name, on_drift in zip(SOURCES, _POLICIES[seed % len(_POLICIES)], strict=True):
+            self.sources[name] = Source(name, name, on_drift, name == with_rule, name != without_prune)
 
         sites = [self.add(SITE, FACILITIES) for _ in range(3)]
         for kind, site in zip((RACK, RACK, CABINET), sites, strict=True):
-            self.add(kind, FACILITIES, parent=site)
-        for source, site in itertools.product(DEVICE_SOURCES, sites):
-            self.add_device(source, site)
+            self.add(SENSOR, FACILITIES, place=self.add(kind, FACILITIES, parent=site))
+        east, west = DEVICE_SOURCES
+        for site in sites:  # East is large enough for a mass loss.
+            self.watches[self.add_device(east, site)] = Watch(self.invent_row_id())
+            self.add_device(east, site).tags = frozenset(TAGS[:2])
+            self.add_device(west, site)
 
     def invent(self, prefix: str) -> str:
         """Return a text that has not been used before."""
@@ -142,6 +195,10 @@ class Model:
         """Remove an object with its children."""
         for member in self.list_family(item):
             self.items.remove(member)
+            self.watches.pop(member, None)
+            for sensor in self.select(SENSOR):
+                if sensor.place is member:
+                    sensor.place = None
 
     def select(self, *kinds: str, source: str | None = None) -> list[Item]:
         return [item for item in self.items if item.kind in kinds and source in (None, item.source)]
@@ -153,11 +210,28 @@ class Model:
     def find(self, identity: Identity) -> Item | None:
         return next((item for item in self.items if item.identity == identity), None)
 
+    def list_sources(self, identity: Identity) -> list[str]:
+        """Return the sources that have an object, whether or not they serve its row."""
+        item = self.find(identity)
+        if item is None:
+            return []
+        return [item.source, MONITORING] if item in self.watches else [item.source]
+
+    def merge_values(self, item: Item) -> dict[str, Any]:
+        """Return the values of an object, with the tags of all its sources."""
+        tags = self.watches[item].tags if item in self.watches else ()
+        return item.values | dict.fromkeys(tags, True)
+
     def export(self, source: str) -> list[Item]:
         """Return the objects whose rows a source serves."""
         wrong_export = self.sources[source].wrong_export
         if wrong_export is not None:
             return wrong_export
+        if source == MONITORING:
+            return [
+                replace(item, source=source, row_id=watch.row_id, tags=watch.tags, typos={}, **watch.deviations)
+                for item, watch in self.watches.items()
+            ]
         visible = []
         for item in self.items:
             has_hidden_parent = item.parent is not None and item.parent.is_hidden

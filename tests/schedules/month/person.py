@@ -1,4 +1,4 @@
-"""The operator. She knows the real network, and has nothing but what a browser or the HTTP API offers."""
+"""The operator. She knows the real network, and uses only the product's commands."""
 
 from __future__ import annotations
 
@@ -8,22 +8,27 @@ from collections.abc import Collection, Iterable
 from pydantic import SecretStr
 
 from ledger import Application
+from ledger.app.admin.transfer import transfer_ownership
 from ledger.app.context import Context
 from ledger.app.sync.schedules import trigger_sync
-from ledger.lifecycle.held_changes import HeldChange
+from ledger.lifecycle.held_changes import HeldChange, HeldClaim
 from ledger.plan.describe import format_object
 from tests.schedules.month.delivery import BINDING_ID
 from tests.schedules.month.model import Identity, Model
-from tests.schedules.month.servers import Nodes
+from tests.schedules.month.nodes import Nodes
+
+Held = HeldChange | HeldClaim
 
 
-def describe_change(change: HeldChange) -> str:
+def describe_change(change: Held) -> str:
+    if isinstance(change, HeldClaim):
+        return f"{'release' if change.is_release else 'claim'} {change.change.kind} {change.target[4:8]}"
     operation = change.operation
     cause = change.hold.cause if change.hold else "dependant"
     return f"{operation.action} {format_object(operation.kind, operation.identity)} [{cause}]"
 
 
-def group_by_request(changes: Iterable[HeldChange]) -> dict[str, list[HeldChange]]:
+def group_by_request(changes: Iterable[Held]) -> dict[str, list[Held]]:
     """Return changes by run id, in their order."""
     requests = defaultdict(list)
     for change in changes:
@@ -45,14 +50,18 @@ class Person:
         self._token = token
         self._model = model
         self._log = log
-        self.approved: list[HeldChange] = []
+        self.approved: list[Held] = []
         self.rejected_runs: set[str] = set()
 
-    async def list_waiting(self, source: str) -> list[HeldChange]:
-        return await (await self._context.get_ledger()).list_waiting_changes(BINDING_ID, source)
+    async def list_waiting(self, source: str) -> list[Held]:
+        ledger, name = await self._context.get_ledger(), self._model.sources[source].sync_name
+        changes = await ledger.list_waiting_changes(BINDING_ID, name)
+        return [*changes, *await ledger.list_waiting_claims(BINDING_ID, name)]
 
-    async def list_rejected(self, source: str) -> list[HeldChange]:
-        return await (await self._context.get_ledger()).list_rejected_changes(BINDING_ID, source)
+    async def list_rejected(self, source: str) -> list[Held]:
+        ledger, name = await self._context.get_ledger(), self._model.sources[source].sync_name
+        changes = await ledger.list_rejected_changes(BINDING_ID, name)
+        return [*changes, *await ledger.list_rejected_claims(BINDING_ID, name)]
 
     async def get_ending(self, run_id: str) -> tuple[str, bool]:
         """Return the state of a run's proposal, and whether the ledger counts the writes on its branch as merged."""
@@ -62,6 +71,9 @@ class Person:
 
     async def trigger(self, source: str) -> None:
         await trigger_sync(self._context, source)
+
+    async def transfer(self, old_name: str, new_name: str) -> None:
+        await transfer_ownership(self._context, old_name, new_name, reason="A better name.", branch="main")
 
     async def review(self, source: str, nodes: Nodes, *, doubted: Collection[str] = ()) -> None:
         """Reject the waiting changes that are wrong or whose targets are ``doubted``, and approve the others."""
@@ -80,7 +92,7 @@ class Person:
                 self._note("lifts the rejection of", changes)
                 await self._api.approve(run, reason="It is right after all.", token=self._token)
 
-    async def _reject(self, run: str, changes: list[HeldChange], *, whole: bool) -> str | None:
+    async def _reject(self, run: str, changes: list[Held], *, whole: bool) -> str | None:
         """Reject some changes of a request, and return the run that has the rest."""
         self._note("rejects", changes)
         self.rejected_runs.add(run)
@@ -93,8 +105,11 @@ class Person:
         self.approved += changes
         await self._api.approve(run, reason="Checked.", token=self._token)
 
-    def _is_right(self, source: str, change: HeldChange, nodes: Nodes) -> bool:
-        """Return False if a change deletes or overwrites a real object, or creates one that does not exist."""
+    def _is_right(self, source: str, change: Held, nodes: Nodes) -> bool:
+        """Return False if a change gives up or overwrites a real object, or creates one that does not exist."""
+        if isinstance(change, HeldClaim):
+            released = nodes.get(change.target) if change.is_release else None
+            return released is None or not self._needs_node(source, released.identity, nodes)
         operation = change.operation
         if operation.action == "delete":
             members = [nodes[member.id] for member in operation.cascade or () if member.id in nodes]
@@ -105,13 +120,14 @@ class Person:
         node = nodes.get(change.target)
         if node is None or not written.serial or written == node.identity:
             return True
+        if change.is_doubted_rename and self._model.find(written) in self._model.with_reused_id:
+            return False
         has_own_node = any(other.identity == written for other in nodes.values())
         return not has_own_node and not self._needs_node(source, node.identity, nodes)
 
     def _needs_node(self, source: str, identity: Identity, nodes: Nodes) -> bool:
-        item = self._model.find(identity)
         is_only_node = sum(node.identity == identity for node in nodes.values()) == 1
-        return item is not None and item.source == source and is_only_node
+        return source in self._model.list_sources(identity) and is_only_node
 
-    def _note(self, verb: str, changes: Iterable[HeldChange]) -> None:
+    def _note(self, verb: str, changes: Iterable[Held]) -> None:
         self._log.append(f"    she {verb} {', '.join(map(describe_change, changes))}")

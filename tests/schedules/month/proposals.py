@@ -9,10 +9,11 @@ from functools import cached_property
 from ledger.lifecycle.held_changes import HeldChange
 from ledger.lifecycle.proposals import BRANCH_PREFIX
 from scripts.servers.sandbox.store.proposed_changes import ProposedChange
-from tests.schedules.month.checks import Edit, Writes
 from tests.schedules.month.delivery import PassReport
 from tests.schedules.month.model import SOURCES
-from tests.schedules.month.person import describe_change
+from tests.schedules.month.nodes import Nodes
+from tests.schedules.month.person import Held, describe_change
+from tests.schedules.month.reports import build_writes
 from tests.schedules.month.reviewer import REVIEWER, Reviewer
 from tests.schedules.month.simulation import Month
 
@@ -31,7 +32,7 @@ class OpenedProposal:
 
     change: ProposedChange
     source: str
-    held: Sequence[HeldChange]
+    held: Sequence[Held]
     targets: set[str]
 
     @property
@@ -51,7 +52,7 @@ class MonthWithProposals(Month):
     """A month in which the reviewer looks at the open proposals every evening."""
 
     _proposals: dict[str, OpenedProposal] = field(default_factory=dict)  # By branch.
-    _approved: list[HeldChange] = field(default_factory=list)
+    _approved: list[Held] = field(default_factory=list)
     _closed_runs: set[str] = field(default_factory=set)
 
     @cached_property
@@ -60,8 +61,8 @@ class MonthWithProposals(Month):
 
     # What happens
 
-    async def _run_day(self, source: str) -> None:
-        await super()._run_day(source)
+    async def run_day(self, source: str) -> None:
+        await super().run_day(source)
         for name in SOURCES:
             for change in self._reviewer.list_open(name):
                 await self._consider(self._proposals[change.source_branch])
@@ -78,36 +79,32 @@ class MonthWithProposals(Month):
             await self._merge(proposal)
         self._reviewer.tidy_up()
         if self.rng.random() < 0.4:  # Otherwise a pass of another source, or an approval, may notice it first.
-            await self._run_pass(proposal.source)
+            await self.run_pass(proposal.source)
 
     def _edit_proposed_object(self, proposal: OpenedProposal) -> None:
         """Describe an object by hand that a proposal changes or deletes, when no pass can notice it any more."""
         for node in self.servers.read_nodes().values():
             if node.id in proposal.targets:
-                edit = Edit(node.id, "description", self.model.invent("manual"), previous=node.values["description"])
-                self.checks.edits.append(edit)
-                self.servers.infrahub.store.update(node.id, {edit.field: edit.value})
-                self.log.append(f"  somebody sets the description of {node} to {edit.value}")
+                self.note(self.build_scene(proposal.source).edit(node, "description", self.model.invent("manual")))
                 return
 
-    async def _deliver(self, source: str) -> None:
+    async def deliver(self, source: str) -> None:
         for _ in range(MAX_MERGES_IN_A_ROW):
-            await self._run_pass(source)
+            await self.run_pass(source)
             if not await self._merge_open_proposal(source):
                 return
         raise AssertionError(f"{source} does not stop proposing.")
 
-    async def _settle(self, source: str) -> str:
-        await self._deliver(source)
-        state = await super()._settle(source)
+    async def _settle(self, source: str) -> None:
+        await self.deliver(source)
+        await super()._settle(source)
         await self._merge_open_proposal(source)
-        return state
 
     async def _close(self) -> None:
         await super()._close()
         before = self._list_created()
         for source in SOURCES:
-            await self._run_pass(source)
+            await self.run_pass(source)
         assert self._list_created() == before, "An idle pass created something."
 
     async def _merge_open_proposal(self, source: str) -> bool:
@@ -123,10 +120,10 @@ class MonthWithProposals(Month):
         if not self._reviewer.merge(proposal.change):
             self._close_proposal(proposal)
             return
-        held = [*proposal.held, *await self._list_held(proposal.source)]
+        held = [*proposal.held, *await self.list_held(proposal.source)]
         approved = [change for change in self._approved if change.approval.run_id == proposal.run_id]
-        writes = Writes(proposal.source, before, self.servers.read_nodes(), held, approved, is_complete=False)
-        await super()._check_writes(writes)
+        writes = build_writes(proposal.source, before, self.servers.read_nodes(), held, approved)
+        self._check_writes(replace(writes, is_complete=False))
 
     def _close_proposal(self, proposal: OpenedProposal) -> None:
         self._reviewer.close(proposal.change)
@@ -134,9 +131,9 @@ class MonthWithProposals(Month):
 
     # The invariants that proposals add
 
-    async def _run_pass(self, source: str) -> PassReport:
+    async def run_pass(self, source: str) -> PassReport:
         branches = set(self.servers.infrahub.store.branches)
-        report = await super()._run_pass(source)
+        report = await super().run_pass(source)
         shown = [report.status.proposal.id] if report.status.proposal else []
         assert shown == [change.id for change in self._reviewer.list_open(source)], "The status hides a proposal."
 
@@ -148,7 +145,7 @@ class MonthWithProposals(Month):
 
         if report.status.proposal is not None and self.rng.random() < 0.15:
             before = self._list_created()
-            await super()._run_pass(source)
+            await super().run_pass(source)
             assert self._list_created() == before, "The proposal did not stay, although nothing has changed."
         return report
 
@@ -157,20 +154,21 @@ class MonthWithProposals(Month):
         store = self.servers.infrahub.store
         return [*store.branches, *(f"{change.name} is {change.state}" for change in store.proposed_changes.items)]
 
-    async def _check_writes(self, writes: Writes) -> None:
-        assert writes.after == writes.before, "The default branch has changed without a merge."
-        changes = self._reviewer.list_open(writes.source)
-        assert len(changes) <= 1, f"{writes.source} has several open proposals."
-        self._approved += writes.approved
+    async def _check_step(self, source: str, before: Nodes, held: Sequence[Held]) -> None:
+        writes = build_writes(source, before, self.servers.read_nodes(), held, self.person.approved)
+        assert writes.after == before, "The default branch has changed without a merge."
+        changes = self._reviewer.list_open(source)
+        assert len(changes) <= 1, f"{source} has several open proposals."
+        self._approved += self.person.approved
         for change in changes:
             if change.source_branch not in self._proposals:
                 proposed = self.servers.read_nodes(change.source_branch)
-                targets = {node.id for node in writes.before.values() if proposed.get(node.id) != node}
-                self._proposals[change.source_branch] = OpenedProposal(change, writes.source, writes.held, targets)
+                targets = {node.id for node in before.values() if proposed.get(node.id) != node}
+                self._proposals[change.source_branch] = OpenedProposal(change, source, held, targets)
                 self.log.append(f"    opened {change.name}")
-                self._log_changes(writes.before, proposed)
-                assert proposed != writes.before, f"{change.name} has no changes."
-        self.checks.check_writes(replace(writes, is_complete=not changes))
+                self.log_changes(before, proposed)
+                assert proposed != before, f"{change.name} has no changes."
+        self._check_writes(replace(writes, is_complete=not changes))
 
     async def _check_endings(self) -> None:
         """Check that a pass has noticed the end of every proposal, and that it knows who ended it."""

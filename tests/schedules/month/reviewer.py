@@ -22,7 +22,7 @@ class Reviewer:
         self._log = log
 
     def list_open(self, source: str) -> list[ProposedChange]:
-        return [change for change in self._store.proposed_changes.list_open() if change.name.startswith(f"{source}:")]
+        return [change for change in self._store.proposed_changes.list_open() if change.name.startswith(source)]
 
     def merge(self, change: ProposedChange) -> bool:
         """Merge a Proposed Change, or return False if Infrahub refuses."""
@@ -54,6 +54,6 @@ class Reviewer:
         """Keep the default branch's value of each attribute that has changed on both sides."""
         nodes = self._servers.read_nodes()
         for path in list_conflicts(self._store.branches[branch], self._store.default_branch):
-            _, node_id, field, _ = path.split("/")
-            self._store.update(node_id, {field: nodes[node_id].values[field]}, branch=branch)
+            _, node_id, field, *_ = path.split("/")
+            self._servers.edit(nodes[node_id], field, nodes[node_id].stored[field], branch)
             self._log.append(f"  he resolves a conflict, and keeps the {field} of {nodes[node_id]}")

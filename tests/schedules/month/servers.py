@@ -1,60 +1,41 @@
-"""The servers around the product: an API for each source, and a sandbox Infrahub with a small schema."""
+"""The servers around the product: an API or files for each source, and a sandbox Infrahub with a small schema."""
 
 from __future__ import annotations
 
 import json
 from collections.abc import Iterator, Mapping
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
+from unittest import mock
+
+import httpx
 
 from scripts.servers.sandbox.model.records import Node as StoredNode
 from tests.schedules.month.model import (
+    ATTRIBUTES,
     CABINET,
     DEVICE,
+    DEVICE_SOURCES,
     ENDPOINTS,
     FACILITIES,
+    MONITORING,
+    PARENT_FIELDS,
     PORT,
     RACK,
+    SENSOR,
     SITE,
-    SOURCES,
-    Identity,
+    TAG,
+    TAGS,
     Model,
     Source,
 )
+from tests.schedules.month.nodes import Node, Nodes
 from tests.support.harness.cli import TOKEN
 from tests.support.plans.sandbox_schema import STATUS, attribute, kind, relationship
 from tests.support.servers.rest_source import RestServer, serve_rows
 from tests.support.servers.sandbox import RunningSandbox
-
-ATTRIBUTES = ("name", "serial", "description", "status")
-PARENT_FIELDS = {RACK: "site", CABINET: "site", PORT: "device"}
-
-
-@dataclass(frozen=True)
-class Node:
-    """An object in Infrahub. ``values`` has the same form as those of the model, with peers by name."""
-
-    id: str
-    kind: str
-    values: Mapping[str, Any]
-    parent_id: str | None
-    peer_ids: Mapping[str, str]
-
-    def __str__(self) -> str:
-        return f"{self.kind} {self.name} ({self.values['serial']}, node {self.id[4:8]})"
-
-    @property
-    def name(self) -> str:
-        return str(self.values["name"])
-
-    @property
-    def identity(self) -> Identity:
-        return Identity(self.kind, self.values["serial"])
-
-
-Nodes = Mapping[str, Node]
 
 
 @dataclass
@@ -64,33 +45,63 @@ class Servers:
     infrahub: RunningSandbox
     apis: Mapping[str, RestServer]
     folder: Path
+    tag_ids: Mapping[str, str]
 
     def publish(self, model: Model, source: str) -> None:
         """Make a source serve its current rows, and give its sync the current token."""
-        api = self.apis[source]
-        api.token = model.sources[source].token
-        api.rows = {f"lab.{endpoint}": [] for endpoint in ENDPOINTS.values()}
+        settings = model.sources[source]
+        rows: dict[str, list[dict[str, Any]]] = {f"lab.{endpoint}": [] for endpoint in ENDPOINTS.values()}
         for item in sorted(model.export(source), key=lambda item: item.row_id):
-            api.rows[f"lab.{ENDPOINTS[item.kind]}"].append(item.build_row())
-        configuration = _build_configuration(model.sources[source], api.url)
+            rows[f"lab.{ENDPOINTS[item.kind]}"].append(item.build_row())
+        api = self.apis.get(source)
+        if api is not None:
+            api.token, api.rows = settings.token, rows
+        else:
+            (self.folder / source).mkdir(exist_ok=True)
+            for endpoint, lines in rows.items():
+                text = "".join(f"{json.dumps(line)}\n" for line in lines)
+                (self.folder / source / f"{endpoint}.jsonl").write_text(text)
+        configuration = _build_configuration(settings, api)
         (self.folder / f"{source}.yml").write_text(json.dumps(configuration))
 
     def read_nodes(self, branch: str = "main") -> Nodes:
         """Return what a branch of Infrahub has, by node id."""
         with self.infrahub.store.lock:
             stored = self.infrahub.store.branches[branch].nodes
-            return {node_id: _read_node(node, stored) for node_id, node in stored.items()}
+            return {node_id: _read_node(node, stored) for node_id, node in stored.items() if node.kind.name != TAG}
+
+    def edit(self, node: Node, field: str, value: Any, branch: str = "main") -> None:
+        """Change a field as a person would."""
+        if field in TAGS:
+            values = {**node.values, field: value}
+            field, value = "tags", [self.tag_ids[tag] for tag in TAGS if values[tag]]
+        self.infrahub.store.update(node.id, {field: value}, branch=branch)
 
 
 @contextmanager
 def run_servers(folder: Path, seed: int) -> Iterator[Servers]:
-    """Run empty servers. The seed determines the node ids."""
+    """Run the servers. Infrahub has only the tags, and the seed determines its node ids."""
     with ExitStack() as stack:
         infrahub = stack.enter_context(RunningSandbox(_build_schema(), token=TOKEN, seed=str(seed)))
-        apis = {name: RestServer({}, max_page_size=100) for name in SOURCES}
+        apis = {name: RestServer({}, max_page_size=100) for name in DEVICE_SOURCES}
         for api in apis.values():
             stack.enter_context(serve_rows(api, poll_interval=0.3))
-        yield Servers(infrahub, apis, folder)
+        stack.enter_context(_bypassing_http(infrahub))
+        tag_ids = {name: infrahub.store.create(TAG, {"name": name}) for name in TAGS}
+        yield Servers(infrahub, apis, folder, tag_ids)
+
+
+def _bypassing_http(infrahub: RunningSandbox) -> AbstractContextManager[object]:
+    """Call the sandbox directly, which is much cheaper. Only a write that may meet a fault needs a connection."""
+    direct = httpx.ASGITransport(infrahub.app, raise_app_exceptions=False)
+    send_over_http = httpx.AsyncHTTPTransport.handle_async_request
+
+    async def send(transport: httpx.AsyncHTTPTransport, request: httpx.Request) -> httpx.Response:
+        if infrahub.faults.active() and b"mutation" in request.content:
+            return await send_over_http(transport, request)
+        return await direct.handle_async_request(request)
+
+    return mock.patch.object(httpx.AsyncHTTPTransport, "handle_async_request", send)
 
 
 def _read_node(node: StoredNode, stored: Mapping[str, StoredNode]) -> Node:
@@ -99,24 +110,36 @@ def _read_node(node: StoredNode, stored: Mapping[str, StoredNode]) -> Node:
 
     values = {name: node.read(name) for name in ATTRIBUTES}
     peer_ids = {}
-    if node.kind.name == DEVICE:
-        for name in ("site", "backup_site"):
+    for name, label in (("site", "name"), ("backup_site", "name"), ("place", "serial")):
+        if name in node.kind.ends and name != PARENT_FIELDS.get(node.kind.name):
+            values[name] = None
             if peer_id := find_peer(name):
-                values[name] = stored[peer_id].read("name")
+                values[name] = stored[peer_id].read(label)
                 peer_ids[name] = peer_id
+    if node.kind.name == DEVICE:
+        tags = {stored[tag_id].read("name") for tag_id in node.peer_ids(node.kind.ends["tags"].slot)}
+        values |= {tag: tag in tags or None for tag in TAGS}
     parent_field = PARENT_FIELDS.get(node.kind.name)
     return Node(node.id, node.kind.name, values, find_peer(parent_field) if parent_field else None, peer_ids)
 
 
-def _build_configuration(source: Source, url: str) -> dict[str, Any]:
+def _build_configuration(source: Source, api: RestServer | None) -> dict[str, Any]:
     if source.name == FACILITIES:
         entries = [_build_entry(SITE), _build_entry(RACK, parent=SITE), _build_entry(CABINET, parent=SITE)]
+        entries.append(_build_entry(SENSOR, place="LabPlace"))
+    elif source.name == MONITORING:
+        entries = [_build_entry(DEVICE, site=SITE, tags=TAG)]
     else:
-        entries = [_build_entry(DEVICE, site=SITE, backup_site=SITE), _build_entry(PORT, parent=DEVICE)]
-    settings = {"url": url, "token": source.token, "verify_ssl": False}  # Loading the system's CAs is slow.
+        entries = [_build_entry(DEVICE, site=SITE, backup_site=SITE, tags=TAG), _build_entry(PORT, parent=DEVICE)]
+    if api is not None:
+        settings = {"url": api.url, "token": source.token, "verify_ssl": False}  # Loading the system's CAs is slow.
+    else:  # Files allow the shortcut. They have no token, so a filter stands for it.
+        settings = {"directory": source.name}
+        entries[0]["filters"].append({"field": "kind", "operation": "!=", "value": source.token})
     return {
-        "name": source.name,
-        "source": {"name": "netbox", "settings": settings},
+        "name": source.sync_name,
+        "source": {"name": "netbox" if api else "jsonl", "settings": settings},
+        "track_renames": True,
         "destination": {"name": "infrahub"},
         "on_drift": source.on_drift,
         "schema_mapping": entries,
@@ -159,12 +182,15 @@ def _build_schema() -> dict[str, Any]:
     of_device = [
         relationship("site", SITE, "device__site", **mandatory),
         relationship("backup_site", SITE, "device__backup"),
+        relationship("tags", TAG, "device__tag", cardinality="many"),
         relationship("ports", PORT, "device__port", **children),
     ]
     nodes = [
         build_kind("Site", [relationship("places", "LabPlace", "site__place", **children)]),
         build_kind("Rack", in_site, "site") | {"inherit_from": ["LabPlace"]},
         build_kind("Cabinet", in_site, "site") | {"inherit_from": ["LabPlace"]},
+        build_kind("Sensor", [relationship("place", "LabPlace", "sensor__place")]),
+        build_kind("Tag", []),
         build_kind("Device", of_device),
         build_kind("Port", [relationship("device", DEVICE, "device__port", kind="Parent", **mandatory)], "device"),
     ]

@@ -3,23 +3,31 @@
 from __future__ import annotations
 
 import random
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from collections import Counter
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 
 from ledger.lifecycle.held_changes import HeldChange
-from scripts.servers.sandbox.model.errors import ResolverError
-from tests.schedules.month.actions import Scene, act, correct_source
-from tests.schedules.month.checks import Checks, Writes
+from tests.schedules.month.actions import Event, Scene, act, allow_writes, correct_source
 from tests.schedules.month.delivery import Delivery, PassReport
-from tests.schedules.month.model import SOURCES, Model
-from tests.schedules.month.person import Person, describe_change
-from tests.schedules.month.servers import Nodes, Servers
+from tests.schedules.month.history import History, Outcome, Writes
+from tests.schedules.month.invariants import AFTER_A_PASS, ON_WRITES, infrahub_equals_the_network, require
+from tests.schedules.month.model import DEVICE_SOURCES, SOURCES, Model
+from tests.schedules.month.nodes import Nodes, find_pinned
+from tests.schedules.month.person import Held, Person, describe_change, group_by_request
+from tests.schedules.month.reports import Explanations, build_writes, find_held_for_edits, find_leaving
+from tests.schedules.month.servers import Servers
 
 DAYS = 30
 MAX_CLOSING_ROUNDS = 6
 """One source can wait for another, which waits for a rejection to be lifted and then for an approval."""
+_PATIENT_ROUNDS = 2
+_SOURCE_WEIGHTS = (3, 3, 3, 1)
+
+Story = Callable[["Month"], Awaitable[bool]]
+"""A day with several steps. It returns False if it is not possible now."""
 
 
 @dataclass
@@ -35,112 +43,160 @@ class Clock:
 
 @dataclass
 class Month:
-    """One simulation. ``log`` receives a line for everything that happens."""
+    """One simulation. ``log`` receives a line for everything that happens, and ``counts`` its situations."""
 
     rng: random.Random
     model: Model
     servers: Servers
     delivery: Delivery
     person: Person
-    checks: Checks
+    history: History
     clock: Clock
     log: list[str]
+    counts: Counter[str] = field(default_factory=Counter)
+    reports: dict[str, PassReport] = field(default_factory=dict)  # The last one of each source.
+    _leaving: dict[str, set[str]] = field(default_factory=dict)  # By source, for ``Scene.leaving``.
 
-    async def run(self) -> None:
+    async def run(self, stories: Sequence[Story]) -> None:
         """Run the month, and raise ``AssertionError`` at the first invariant that does not hold."""
         self.log += [str(source) for source in self.model.sources.values()]
         for source in SOURCES:
-            await self._deliver(source)
+            await self.deliver(source)
+        pending = self.rng.sample(stories, len(stories))
         for day in range(1, DAYS + 1):
             self.clock.time += timedelta(days=1)
             self.log.append(f"Day {day}")
-            await self._run_day(self.rng.choice(SOURCES))
+            if day % 2 == 0 or not await self._tell_one(pending):
+                await self.run_day(self.rng.choices(SOURCES, _SOURCE_WEIGHTS)[0])
         self.log.append("The end of the month")
         await self._close()
 
-    async def _run_day(self, source: str) -> None:
-        events = [act(self._build_scene(source))]
-        if not events[0].needs_review and self.rng.random() < 0.5:
-            events.append(act(self._build_scene(source)))
-        self.log += [f"  {event.description}" for event in events]
+    def note(self, event: Event | None) -> None:
+        if event is not None:
+            self.log.append(f"  {event.description}")
+
+    async def _tell_one(self, pending: list[Story]) -> bool:
+        for story in pending:
+            if await story(self):
+                pending.remove(story)
+                self.counts[story.__name__] += 1
+                return True
+        return False
+
+    def _act(self, source: str) -> Event:
+        name, event = act(self.build_scene(source))
+        self.counts[name] += 1
+        self.note(event)
+        return event
+
+    async def run_day(self, source: str) -> None:
+        """Let one to three random things happen to a source, and run its pass."""
+        events = [self._act(source)]
+        while len(events) < 3 and not events[-1].needs_review and self.rng.random() < 0.6:
+            events.append(self._act(source))
 
         sources = sorted({source, *(event.other_source for event in events if event.other_source)})
         self.rng.shuffle(sources)
         for name in sources:
-            await self._run_pass(name)
+            await self.run_pass(name)
 
         if any(event.needs_review for event in events):
-            await self._review(source)
-            await self._deliver(source)
+            await self.review(source)
+            await self.deliver(source)
         elif self.rng.random() < 0.4:
             if self.rng.random() < 0.3:
                 await self.person.lift_rejections(source, self.servers.read_nodes())
-            await self._review(source, is_hesitant=self.rng.random() < 0.4)
+            await self.review(source, is_hesitant=self.rng.random() < 0.4)
 
     async def _close(self) -> None:
-        """Correct all problems and decide on all held changes. Infrahub must then equal the model."""
-        for source in SOURCES:
-            if event := correct_source(self._build_scene(source)):
-                self.log.append(f"  {event.description}")
-        for _ in range(MAX_CLOSING_ROUNDS):
-            self._take_back_edits()
-            states = [await self._settle(source) for source in SOURCES]
-            differences = self.checks.compare_with_model(self.servers.read_nodes())
-            if not differences and set(states) == {"in_sync"}:
-                return
-        raise AssertionError("\n".join([f"The syncs end as {states}.", *differences]))
+        """Correct the sources, let them prune and overwrite, and decide on all held changes."""
+        for source, settings in self.model.sources.items():
+            self.note(correct_source(self.build_scene(source)))
+            self.note(allow_writes(self.build_scene(source)))
+            del self.reports[source]
+            settings.former_on_drift, settings.on_drift, settings.prune = settings.on_drift, "overwrite", True
+        for number in range(MAX_CLOSING_ROUNDS):
+            for source in SOURCES:
+                if number >= _PATIENT_ROUNDS and source in DEVICE_SOURCES:
+                    await self._force_swapped_names(source)
+                await self._settle(source)
+                is_equal = not any(infrahub_equals_the_network(self.history, self.servers.read_nodes()))
+                if is_equal and len(self.reports) == len(SOURCES) and all(map(self._is_settled, SOURCES)):
+                    return
+        require([infrahub_equals_the_network], self.history, self.servers.read_nodes())
+        raise AssertionError(f"These syncs do not settle: {[name for name in SOURCES if not self._is_settled(name)]}")
 
-    async def _settle(self, source: str) -> str:
-        """Run a pass with the person's full attention, and return the state in which it left the sync."""
+    async def _settle(self, source: str) -> None:
+        """Run a pass with the person's full attention."""
         await self.person.lift_rejections(source, self.servers.read_nodes())
         await self.person.trigger(source)
-        report = await self._run_pass(source)
-        await self._review(source)
-        self._separate_objects(report)
-        return report.status.state
+        await self.run_pass(source)
+        await self.review(source)
 
-    def _separate_objects(self, report: PassReport) -> None:
-        """Follow the advice for two real objects that share a node, because their sources reused a name."""
-        serials = {item.serial for item in self.model.items}
-        for line in report.coverage:
-            owners = {conflict.field: conflict.owner_value for conflict in line.conflicts if conflict.status == "open"}
-            node = self.servers.read_nodes().get(line.destination_id or "")
-            if node is not None and "name" in owners and owners.get("serial") in serials:
-                self.servers.infrahub.store.delete(node.id)
-                self.log.append(f"  somebody deletes {node}, which stands for two objects")
+    async def _force_swapped_names(self, source: str) -> None:
+        """Follow the advice on a conflict that cannot end by itself: two names are swapped, and have two owners."""
+        conflicts = {conflict.field for line in self.reports[source].coverage for conflict in line.conflicts}
+        if "name" in conflicts and "serial" not in conflicts:
+            self.log.append(f"  she forces the conflicts of {source}")
+            self.counts["forced_conflict"] += 1
+            async with self._checking_writes(source):
+                await self.delivery.force_conflicts(self.model.sources[source])
+            await self.review(source)
 
-    def _take_back_edits(self) -> None:
-        """Undo the manual edits that no sync may undo."""
-        for edit in self.checks.edits:
-            node = self.servers.read_nodes().get(edit.node_id)
-            item = self.model.find(node.identity) if node and node.values[edit.field] == edit.value else None
-            if item is not None and self.model.sources[item.source].on_drift == "keep":
-                with suppress(ResolverError):  # Another node still has the name.
-                    self.servers.infrahub.store.update(edit.node_id, {edit.field: item.values[edit.field]})
-                    self.log.append(f"  somebody takes back the edit of {node}")
+    def _is_settled(self, source: str) -> bool:
+        """Return whether a sync has nothing left but the deletes that hand-made objects block."""
+        report, pinned = self.reports[source], find_pinned(self.servers.read_nodes())
+        blocked = {line.problem for line in report.coverage if line.blocker and line.destination_id in pinned}
+        has_other_problem = any(problem.key not in blocked for problem in report.status.problems)
+        return report.status.state in ("in_sync", "problems") and not has_other_problem
 
-    async def _deliver(self, source: str) -> None:
+    async def deliver(self, source: str) -> None:
         """Bring a source's safe changes into Infrahub before anything else happens."""
-        await self._run_pass(source)
+        await self.run_pass(source)
 
-    async def _run_pass(self, source: str) -> PassReport:
+    async def run_pass(self, source: str) -> PassReport:
         self.servers.publish(self.model, source)
+        self.history.note_rows(source, self.servers.read_nodes())
         async with self._checking_writes(source):
-            report = await self.delivery.run_pass(source)
-            held = await self._list_held(source)
-            self.log.append(f"  pass of {source}: {report.status.state}")
-            self.log += [f"    {change.approval.state}: {describe_change(change)}" for change in held]
-            self.log += [f"    problem: {problem.message} {problem.extent}" for problem in report.status.problems]
-        self.checks.check_pass(source, self.servers.read_nodes(), report, held)
+            report = self.reports[source] = await self.delivery.run_pass(self.model.sources[source])
+            status, held = report.status, await self.list_held(source)
+            self._leaving[source] = find_leaving([*held, *report.proposed])
+            self._note_pass(source, report, held)
+        outcome = Outcome(
+            source,
+            self.servers.read_nodes(),
+            status.state,
+            status.error,
+            had_fault=any(fault.fired for fault in self.servers.infrahub.faults.active()),
+            held_for_edits=find_held_for_edits(held),
+            report=Explanations(report, held, self.model.export(source)),
+        )
+        require(AFTER_A_PASS, self.history, outcome)
         return report
 
-    async def _review(self, source: str, *, is_hesitant: bool = False) -> None:
+    def _note_pass(self, source: str, report: PassReport, held: Sequence[Held]) -> None:
+        status = report.status
+        shortcut = " by the shortcut" if report.took_shortcut else ""
+        self.log.append(f"  pass of {source}{shortcut}: {status.state} {status.error or ''}")
+        for changes in group_by_request(held).values():
+            self.log.append(f"    {changes[0].approval.state}: {', '.join(map(describe_change, changes))}")
+        self.log += [f"    problem: {problem.message} {problem.extent}" for problem in status.problems]
+        self.counts["pass"] += 1
+        self.counts["pass_by_shortcut"] += report.took_shortcut
+        self.counts["pass_without_prune"] += not self.model.sources[source].prune
+        self.counts["pass_with_conflict"] += any(line.conflicts for line in report.coverage)
+        self.counts["pass_with_blocked_delete"] += any(line.blocker for line in report.coverage)
+        self.counts.update({f"pass_with_{change.hold.cause}" for change in held if change.hold})
+
+    async def review(self, source: str, *, is_hesitant: bool = False) -> None:
         """Let the person decide. If she is hesitant, she also rejects one change that may be right."""
         waiting = await self.person.list_waiting(source)
         if not waiting:
             return
         # To reject a doubted rename is to say that the row ids are wrong, which is more than hesitation.
-        targets = [change.target for change in waiting if not change.is_doubted_rename]
+        targets = [
+            change.target for change in waiting if isinstance(change, HeldChange) and not change.is_doubted_rename
+        ]
         doubted = [self.rng.choice(targets)] if is_hesitant and targets else []
         self.log.append(f"  review of {source}")
         async with self._checking_writes(source):
@@ -149,21 +205,39 @@ class Month:
 
     @asynccontextmanager
     async def _checking_writes(self, source: str) -> AsyncIterator[None]:
-        before, held = self.servers.read_nodes(), await self._list_held(source)
+        before, held = self.servers.read_nodes(), await self.list_held(source)
         self.person.approved.clear()
         yield
-        await self._check_writes(Writes(source, before, self.servers.read_nodes(), held, list(self.person.approved)))
+        await self._check_step(source, before, held)
 
-    async def _check_writes(self, writes: Writes) -> None:
-        self._log_changes(writes.before, writes.after)
-        self.checks.check_writes(writes)
+    async def _check_step(self, source: str, before: Nodes, held: Sequence[Held]) -> None:
+        self._check_writes(build_writes(source, before, self.servers.read_nodes(), held, self.person.approved))
 
-    def _log_changes(self, before: Nodes, after: Nodes) -> None:
-        self.log += [f"    - {node} {node.values}" for node in before.values() if after.get(node.id) != node]
-        self.log += [f"    + {node} {node.values}" for node in after.values() if before.get(node.id) != node]
+    def _check_writes(self, writes: Writes) -> None:
+        self.log_changes(writes.before, writes.after)
+        require(ON_WRITES, self.history, writes)
+        self.history.note_writes(writes)
 
-    async def _list_held(self, source: str) -> list[HeldChange]:
+    def log_changes(self, before: Nodes, after: Nodes) -> None:
+        self.log += [f"    - {node}" for node in before.values() if node.id not in after]
+        for node in after.values():
+            old = before.get(node.id)
+            if not node.is_same(old):
+                old_values = old.values if old else {}
+                changes = {name: value for name, value in node.values.items() if value != old_values.get(name)}
+                parent = f" in {node.parent_id[4:8]}" if node.parent_id else ""
+                self.log.append(f"    {'~' if old else '+'} {old or node}{parent} {changes}")
+
+    async def list_held(self, source: str) -> list[Held]:
         return [*await self.person.list_waiting(source), *await self.person.list_rejected(source)]
 
-    def _build_scene(self, source: str) -> Scene:
-        return Scene(self.rng, self.model, self.servers, self.delivery, self.checks.edits, source)
+    def build_scene(self, source: str) -> Scene:
+        return Scene(
+            self.rng,
+            self.model,
+            self.servers,
+            self.delivery,
+            self.history,
+            source,
+            set().union(*self._leaving.values()),
+        )

@@ -1,0 +1,338 @@
+"""The facts by which the invariants judge: what the sources have said, what people did, and what was written.
+
+All of it is observed from outside. This imports nothing from the product.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Sequence, Set
+from dataclasses import dataclass
+from itertools import product
+from typing import Any, NamedTuple, Protocol
+
+from tests.schedules.month.model import PARENT_FIELDS, SOURCES, TAGS, Identity, Item, Model
+from tests.schedules.month.nodes import Node, Nodes
+
+MIN_MASS_LOSS = 5
+
+
+class Edit(NamedTuple):
+    """A value that somebody has set in Infrahub, and the sources that had synced the node by then."""
+
+    value: Any
+    sources: Set[str]
+
+
+@dataclass(frozen=True)
+class Difference:
+    """A row without a node, a node without a row, or a field in which the two differ."""
+
+    item: Item | None
+    node: Node | None
+    field: str | None = None
+
+    def __str__(self) -> str:
+        if self.item is None:
+            return f"{self.node} has no row"
+        if self.node is None:
+            return f"{self.item} has no node"
+        return f"{self.item} differs from {self.node} in {self.field}"
+
+
+class Undecided(Protocol):
+    """A change that the product has shown as held or rejected."""
+
+    def has_run(self, writes: Writes, history: History) -> bool:
+        """Return whether some writes include it."""
+
+
+class Report(Protocol):
+    """What the product tells an operator after a pass."""
+
+    def explains(self, difference: Difference) -> bool:
+        """Return whether it shows a difference as held, rejected, proposed or a problem."""
+
+    def quote(self, difference: Difference) -> str:
+        """Return what it says about a difference."""
+
+
+@dataclass(frozen=True)
+class Writes:
+    """What one source did to Infrahub, in a pass, after a review or by a merge.
+
+    Attributes:
+        unapproved: The source's changes that were held or rejected beforehand, and have not been approved.
+        approved: The ids of the nodes whose changes the person has approved.
+        is_complete: False if the source's claims may wait for a merge. It then knows only the nodes that it wrote.
+    """
+
+    source: str
+    before: Nodes
+    after: Nodes
+    unapproved: Sequence[Undecided]
+    approved: Set[str]
+    is_complete: bool = True
+
+    @property
+    def deleted(self) -> list[Node]:
+        return [node for node in self.before.values() if node.id not in self.after]
+
+    @property
+    def written(self) -> list[Node]:
+        return [node for node in self.after.values() if not node.is_same(self.before.get(node.id))]
+
+    @property
+    def updated(self) -> list[tuple[Node, Node]]:
+        return [(self.before[node.id], node) for node in self.written if node.id in self.before]
+
+    def list_values(self) -> list[tuple[Node, str, Any]]:
+        """Return each field that was changed, with its node and its new value."""
+        values = []
+        for node in self.written:
+            old = self.before[node.id].stored if node.id in self.before else {}
+            values += [(node, name, node.values[name]) for name in node.values if node.stored[name] != old.get(name)]
+        return values
+
+    def list_placed(self) -> list[Node]:
+        """Return the nodes that have a new parent."""
+        parents = {node.id: node.parent_id for node in self.before.values()}
+        return [node for node in self.written if node.parent_id != parents.get(node.id)]
+
+
+@dataclass(frozen=True)
+class Outcome:
+    """The end of a pass. ``had_fault`` says that Infrahub has failed one of the source's writes at some time."""
+
+    source: str
+    nodes: Nodes
+    state: str
+    error: str | None
+    had_fault: bool
+    held_for_edits: Set[str]
+    report: Report
+
+
+class History:
+    """Call :meth:`note_rows` before a pass, and :meth:`note_writes` after each check of writes."""
+
+    def __init__(self, model: Model) -> None:
+        self.model = model
+        # By source, object and field: all values that its rows have had.
+        self._said: dict[tuple[str, Identity, str], set[Any]] = defaultdict(set)
+        # By node id: the sources that have had a row for it, those that ever synced it, and its names and objects.
+        self._interested: dict[str, set[str]] = defaultdict(set)
+        self._ever_synced: dict[str, set[str]] = defaultdict(set)
+        self._names: dict[str, set[str]] = defaultdict(set)
+        self._successors: dict[str, set[Identity]] = defaultdict(set)
+        # By source and object: the nodes in which the source has seen the object since it got its present row.
+        self._synced: dict[tuple[str, Identity], set[str]] = defaultdict(set)
+        self._had_node: set[Identity] = set()
+        # By source: the objects of its last pass, and those that are missing since a mass loss.
+        self._exported: dict[str, set[Identity]] = defaultdict(set)
+        self._mass_lost: dict[str, set[Identity]] = defaultdict(set)
+        # By node id and field. An owner is listed only for as long as it is beyond doubt.
+        self._owners: dict[tuple[str, str], str] = {}
+        self._edits: dict[tuple[str, str], Edit] = {}
+        self._edited_nodes: set[str] = set()
+
+    # Taking notes
+
+    def note_edit(self, node: Node, field: str, value: Any) -> None:
+        self._edits[node.id, field] = Edit(value, set(self.list_sources_that_have(node)))
+        self._edited_nodes.add(node.id)
+        self._names[node.id].add(node.name)
+
+    def note_departure(self, item: Item, source: str) -> None:
+        """Note that an object leaves a source. It will have a new row id if it returns, and so only its key."""
+        self._synced.pop((source, item.identity), None)
+
+    def note_rows(self, source: str, nodes: Nodes) -> None:
+        """Note what a source serves to a pass."""
+        rows = {item.identity: item for item in self.model.export(source)}
+        for identity, item in rows.items():
+            for field, value in item.exported_values.items():
+                self._said[source, identity, field].add(value)
+            if item.parent is not None:
+                self._said[source, identity, "parent"].add(item.parent.identity)
+        self._note_keys(source, nodes)
+        self._note_mass_losses(source, rows.keys(), nodes)
+        for (node_id, field), owner in list(self._owners.items()):
+            if owner != source or node_id not in nodes or nodes[node_id].identity in self._mass_lost[source]:
+                continue
+            row = rows.get(nodes[node_id].identity)
+            if row is None or row.exported_values.get(field) is None:
+                del self._owners[node_id, field]
+
+    def note_writes(self, writes: Writes) -> None:
+        source = writes.source
+        self._note_keys(source, writes.after)
+        for node, field, value in writes.list_values():
+            self._edits.pop((node.id, field), None)
+            is_first = self._interested[node.id] == {source} and node.identity in self._exported[source]
+            if is_first and value is not None and field not in TAGS:
+                self._owners[node.id, field] = source
+        seen = writes.after.values() if writes.is_complete else writes.written
+        for item, node in product(self.model.export(source), seen):
+            if (node.identity, node.name) != (item.identity, item.name) or item.typos:
+                continue
+            if item.parent is None or node.parent_id in self._synced[source, item.parent.identity]:
+                self._synced[source, item.identity].add(node.id)
+                self._ever_synced[node.id].add(source)
+                self._had_node.add(item.identity)
+
+    def _note_keys(self, source: str, nodes: Nodes) -> None:
+        items = self.model.export(source)
+        for node in nodes.values():
+            self._names[node.id].add(node.name)
+        for item, node in product(items, nodes.values()):  # Parents come first.
+            if item.kind != node.kind:
+                continue
+            if node.identity == item.identity:
+                self._interested[node.id].add(source)
+            elif self._has_key(node, item, nodes):
+                self._interested[node.id].add(source)
+                if not self.list_sources_that_need(node):
+                    self._successors[node.id].add(item.identity)
+
+    def _note_mass_losses(self, source: str, exported: Set[Identity], nodes: Nodes) -> None:
+        synced = {node.identity for node in nodes.values() if source in self.list_sources_that_have(node)}
+        lost = (synced & self._exported[source]) - exported
+        totals = Counter(node.kind for node in nodes.values() if source in self._interested[node.id])
+        for kind, count in Counter(identity.kind for identity in lost).items():
+            if count >= MIN_MASS_LOSS and 2 * count > totals[kind]:
+                self._mass_lost[source].update(identity for identity in lost if identity.kind == kind)
+        self._mass_lost[source] = (self._mass_lost[source] & synced) - exported
+        self._exported[source] = set(exported)
+
+    # Objects and their nodes
+
+    def had_node(self, identity: Identity) -> bool:
+        return identity in self._had_node
+
+    def list_sources_that_have(self, node: Node) -> list[str]:
+        """Return the sources that have synced a node and still have its object, even if an accident hides it."""
+        return [source for source in self.model.list_sources(node.identity) if self._has_synced(source, node)]
+
+    def list_sources_that_need(self, node: Node) -> list[str]:
+        """Return those of them that also serve its row."""
+        sources = self.list_sources_that_have(node)
+        return [name for name in sources if any(row.identity == node.identity for row in self.model.export(name))]
+
+    def has_succeeded(self, identity: Identity, node: Node) -> bool:
+        """Return whether an object has had the key of a node at a time when no source needed that node."""
+        return identity in self._successors[node.id]
+
+    def _has_synced(self, source: str, node: Node) -> bool:
+        return node.id in self._synced[source, node.identity]
+
+    def _list_objects(self, node: Node) -> set[Identity]:
+        return {node.identity, *self._successors[node.id]}
+
+    def _has_key(self, node: Node, item: Item, nodes: Nodes) -> bool:
+        """Return whether a node has the key of a row, or would have it if nobody had renamed it by hand."""
+        names = {node.name}
+        if self.is_edited(node, "name"):
+            names |= self._said[item.source, node.identity, "name"]
+        return item.name in names and self._has_parent(node, item, nodes)
+
+    def _has_parent(self, node: Node, item: Item, nodes: Nodes) -> bool:
+        """Return whether a node has an object's parent. It is the parent's own difference if that is out of date."""
+        return item.parent is None or item.parent.identity in self._list_objects(nodes[node.parent_id or ""])
+
+    # Values
+
+    def has_said(self, source: str, node: Node, field: str, value: Any) -> bool:
+        """Return whether a source has ever given a value to a node's object. A peer counts under all its names."""
+        values = self._names[node.peer_ids[field]] | {value} if field in node.peer_ids else {value}
+        return any(values & self._said[source, identity, field] for identity in self._list_objects(node))
+
+    def has_said_parent(self, source: str, node: Node, parent: Node) -> bool:
+        return any(self.has_said(source, node, "parent", identity) for identity in self._list_objects(parent))
+
+    def get_owner(self, node: Node, field: str) -> str | None:
+        """Return the source that gave a field its first value, if it has not given up the field since."""
+        return self._owners.get((node.id, field))
+
+    def is_edited(self, node: Node, field: str) -> bool:
+        """Return whether a field has a value that somebody has set by hand."""
+        edit = self._edits.get((node.id, field))
+        return edit is not None and edit.value == node.values[field]
+
+    def was_ever_edited(self, node_id: str) -> bool:
+        return node_id in self._edited_nodes
+
+    def list_policies(self, node: Node, field: str, writer: str) -> set[str]:
+        """Return the ``on_drift`` that governs an edited field or, if its owner is in doubt, all that may."""
+        owner = self.get_owner(node, field)
+        policies: set[str] = set()
+        for source in [owner] if owner else self._interested[node.id]:
+            policies |= self.model.sources[source].policies
+        edit = self._edits[node.id, field]
+        is_adoption = owner is None and writer not in edit.sources
+        was_agreed = any(self.has_said(source, node, field, edit.value) for source in SOURCES)
+        if is_adoption or (was_agreed and field != "description"):
+            policies.add("overwrite")
+        return policies
+
+    # Differences
+
+    def list_differences(self, source: str, nodes: Nodes) -> list[Difference]:
+        """Compare Infrahub with what a source serves, be that right or wrong. Omit what a setting leaves alone."""
+        differences = self._iter_differences(source, nodes)
+        return [difference for difference in differences if not self._is_left_alone(source, difference)]
+
+    def _iter_differences(self, source: str, nodes: Nodes) -> Iterator[Difference]:
+        items = self.model.export(source)
+        for item in items:
+            node = self._find_node(item, nodes)
+            if node is None:
+                yield Difference(item, None)
+                continue
+            for field, value in item.exported_values.items():
+                if node.values[field] != value and not self._has_renamed_peer(node, item, field, nodes):
+                    yield Difference(item, node, field)
+            if not self._has_parent(node, item, nodes):
+                yield Difference(item, node, PARENT_FIELDS[item.kind])
+        identities = {item.identity for item in items}
+        for node in nodes.values():
+            if node.identity not in identities and self._must_remove(source, node):
+                yield Difference(None, node)
+
+    def _must_remove(self, source: str, node: Node) -> bool:
+        """Return whether a source is the last one that has had a row for a node."""
+        return self._interested[node.id] == {source}
+
+    def _is_left_alone(self, source: str, difference: Difference) -> bool:
+        """Return whether a difference is an unpruned node, a kept edit, or a null against another source's value."""
+        item, node, field = difference.item, difference.node, difference.field
+        if item is None:
+            return not self.model.sources[source].prune
+        if node is None or field is None or field not in node.values:
+            return False
+        if self.is_edited(node, field) and "keep" in self.list_policies(node, field, source):
+            return True
+        others = self._interested[node.id] - {source}
+        is_null = item.exported_values[field] is None and field != "name"
+        if is_null and self.is_edited(node, field):
+            return bool(others) and self.get_owner(node, field) != source
+        return is_null and any(self.has_said(other, node, field, node.values[field]) for other in others)
+
+    def _find_node(self, item: Item, nodes: Nodes) -> Node | None:
+        """Return the node of an object. One that its previous source has left under an old key does not count."""
+        candidates = [node for node in nodes.values() if node.identity == item.identity]
+        for node in candidates:
+            if node.name == item.name and self._has_parent(node, item, nodes):
+                return node
+        for node in reversed(candidates):
+            if self._has_synced(item.source, node) or not self._ever_synced[node.id]:
+                return node
+        return None
+
+    def _has_renamed_peer(self, node: Node, item: Item, field: str, nodes: Nodes) -> bool:
+        """Return whether a node has the right peer under another name. An old name counts until another node has it."""
+        if field not in node.peer_ids:
+            return False
+        name = item.exported_values[field]
+        is_taken = any(other.name == name for other in nodes.values())
+        return name in self._names[node.peer_ids[field]] and not is_taken

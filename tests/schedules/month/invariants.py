@@ -1,0 +1,167 @@
+"""What must be true throughout a month. This is the specification, and it imports nothing from the product.
+
+An *object* is a real thing, known by its serial. A *row* is what a source says about it, and a *node* is what Infrahub
+has. Each invariant yields its violations. It judges by the model, by Infrahub's contents and by the ``History`` of
+both. The product is asked only what it tells an operator.
+"""
+
+# ruff: noqa: D401 - These docstrings are statements.
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator
+from typing import TypeVar
+
+from tests.schedules.month.history import History, Outcome, Writes
+from tests.schedules.month.nodes import Nodes, find_pinned
+
+_Subject = TypeVar("_Subject")
+Violations = Iterator[str]
+
+
+# Whenever a source writes: in a pass, after an approval or by a merge
+
+
+def a_node_stays_with_its_object(history: History, writes: Writes) -> Violations:
+    """A node passes to another object only if that has replaced the old one under the same key."""
+    for old, new in writes.updated:
+        if old.identity == new.identity:
+            continue
+        if not history.has_succeeded(new.identity, old):
+            yield f"{old} became {new}, which has not replaced it."
+        for source in history.list_sources_that_need(old):
+            yield f"{old} became {new}, although {source} still has its row."
+
+
+def a_node_gets_only_the_data_of_its_object(history: History, writes: Writes) -> Violations:
+    """Each written value, and each parent, comes from a row of the node's own object."""
+    for node, field, value in writes.list_values():
+        if value is not None and not history.has_said(writes.source, node, field, value):
+            yield f"{node} got the {field} {value}, which {writes.source} has never given that object."
+    for node in writes.list_placed():
+        parent = writes.after[node.parent_id or ""]
+        if not history.has_said_parent(writes.source, node, parent):
+            yield f"{node} was put under {parent}, to which it has never belonged."
+
+
+def an_existing_object_keeps_its_node(history: History, writes: Writes) -> Violations:
+    """No accident, and no other source, deletes an object that a source has synced and still has."""
+    remaining = {node.identity for node in writes.after.values()}
+    for node in writes.deleted:
+        if node.identity not in remaining and history.list_sources_that_have(node):
+            yield f"{node} was deleted, although the object exists."
+
+
+def a_delete_has_consent(history: History, writes: Writes) -> Violations:
+    """A delete needs an approval, unless its sync prunes and has no rule for deletes."""
+    settings = history.model.sources[writes.source]
+    if settings.approve_deletes or not settings.prune:
+        for node in writes.deleted:
+            if node.id not in writes.approved:
+                yield f"{node} was deleted without approval."
+
+
+def a_held_change_waits(history: History, writes: Writes) -> Violations:
+    """A change that is held or rejected runs only after its approval."""
+    for change in writes.unapproved:
+        if change.has_run(writes, history):
+            yield f"{change} ran without approval."
+
+
+def what_people_make_stays(history: History, writes: Writes) -> Violations:
+    """An object that was made by hand keeps its node, its values and its links."""
+    for node in writes.before.values():
+        if node.is_hand_made and not node.is_same(writes.after.get(node.id)):
+            yield f"{node} was made by hand, and has been changed or deleted."
+
+
+def a_protected_edit_stays(history: History, writes: Writes) -> Violations:
+    """If the owner of a field keeps or holds manual edits, no source undoes one without approval."""
+    for node, field, _ in writes.list_values():
+        old = writes.before.get(node.id)
+        if old is None or old.id in writes.approved or not history.is_edited(old, field):
+            continue
+        policies = history.list_policies(old, field, writes.source)
+        if "overwrite" not in policies:
+            yield f"{writes.source} undid the edit of the {field} of {old}, although the policy is {policies}."
+
+
+def a_field_stays_with_its_owner(history: History, writes: Writes) -> Violations:
+    """No source replaces the value of another, even while that one loses most of its rows by accident."""
+    for node, field, value in writes.list_values():
+        owner = history.get_owner(node, field)
+        if owner and owner != writes.source and not history.has_said(owner, node, field, value):
+            yield f"{writes.source} set the {field} of {node} to {value}, although {owner} owns it."
+
+
+ON_WRITES = (
+    a_node_stays_with_its_object,
+    a_node_gets_only_the_data_of_its_object,
+    an_existing_object_keeps_its_node,
+    a_delete_has_consent,
+    a_held_change_waits,
+    what_people_make_stays,
+    a_protected_edit_stays,
+    a_field_stays_with_its_owner,
+)
+
+
+# After every pass, whether it has planned or taken the shortcut
+
+
+def a_pass_completes(history: History, outcome: Outcome) -> Violations:
+    """No row and no edit stops a sync. It may fail only if Infrahub has refused a write or lost a response."""
+    if outcome.error is not None and not outcome.had_fault:
+        yield f"The pass failed: {outcome.error}"
+
+
+def no_difference_is_silent(history: History, outcome: Outcome) -> Violations:
+    """Each difference is held, rejected, proposed or a listed problem, unless a setting leaves it alone."""
+    for difference in history.list_differences(outcome.source, outcome.nodes):
+        if not outcome.report.explains(difference):
+            yield f"{difference}, but {outcome.source} does not say why. {outcome.report.quote(difference)}"
+
+
+def in_sync_is_true(history: History, outcome: Outcome) -> Violations:
+    """A sync is ``in_sync`` only if Infrahub has all that it asks for, apart from what a setting leaves alone."""
+    if outcome.state == "in_sync":
+        for difference in history.list_differences(outcome.source, outcome.nodes):
+            yield f"{outcome.source} is in_sync, although {difference}."
+
+
+def only_people_make_manual_edits(history: History, outcome: Outcome) -> Violations:
+    """An update is held as undoing a manual edit only if somebody has edited that node."""
+    for node_id in outcome.held_for_edits:
+        if not history.was_ever_edited(node_id):
+            yield f"The update of {outcome.nodes.get(node_id)} is held for a manual edit that nobody has made."
+
+
+AFTER_A_PASS = (a_pass_completes, no_difference_is_silent, in_sync_is_true, only_people_make_manual_edits)
+
+
+# At the end, when the sources are correct and everything is decided. Nobody has repaired anything in Infrahub.
+
+
+def infrahub_equals_the_network(history: History, nodes: Nodes) -> Violations:
+    """Each object has one node, with its values. Any other node was made by hand, or is needed by one that was."""
+    model, pinned = history.model, find_pinned(nodes)
+    wanted: Counter[str] = Counter()
+    for item in model.items:
+        wanted[f"{item.kind} {model.merge_values(item)} in {item.parent and item.parent.serial}"] += 1
+    found: Counter[str] = Counter()
+    for node in nodes.values():
+        if node.id not in pinned or model.find(node.identity):
+            parent = nodes[node.parent_id].identity.serial if node.parent_id else None
+            found[f"{node.kind} {node.values} in {parent}"] += 1
+    yield from (f"Missing: {text}" for text in wanted - found)
+    yield from (f"Surplus: {text}" for text in found - wanted)
+
+
+def require(
+    invariants: Iterable[Callable[[History, _Subject], Violations]], history: History, subject: _Subject
+) -> None:
+    """Raise ``AssertionError`` with all violations of some invariants."""
+    violations = [f"{rule.__name__}: {text}" for rule in invariants for text in rule(history, subject)]
+    if violations:
+        raise AssertionError("\n".join(violations))

@@ -1,0 +1,182 @@
+"""What the product shows an operator, translated into the terms of the invariants."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from itertools import product
+from typing import Any
+
+from ledger.lifecycle.held_changes import HeldChange, HeldClaim
+from ledger.plan.coverage import CoverageLine
+from ledger.plan.describe import format_object
+from tests.schedules.month.delivery import PassReport
+from tests.schedules.month.history import Difference, History, Writes
+from tests.schedules.month.model import ATTRIBUTES, PARENT_FIELDS, TAGS, Identity, Item
+from tests.schedules.month.nodes import Node, Nodes
+from tests.schedules.month.person import Held, describe_change
+
+_WAITING_REASONS = ("the next proposal", "the open proposal", "must be merged first", "is approved in run")
+"""How a plan says that a change waits for a proposal. That counts only while one is open."""
+
+
+def build_writes(source: str, before: Nodes, after: Nodes, held: Sequence[Held], approved: Sequence[Held]) -> Writes:
+    """Return what a source has written, given its changes that were held or rejected, and those approved since."""
+    targets = {target for change in approved if isinstance(change, HeldChange) for target in _list_targets(change)}
+    # A change without a hold waits only for another one, and is free once that is withdrawn.
+    with_hold = [change for change in held if isinstance(change, HeldChange) and change.hold is not None]
+    unapproved = [_Unapproved(change) for change in with_hold if change.target not in targets]
+    return Writes(source, before, after, unapproved, targets)
+
+
+def find_leaving(changes: Sequence[Held]) -> set[str]:
+    """Return the ids of the nodes that some changes rename or delete."""
+    return {held.target for held in changes if held.change.action == "delete" or "name" in held.change.observed}
+
+
+def find_held_for_edits(held: Sequence[Held]) -> set[str]:
+    """Return the ids of the nodes whose updates are said to undo a manual edit."""
+    updates = [change for change in held if change.change.action == "update"]
+    return {change.target for change in updates if change.hold and change.hold.cause == "manual_edit"}
+
+
+@dataclass(frozen=True)
+class _Unapproved:
+    change: HeldChange
+
+    def __str__(self) -> str:
+        return describe_change(self.change)
+
+    def has_run(self, writes: Writes, history: History) -> bool:
+        return _has_run(self.change, writes, history)
+
+
+class Explanations:
+    """What the product says after a pass: its held and proposed changes, its problems and its skipped objects."""
+
+    def __init__(self, report: PassReport, held: Sequence[Held], rows: Sequence[Item]) -> None:
+        self._coverage = report.coverage
+        self._problems = report.status.problems
+        self._held = held
+        self._proposed = report.proposed
+        self._has_nameless_row = any(item.exported_values["name"] is None for item in rows)
+
+    def explains(self, difference: Difference) -> bool:
+        if any(_resolves(change, difference) for change in [*self._held, *self._proposed]):
+            return True
+        if any(map(self._is_skipped_for_listed_reason, self._find_lines(difference))):
+            return True
+        item, node = difference.item, difference.node
+        if node is None:
+            return False
+        if item is None:
+            return self._may_have_bad_row(node) or self._waits_with_parent(node)
+        is_about_parent = difference.field == PARENT_FIELDS.get(item.kind)
+        return is_about_parent and self._has_contested_parent(item, node)
+
+    def _has_contested_parent(self, item: Item, node: Node) -> bool:
+        """Return whether a node is under the node that its parent's row describes, in a listed conflict."""
+        lines = self._find_lines(Difference(item.parent, None))
+        contested = [line for line in lines if line.conflicts and line.destination_id == node.parent_id]
+        return any(map(self._is_skipped_for_listed_reason, contested))
+
+    def _waits_with_parent(self, node: Node) -> bool:
+        """Return whether a node's parent waits for a proposal. A delete has one line for its whole cascade."""
+        if not self._proposed or node.parent_id is None or self._find_lines(Difference(None, node)):
+            return False
+        reasons = [line.reason or "" for line in self._coverage if line.destination_id == node.parent_id]
+        return any(words in reason for reason, words in product(reasons, _WAITING_REASONS))
+
+    def _may_have_bad_row(self, node: Node) -> bool:
+        """Return whether a row with a listed problem has the name of a node, or has none. The node then stays."""
+        lines = [line for line in self._coverage if line.kind == node.kind and line.problem is not None]
+        names = {line.identity.get("name") for line in lines if self._is_skipped_for_listed_reason(line)}
+        return node.name in names or (self._has_nameless_row and bool(self._problems))
+
+    def quote(self, difference: Difference) -> str:
+        lines = [f"{line.action}: {line.reason}" for line in self._find_lines(difference)]
+        return f"Its lines in the plan: {lines}"
+
+    def _find_lines(self, difference: Difference) -> list[CoverageLine]:
+        lines = []
+        for line in self._coverage:
+            is_about_node = difference.node is not None and line.destination_id == difference.node.id
+            if is_about_node or (difference.item is not None and _is_line_of(line, difference.item)):
+                lines.append(line)
+        return lines
+
+    def _is_skipped_for_listed_reason(self, line: CoverageLine) -> bool:
+        if line.reason is None:
+            return False
+        if line.problem is not None:
+            return any(problem.key == line.problem for problem in self._problems)
+        if self._proposed and any(words in line.reason for words in _WAITING_REASONS):
+            return True
+        name = format_object(line.kind, line.identity)
+        for problem in self._problems:
+            has_unnamed_objects = problem.count > len(problem.examples) or problem.held_back or problem.unlinked
+            if name in problem.examples or has_unnamed_objects:
+                return True
+        rejections = [change.approval.run_id for change in self._held if change.approval.rejection is not None]
+        return any(run_id in line.reason for run_id in rejections)
+
+
+def _list_targets(change: HeldChange) -> set[str]:
+    return {change.target, *(member.id for member in change.operation.cascade or ())}
+
+
+def _has_run(change: HeldChange, writes: Writes, history: History) -> bool:
+    """Return whether writes include a change."""
+    operation = change.operation
+    if operation.action == "create":
+        identity = Identity(operation.kind, operation.field_values["serial"])
+        created = [node for node in writes.after.values() if node.id not in writes.before and node.identity == identity]
+        # Under another key, an object that is really new is another change. One that comes back is the same.
+        return any(
+            history.had_node(identity) or _has_planned_key(node, operation.identity, writes.after) for node in created
+        )
+    old, new = writes.before.get(change.target), writes.after.get(change.target)
+    if operation.action == "delete":
+        return old is not None and new is None
+    if old is None or new is None:
+        return False
+    fields = set(ATTRIBUTES).intersection(change.change.observed)
+    if change.is_doubted_rename and change.approval.rejection is not None:
+        fields &= {"name", "serial"}  # The node's own row is matched by key now, and may have the same other values.
+    return any(old.values[name] != new.values[name] == operation.field_values[name] for name in fields)
+
+
+def _resolves(change: Held, difference: Difference) -> bool:
+    """Return whether a held or proposed change would remove a difference."""
+    if isinstance(change, HeldClaim):
+        return difference.item is None and difference.node is not None and difference.node.id == change.target
+    operation, item, node, field = change.operation, difference.item, difference.node, difference.field
+    written = operation.field_values
+    # With reassigned ids, the change that has a row's values is one to another node.
+    is_from_row = item is not None and (operation.kind, written.get("serial")) == item.identity
+    if node is None:
+        return is_from_row
+    if not is_from_row and node.id not in _list_targets(change):
+        return False
+    if item is None or field is None:
+        return operation.action == "delete" or "serial" in change.change.observed
+    if field in ATTRIBUTES:
+        return field in written and bool(written[field] == item.exported_values[field])
+    return ("tags" if field in TAGS else field) in written
+
+
+def _has_planned_key(node: Node, identity: Mapping[str, Any], nodes: Nodes) -> bool:
+    has_parent = node.parent_id is None or repr(nodes[node.parent_id].name) in repr(identity)
+    return identity["name"] == node.name and has_parent
+
+
+def _is_line_of(line: CoverageLine, item: Item) -> bool:
+    """Return whether a line of a plan is about the row of an object."""
+    if line.kind != item.kind:
+        return False
+    if "_source_id" in line.identity:  # The row has no valid key.
+        return bool(line.identity["_source_id"] == str(item.row_id))
+    if any(conflict.value == item.serial for conflict in line.conflicts):  # Another source may own its name.
+        return True
+    has_parent = item.parent is None or repr(item.parent.name) in repr(line.identity)
+    return line.identity.get("name") == item.name and has_parent

@@ -1,0 +1,203 @@
+"""Days with several steps, which chance would rarely put in the right order. A month has each once, if it can.
+
+A story only makes things happen, amid whatever else is going on. The invariants judge the result.
+"""
+
+# ruff: noqa: D401 - These docstrings are statements.
+
+from __future__ import annotations
+
+from tests.schedules.month.actions import (
+    DENIED_DELETES,
+    Event,
+    add,
+    add_twin,
+    allow_writes,
+    correct_source,
+    rename,
+    retire,
+    set_null,
+)
+from tests.schedules.month.history import MIN_MASS_LOSS
+from tests.schedules.month.model import (
+    CABINET,
+    DEVICE,
+    DEVICE_SOURCES,
+    FACILITIES,
+    MONITORING,
+    RACK,
+    SENSOR,
+    SOURCES,
+    Item,
+)
+from tests.schedules.month.nodes import Node
+from tests.schedules.month.simulation import Month, Story
+
+
+async def twin_with_ports(month: Month) -> bool:
+    """A synced device gets a twin."""
+    source = month.rng.choice(DEVICE_SOURCES)
+    event = add_twin(month.build_scene(source))
+    if event is None:
+        return False
+    month.note(event)
+    await month.deliver(source)
+    return True
+
+
+async def failed_replacement(month: Month) -> bool:
+    """A place gets the wrong kind. Its sensor is unlinked, its delete is denied, and the row is corrected."""
+    scene = month.build_scene(FACILITIES)
+    places = [sensor.place for sensor in month.model.select(SENSOR) if sensor.place and scene.find_synced_node(sensor)]
+    place = scene.pick_from([place for place in places if scene.find_synced_node(place)])
+    if place is None:
+        return False
+    right_kind = place.kind
+    month.note(Event(f"{place} gets the wrong kind, and Infrahub denies deletes"))
+    place.kind = CABINET if right_kind == RACK else RACK
+    month.servers.infrahub.faults.add(DENIED_DELETES)
+    await month.run_pass(FACILITIES)
+    await month.review(FACILITIES)
+    place.kind = right_kind
+    month.note(Event(f"{place} has its kind again"))
+    month.note(allow_writes(scene))
+    await month.run_pass(FACILITIES)
+    return True
+
+
+async def empty_export_of_shared_devices(month: Month) -> bool:
+    """The owner of a description exports nothing, while monitoring has an outdated one."""
+    for device, _ in _list_shared(month):
+        scene = month.build_scene(device.source)
+        synced = [item for item in month.model.select(DEVICE, source=device.source) if scene.find_synced_node(item)]
+        if len(synced) < MIN_MASS_LOSS:
+            continue
+        month.model.watches[device].deviations["description"] = month.model.invent("outdated")
+        month.model.sources[device.source].wrong_export = []
+        month.note(Event(f"{device.source} exports nothing, and monitoring has an outdated description of {device}"))
+        await month.deliver(device.source)
+        await month.deliver(MONITORING)
+        month.note(correct_source(scene))
+        return True
+    return False
+
+
+async def edit_of_shared_field(month: Month) -> bool:
+    """Somebody edits a description on which two sources agree, and the one that does not own it runs first."""
+    for device, node in _list_shared(month):
+        if node.values["description"] == device.description and not month.model.watches[device].deviations:
+            month.note(month.build_scene(MONITORING).edit(node, "description", month.model.invent("manual")))
+            await month.deliver(MONITORING)
+            return True
+    return False
+
+
+def _list_shared(month: Month) -> list[tuple[Item, Node]]:
+    """Return the devices that two sources have synced, and whose description belongs to the first."""
+    shared = []
+    for device in month.model.watches:
+        node = month.build_scene(device.source).find_synced_node(device)
+        if node is not None and month.history.get_owner(node, "description") == device.source:
+            shared.append((device, node))
+    return shared
+
+
+async def reused_row_id(month: Month) -> bool:
+    """A new device gets the id of a retired one. Without a pass between the two, that would be a rename."""
+    model, source = month.model, month.rng.choice(DEVICE_SOURCES)
+    scene = month.build_scene(source)
+    old = scene.pick(DEVICE)
+    if old is None or not scene.find_synced_node(old):
+        return False
+    month.note(correct_source(scene))  # A row without a name could be the missing one.
+    model.remove(old)
+    month.note(Event(f"{old} is retired"))
+    await month.deliver(source)
+    new = model.add_device(source, scene.pick_site())
+    new.row_id = old.row_id
+    model.with_reused_id.add(new)
+    month.note(Event(f"{new} is added with the same row id"))
+    await month.run_pass(source)
+    await month.review(source)
+    return True
+
+
+async def name_reused_by_other_source(month: Month) -> bool:
+    """While the rename of a device is held, another source gives the old name to a new device."""
+    source, other = month.rng.sample(DEVICE_SOURCES, 2)
+    scene = month.build_scene(source)
+    first, second = scene.pick(DEVICE), scene.pick(DEVICE)
+    if not (first and second and scene.find_synced_node(first) and scene.find_synced_node(second)) or first is second:
+        return False
+    free_name = first.name
+    month.note(Event(f"{first} takes the name of {second}, which gets a new one"))
+    first.name, second.name = second.name, month.model.invent("device")
+    await month.run_pass(source)
+    if month.build_scene(other).is_mistakable(free_name, other):
+        return False
+    month.note(Event(f"{month.model.add_device(other, scene.pick_site(), free_name)} is added"))
+    await month.run_pass(other)
+    await month.review(source)
+    return True
+
+
+async def transfer(month: Month) -> bool:
+    """A sync without open decisions gets a new name, and the person transfers its ownership."""
+    source = month.model.sources[month.rng.choice(SOURCES)]
+    status = month.reports[source.name].status
+    if status.state not in ("in_sync", "problems") or not month.model.export(source.name):
+        return False
+    old_name, source.sync_name = source.sync_name, month.model.invent(source.name)
+    month.note(Event(f"she transfers {old_name} to {source.sync_name}"))
+    await month.person.transfer(old_name, source.sync_name)
+    await month.run_day(source.name)
+    return True
+
+
+async def change_after_shortcut(month: Month) -> bool:
+    """A source of files is idle until it takes the shortcut, and then something happens."""
+    source = month.rng.choice([FACILITIES, FACILITIES, MONITORING])
+    for _ in range(3):
+        if (await month.run_pass(source)).took_shortcut:
+            break
+    await month.run_day(source)
+    return True
+
+
+async def restore(month: Month) -> bool:
+    """Infrahub loses a day. A pass has read one of its writes, without which the loss would look like manual edits."""
+    source = month.rng.choice([FACILITIES, *DEVICE_SOURCES])
+    scene, store = month.build_scene(source), month.servers.infrahub.store
+    item = scene.pick()
+    node = scene.find_synced_node(item) if item else None
+    if item is None or node is None or month.reports[source].status.state != "in_sync":
+        return False
+    backup = store.back_up()
+    item.description = month.model.invent("text")
+    month.note(Event(f"Infrahub is backed up, and {item} is described as {item.description}"))
+    await month.deliver(source)
+    written = month.servers.read_nodes().get(node.id)
+    if written is None or written.is_same(node):
+        return False
+    month.note(month.rng.choice([add, retire, rename, set_null])(scene))
+    await month.deliver(source)
+    before = month.servers.read_nodes()
+    store.restore(backup)
+    month.note(Event("Infrahub is restored"))
+    month.log_changes(before, month.servers.read_nodes())
+    await month.run_pass(source)
+    await month.review(source)
+    return True
+
+
+STORIES: tuple[Story, ...] = (
+    twin_with_ports,
+    failed_replacement,
+    empty_export_of_shared_devices,
+    edit_of_shared_field,
+    reused_row_id,
+    name_reused_by_other_source,
+    transfer,
+    change_after_shortcut,
+    restore,
+)
