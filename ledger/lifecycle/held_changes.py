@@ -80,6 +80,13 @@ class HeldChange:
         later_ids = later.claim.claim.rows if later.claim and later.claim.claim else {}
         return bool(self.row_ids and later_ids) and later_ids != self.row_ids
 
+    @property
+    def gives_up_key(self) -> bool:
+        """Whether the source has dropped or renamed the object. The rejection of a doubted rename denies that."""
+        if self.is_doubted_rename and self.is_rejected:
+            return False
+        return self.change.action == "delete" or not self.change.observed.keys().isdisjoint(self.operation.identity)
+
     def overlaps(self, later: Change) -> bool:
         """Return whether both create the object, both delete it, or both give some field the same new value."""
         if later.action != self.change.action:

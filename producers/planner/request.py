@@ -15,6 +15,7 @@ from ledger.events.catalog import ApprovalPolicy
 from ledger.events.commit import Delivery
 from ledger.infrahub.errors import IncompleteExtractionError
 from ledger.infrahub.reader import InfrahubReader
+from ledger.lifecycle.approvals import Approval
 from ledger.lifecycle.held_changes import HeldChange, HeldClaim
 from ledger.lifecycle.proposals import Proposal
 from ledger.lifecycle.retries import FailedWrite, RetryPolicy, UnstableWrite
@@ -124,6 +125,7 @@ class LedgerState:
         proposal: Its open Proposed Change.
         proposed: The changes of that proposal, unless it is a revert.
         proposed_claims: The nodes that other sources claim in their open proposals, each with its proposal.
+        outgoing_keys: The nodes that other sources have asked to rename or delete, each with that request.
         deliver: How the plans of this pass will reach the destination.
         requires_proposal: Whether the destination has every plan proposed, whatever its commit asks for.
         approval: The changes of this source for which the writer will require an approval.
@@ -147,6 +149,7 @@ class LedgerState:
     proposal: Proposal | None = None
     proposed: Sequence[HeldChange] = ()
     proposed_claims: Mapping[str, Proposal] = field(default_factory=dict)
+    outgoing_keys: Mapping[str, Approval] = field(default_factory=dict)
     deliver: Delivery = "direct"
     requires_proposal: bool = False
     approval: ApprovalPolicy = "never"

@@ -41,6 +41,7 @@ from ledger.infrahub.errors import IncompleteExtractionError
 from ledger.infrahub.reader import InfrahubReader, open_reader
 from ledger.infrahub.revisions import Watch
 from ledger.lifecycle.approval_rules import validate_approval_kinds
+from ledger.lifecycle.approvals import Approval
 from ledger.lifecycle.retries import RetryPolicy
 from ledger.plan.files import write_durably
 from ledger.plan.manifest import PlanManifest, SourceRevision
@@ -199,6 +200,7 @@ async def _add_earlier_runs(state: LedgerState, ledger: Ledger, row: BindingRow,
         proposal=proposal,
         proposed=await ledger.list_proposed_changes(proposed_run) if proposed_run and not proposed_run.reverts else (),
         proposed_claims=await ledger.find_proposed_claims(row.id, source.name),
+        outgoing_keys=await _find_outgoing_keys(ledger, row.id, source.name),
         failed_writes=await ledger.list_failed_writes(row.id, source.name),
         unstable_writes=await ledger.list_unstable_writes(row.id, source.sync_target),
         # A revert waits under the name of the source, whose passes say nothing about it.
@@ -207,6 +209,18 @@ async def _add_earlier_runs(state: LedgerState, ledger: Ledger, row: BindingRow,
         rejected=await ledger.list_rejected_changes(row.id, source.name),
         rejected_claims=await ledger.list_rejected_claims(row.id, source.name),
     )
+
+
+async def _find_outgoing_keys(ledger: Ledger, binding_id: int, source: str) -> dict[str, Approval]:
+    """Return the nodes whose rename or delete by another source waits, is proposed or was rejected."""
+    changes = []
+    for approval in [*await ledger.list_rejections(binding_id), *await ledger.list_pending_approvals(binding_id)]:
+        if approval.request.source != source:
+            changes += await ledger.list_changes(binding_id, approval)
+    for proposal in await ledger.list_rival_proposals(binding_id, source):
+        if run := await ledger.get_run(binding_id, proposal.run_id):
+            changes += await ledger.list_proposed_changes(run)
+    return {change.target: change.approval for change in changes if change.gives_up_key}
 
 
 async def run_planner(context: Context, source: ResolvedSource, request: PlanRequest) -> Plan:

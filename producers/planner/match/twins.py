@@ -13,6 +13,9 @@ A reference by name does not say which twin it means, so it counts as one to a w
 
 Row 2 and its ports also lose their identities, which would lead to the nodes of row 1. If all twins wait, they keep
 theirs, so that the nodes with those names do not look dropped.
+
+The twin can also be in another source. If that source's rename or delete of sw1 is not applied yet, a new row called
+sw1 with other values probably reuses the name. It waits too, or both rows would follow their ids to one node for good.
 """
 
 from __future__ import annotations
@@ -22,6 +25,7 @@ from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property
 
+from producers.errors import PlanningError
 from producers.planner.extract.records import ExcludedRow, ObjectRef, SourceRecord
 from producers.planner.extract.references import Reference, RowId
 from producers.planner.match.duplicates import encode_content, report_filtered_twin, report_twins
@@ -43,7 +47,8 @@ def separate_twins(
         The rows, without their links to waiting rows, and the records that have lost their identity.
     """
     filtered_twins = _find_filtered_twins(context, index, rows)
-    if not filtered_twins and len({row.ref for row in rows}) == len(rows):
+    has_namesakes = len({row.ref for row in rows}) < len(rows)
+    if not (has_namesakes or filtered_twins or context.ledger.outgoing_keys):
         return rows, []
     return _Separator(context, index, rows, problems).separate(filtered_twins)
 
@@ -127,6 +132,8 @@ class _Separator:
         contenders = [self._rows[record] for record in records if record not in self._waiting]
         if len(contenders) > 1:
             self._choose_among(self._group_by_object(contenders))
+        elif contenders:
+            self._wait_for_outgoing_key(contenders[0])
 
         waiting = [record for record in records if record in self._waiting]
         if len(waiting) < len(records):
@@ -155,6 +162,31 @@ class _Separator:
         report_twins([twin[0] for twin in waiting], [twin[0] for twin in twins], self._problems)
         for twin in waiting:
             self._wait(twin)
+
+    def _wait_for_outgoing_key(self, row: Row) -> None:
+        context = self._context
+        for node in context.destination.find(row.ref):
+            approval = context.ledger.outgoing_keys.get(node.id)
+            if approval is None or context.claims.is_mapped(node.id) or self._find_known_nodes([row]):
+                continue
+            if self._has_open_conflict(row, node.id):
+                error = PlanningError(
+                    f"{row.label} has the key of an object with other values, which {approval.request.source} has "
+                    f"asked to rename or delete in run {approval.run_id}.",
+                    next_action="approve or merge that run first. If both are one object, plan with --force-conflicts",
+                )
+                self._problems.block(row.record, error, "outgoing key")
+                self._wait([row])
+
+    def _has_open_conflict(self, row: Row, node_id: str) -> bool:
+        claims = self._context.claims
+        state = claims.get_shared(node_id)
+        if state is None or self._context.options.force_conflicts:
+            return False
+        values = row.record.values
+        names = values.keys() - row.record.entry.create_only_fields
+        verdicts = (state.decide_write(claims.source, name, values[name], claims.precedence) for name in names)
+        return any(verdict.conflict == "open" for verdict in verdicts)
 
     def _wait(self, twin: _Twin) -> None:
         first = twin[0]
