@@ -310,7 +310,8 @@ class History:
             return not self.model.sources[source].prune
         if node is None or field is None or field not in node.values:
             return False
-        if self.is_edited(node, field) and "keep" in self.list_policies(node, field, source):
+        own_policy = self.model.sources[source].on_drift
+        if self.is_edited(node, field) and "keep" in {own_policy, *self.list_policies(node, field, source)}:
             return True
         others = self._interested[node.id] - {source}
         is_null = item.exported_values[field] is None and field != "name"

@@ -1,0 +1,44 @@
+"""A second source uses a name that the first has given up, in a change that is not applied yet."""
+
+from __future__ import annotations
+
+import pytest
+
+from ledger import PlanOptions
+from tests.schedules.installation import Installation
+
+pytestmark = pytest.mark.slow
+
+
+async def sync(site: Installation, source: str, rows: dict[str, str], *, force: bool = False) -> str | None:
+    """Sync descriptions by name, whose ids are their positions. Return the held run, if there is one."""
+    site.cli.source(*({"name": name, "description": text} for name, text in rows.items()), name=source)
+    config = site.cli.folder / "config.yml"
+    config.write_text(f"{config.read_text()}\ntrack_renames: true\n")
+    result = await site.app.sync(config, PlanOptions(prune=True, force_conflicts=force))
+    return result.held_run.run_id if result.held_run else None
+
+
+@pytest.mark.parametrize("later", [{"b": "first", "c": "second"}, {}], ids=["renamed", "deleted"])
+async def test_new_object_waits_for_the_name_and_gets_its_own_node(site: Installation, later: dict[str, str]) -> None:
+    await sync(site, "east", {"a": "first", "b": "second"})
+    old_node = site.find("a")
+    await sync(site, "east", later)
+    await sync(site, "west", {"a": "third"})
+    held = await sync(site, "east", later)
+    assert held is not None
+    await site.app.approve(held, reason="checked")
+    await site.app.wait(held)
+    await sync(site, "west", {"a": "third"})
+    assert site.read() == later | {"a": "third"}
+    assert site.find("a") != old_node
+
+
+@pytest.mark.parametrize(("text", "force"), [("first", False), ("other", True)], ids=["equal", "forced"])
+async def test_object_that_moves_to_another_source_keeps_its_node(site: Installation, text: str, force: bool) -> None:
+    await sync(site, "east", {"a": "first"})
+    await sync(site, "east", {})
+    await sync(site, "west", {"a": text}, force=force)
+    ledger = await site.context.get_ledger()
+    await ledger.wait_for_ownership(1)
+    assert "west" in (await ledger.read_ownership(1)).objects[site.find("a")].claimants
