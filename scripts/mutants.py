@@ -32,6 +32,8 @@ class Mutant:
     test: str
 
 
+_MONTH = "tests/schedules/test_month.py::test_month_harms_no_object_and_ends_equal_to_the_model"
+
 MUTANTS = (
     Mutant(
         "the destination does not enforce delivery",
@@ -914,6 +916,34 @@ MUTANTS = (
         'runs[row["run_id"]] = decode_run(row["run"])',
         "pass",
         "tests/projections/test_projector.py::test_rows_do_not_depend_on_the_page_size",
+    ),
+    Mutant(
+        "month: a twin's ports go to the other device",
+        "producers/planner/match/twins.py",
+        "self._wait_for_parents(self._rows[record])",
+        "pass",
+        _MONTH,
+    ),
+    Mutant(
+        "month: the ledger's own unlink is a manual edit",
+        "ledger/projections/claims.py",
+        "record_writes(owned, writes[node_id], self._run, history)",
+        "pass",
+        _MONTH,
+    ),
+    Mutant(
+        "month: a mass release is not held",
+        "producers/planner/triage/losses.py",
+        "yield Loss(change.kind, change.target)",
+        "pass",
+        _MONTH,
+    ),
+    Mutant(
+        "month: the owner's on_drift binds only the owner",
+        "producers/planner/ownership/drift.py",
+        "recorded = context.claims.drift_policies",
+        "recorded = {}",
+        _MONTH,
     ),
 )
 

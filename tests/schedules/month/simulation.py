@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 
 from ledger.lifecycle.held_changes import HeldChange
+from producers.planner.problems import get_blocked_delete_cause
 from tests.schedules.month.actions import Event, Scene, act, allow_writes, correct_source
 from tests.schedules.month.delivery import Delivery, PassReport
 from tests.schedules.month.history import History, Outcome, Writes
@@ -146,7 +147,8 @@ class Month:
     def _is_settled(self, source: str) -> bool:
         """Return whether a sync has nothing left but the deletes that hand-made objects block."""
         report, pinned = self.reports[source], find_pinned(self.servers.read_nodes())
-        blocked = {line.problem for line in report.coverage if line.blocker and line.destination_id in pinned}
+        lines = [line for line in report.coverage if line.blocker and line.destination_id in pinned]
+        blocked = {line.problem or get_blocked_delete_cause(line.kind).key for line in lines}
         has_other_problem = any(problem.key not in blocked for problem in report.status.problems)
         return report.status.state in ("in_sync", "problems") and not has_other_problem
 
