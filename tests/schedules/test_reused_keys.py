@@ -1,10 +1,11 @@
-"""A second source uses a name that the first has given up, in a change that is not applied yet."""
+"""A name or a row id is used again before the change that gives it up has been applied."""
 
 from __future__ import annotations
 
 import pytest
 
 from ledger import PlanOptions
+from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.schedules.installation import Installation
 
 pytestmark = pytest.mark.slow
@@ -42,3 +43,12 @@ async def test_object_that_moves_to_another_source_keeps_its_node(site: Installa
     ledger = await site.context.get_ledger()
     await ledger.wait_for_ownership(1)
     assert "west" in (await ledger.read_ownership(1)).objects[site.find("a")].claimants
+
+
+async def test_row_id_that_is_reused_after_a_denied_delete_is_held(site: Installation) -> None:
+    kept = {"a": "first", "b": "second"}
+    await sync(site, "east", kept | {"c": "retired"})
+    site.cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.PERMISSION_DENIED, branch=site.cli.branch))
+    await sync(site, "east", kept)
+    assert await sync(site, "east", kept | {"d": "new"}) is not None
+    assert site.read() == kept | {"c": "retired"}

@@ -185,6 +185,8 @@ def _find_missed_nodes(context: PlanningContext) -> set[str]:
     node_ids = set(context.claims.dropped)
     for held in [*ledger.waiting, *ledger.rejected, *ledger.proposed]:
         node_ids.update(item.id for item in held.change.cascade)
+    for failed in ledger.failed_writes:
+        node_ids.update(item.id for item in failed.operation.cascade or ())
     node_ids.update(held.target for held in [*ledger.waiting_claims, *ledger.rejected_claims] if held.is_release)
     return node_ids
 
