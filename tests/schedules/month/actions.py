@@ -306,6 +306,20 @@ def rebuild_source(scene: Scene) -> Event | None:
     return Event(f"{scene.source} is rebuilt, and its devices exchange their row ids", needs_review=True)
 
 
+def avoid_mistakable_names(scene: Scene) -> Event | None:
+    """Rename the new devices that have waited for a name, if the ledger has lost the sign that it is outdated."""
+    nodes, model = scene.servers.read_nodes().values(), scene.model
+    synced = {node.identity for node in nodes if scene.source in scene.history.list_sources_that_have(node)}
+    foreign_names = {node.name for node in nodes if scene.source not in model.list_sources(node.identity)}
+    renamed = []
+    for device in model.select(DEVICE, source=scene.source):
+        is_waiting = device.identity not in synced and device.name in foreign_names
+        if is_waiting and scene.is_mistakable(device.name, scene.source, device):
+            device.name = model.invent("device")
+            renamed.append(str(device))
+    return Event(f"a mistakable name is avoided for {', '.join(renamed)}") if renamed else None
+
+
 # Mistakes
 
 

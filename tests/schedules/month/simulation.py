@@ -11,7 +11,7 @@ from datetime import UTC, datetime, timedelta
 
 from ledger.lifecycle.held_changes import HeldChange
 from producers.planner.problems import get_blocked_delete_cause
-from tests.schedules.month.actions import Event, Scene, act, allow_writes, correct_source
+from tests.schedules.month.actions import Event, Scene, act, allow_writes, avoid_mistakable_names, correct_source
 from tests.schedules.month.delivery import Delivery, PassReport
 from tests.schedules.month.history import History, Outcome, Writes
 from tests.schedules.month.invariants import AFTER_A_PASS, ON_WRITES, infrahub_equals_the_network, require
@@ -157,6 +157,9 @@ class Month:
         await self.run_pass(source)
 
     async def run_pass(self, source: str) -> PassReport:
+        if event := avoid_mistakable_names(self.build_scene(source)):
+            self.note(event)
+            self.counts["avoided_mistakable_name"] += 1
         self.servers.publish(self.model, source)
         self.history.note_rows(source, self.servers.read_nodes())
         async with self._checking_writes(source):
@@ -204,6 +207,7 @@ class Month:
         async with self._checking_writes(source):
             await self.person.review(source, self.servers.read_nodes(), doubted=doubted)
             await self.delivery.apply_queued_runs()
+        self._leaving[source] = find_leaving(await self.list_held(source))
 
     @asynccontextmanager
     async def _checking_writes(self, source: str) -> AsyncIterator[None]:
