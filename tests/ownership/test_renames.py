@@ -390,6 +390,16 @@ async def test_plan_is_stale_if_another_source_renames_its_peer(lab: Lab) -> Non
 
 
 @pytest.mark.slow
+async def test_new_key_is_held_if_a_rejected_delete_may_hide_that_its_row_was_missed(lab: Lab) -> None:
+    await lab.sync("a", numbered("old", "other", "third"), config=TRACKED)
+    inventory = numbered("old", "other", "third")
+    del inventory["Port"]["port1"], inventory["Port"]["port2"]
+    rejected = await reject(lab, await lab.plan("a", inventory, config=TRACKED, prune=True))
+    run = await lab.plan("a", numbered("new", "other", "third"), config=TRACKED, rejected=rejected)
+    assert list_causes(run) == ["reassigned_ids"]
+
+
+@pytest.mark.slow
 async def test_dropped_id_that_returns_with_another_key_is_held(lab: Lab) -> None:
     await lab.sync("a", {"Host": {"old": {"id": 1}}}, config=TRACKED)
     await lab.sync("a", {"Host": {}}, config=TRACKED)

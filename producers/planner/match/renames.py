@@ -180,11 +180,17 @@ def _hold_reassigned_ids(context: PlanningContext, matches: Matches, renames: Se
 
 
 def _find_missed_nodes(context: PlanningContext) -> set[str]:
-    """Return the nodes whose rows an earlier pass has missed, even if their delete or release was not applied."""
+    """Return the nodes whose rows an earlier pass may have missed, even if their delete or release was not applied."""
     ledger = context.ledger
     node_ids = set(context.claims.dropped)
     for held in [*ledger.waiting, *ledger.rejected, *ledger.proposed]:
         node_ids.update(item.id for item in held.change.cascade)
+    # The delete of a device is skipped without a record while that of its port is rejected, so it may be missed too.
+    pending: list[str] = [held.target for held in ledger.rejected if held.change.action == "delete"]
+    while pending:
+        if node := context.destination.nodes.get(pending.pop()):
+            pending += set(node.parent_ids) - node_ids
+            node_ids.update(node.parent_ids)
     for failed in ledger.failed_writes:
         node_ids.update(item.id for item in failed.operation.cascade or ())
     node_ids.update(held.target for held in [*ledger.waiting_claims, *ledger.rejected_claims] if held.is_release)
