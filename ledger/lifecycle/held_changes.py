@@ -162,7 +162,7 @@ class HeldClaim:
 
     @property
     def is_release(self) -> bool:
-        """Whether it was held because the source stops mapping the object."""
+        """Whether the source stops mapping the object."""
         return self.change.loss is not None and not self.change.loss.fields
 
     @property

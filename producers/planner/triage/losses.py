@@ -183,9 +183,15 @@ def _find_used_nodes(context: PlanningContext, matches: Matches, kind: str) -> s
 
 
 def record_held_loss(context: PlanningContext, change: Change, losses: Losses) -> Change:
-    """Return a change whose claim says what it loses, if this guard holds it and it has no write to show that."""
-    is_held = any(hold.cause == "mass_delete" for hold in change.holds)
-    if not is_held or change.operation is not None or change.claim is None:
+    """Return a change whose claim says what it loses, if it is held and has no write to show that.
+
+    Lost fields count only if this guard holds them. A release counts under any hold, because later passes must know
+    that its row was missed.
+    """
+    if not change.holds or change.operation is not None or change.claim is None:
+        return change
+    is_release = Loss(change.kind, change.target) in losses.get(change.target, ())
+    if not is_release and not any(hold.cause == "mass_delete" for hold in change.holds):
         return change
     previous = context.claims.get_own_claim(change.target) or Claim()
     ref = context.destination.get_ref(change.target)
