@@ -259,8 +259,18 @@ class PlanningRun:
         """Mark the plan that ends a ``destination_changed`` hold: the held one, or an empty one if all is well."""
         if header.server is None or self.request.ledger.destination_change is None or header.only:
             return header
+        if self._omits_rejected_repair(decided):  # If the hold ended, the old values would pass for manual edits.
+            return header
         is_repair = bool(part.holds) or not decided.wants_changes
         return header.model_copy(update={"server": header.server.model_copy(update={"is_repair": is_repair})})
+
+    def _omits_rejected_repair(self, decided: DecidedPlan) -> bool:
+        for rejected in self.request.ledger.rejected:
+            causes = {rejected.change.hold_cause, *(hold.cause for hold in rejected.approval.request.holds)}
+            is_still_wanted = decided.omissions.rejections.get(rejected.approval.run_id, 0) > 0
+            if "destination_changed" in causes and rejected.change.action != "delete" and is_still_wanted:
+                return True
+        return False
 
     def _write_plan(
         self,
