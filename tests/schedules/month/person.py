@@ -118,12 +118,23 @@ class Person:
         if operation.action == "create":
             return self._model.find(written) is not None
         node = nodes.get(change.target)
-        if node is None or not written.serial or written == node.identity:
+        if node is None:
             return True
-        if change.is_doubted_rename and self._model.find(written) in self._model.with_reused_id:
+        if change.is_doubted_rename and self._follows_reused_id(source, change, node.identity):
             return False
+        if not written.serial or written == node.identity:
+            return True
         has_own_node = any(other.identity == written for other in nodes.values())
         return not has_own_node and not self._needs_node(source, node.identity, nodes)
+
+    def _follows_reused_id(self, source: str, change: HeldChange, overwritten: Identity) -> bool:
+        """Go by the row id too, because an update lacks the serial if another source owns that."""
+        serial = change.operation.field_values.get("serial")
+        for item in self._model.with_reused_id:
+            is_its_row = item.source == source and str(item.row_id) in change.row_ids.values()
+            if (is_its_row or item.serial == serial) and item.identity != overwritten:
+                return True
+        return False
 
     def _needs_node(self, source: str, identity: Identity, nodes: Nodes) -> bool:
         is_only_node = sum(node.identity == identity for node in nodes.values()) == 1
