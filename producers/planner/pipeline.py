@@ -29,6 +29,7 @@ from producers.planner.match.duplicates import merge_identical_rows, skip_rows_w
 from producers.planner.match.matcher import match_rows
 from producers.planner.match.missing_nodes import block_default_only_rows, block_renames_to_taken_keys
 from producers.planner.match.references import resolve_references
+from producers.planner.match.renames import list_doubted_ancestor_needs
 from producers.planner.match.row_ids import update_ids_of_skipped_rows
 from producers.planner.model import ComputedPlan, Matches, PlanningContext
 from producers.planner.order.changes import order_changes
@@ -192,7 +193,7 @@ def compute_plan(context: PlanningContext, extracted: Extracted) -> ComputedPlan
     problems.freeze()
 
     undone = find_undone_edits(context, diff.matches, ordered.drafts)
-    needs = [*ordered.needs, *undone.needs]
+    needs = [*ordered.needs, *undone.needs, *list_doubted_ancestor_needs(diff.matches, ordered.drafts)]
     if isinstance(extracted, Declaration):
         needs += list_first_delete_needs(context, diff, ordered.drafts, extracted.deleted_first)
     else:

@@ -408,3 +408,18 @@ async def test_dropped_id_that_returns_with_another_key_is_held(lab: Lab) -> Non
     assert list_causes(run) == ["reassigned_ids"]
     await lab.sync("a", reused, config=TRACKED, rejected=await reject(lab, run))
     assert lab.find("old").id != lab.find("new").id
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("host_values", [{"note": "new"}, {}], ids=["host-is-written", "host-is-only-claimed"])
+async def test_reused_id_holds_children_if_another_source_owns_the_name(lab: Lab, host_values: dict[str, str]) -> None:
+    await lab.sync("b", {"Host": {"old": {}}})
+    await lab.sync("a", numbered("old"), config=TRACKED)
+    await lab.sync("a", numbered("other", first_id=9), config=TRACKED)
+    reused = numbered("other", first_id=9)
+    reused["Host"]["new"] = {"id": 1, **host_values}
+    reused["Port"]["port2"] = {"id": 2, "name": "eth1", "host": {"id": 1}}
+    run = await lab.plan("a", reused, config=TRACKED, on_conflict="skip")
+    assert list_causes(run) == ["reassigned_ids"]
+    assert run.held is None  # There is no safe plan before the held one.
+    assert count_changes(run)["create"] == 1

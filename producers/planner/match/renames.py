@@ -1,6 +1,6 @@
 """Renames: matched rows whose key differs from that of their node (ADR 0027).
 
-If row 17 was sw1 and is now sw2, its node is renamed. Matching calls the three public steps of this module in order:
+If row 17 was sw1 and is now sw2, its node is renamed. Matching calls three steps of this module in order:
 
 1. :func:`find_renames` lists such rows.
 2. :func:`free_new_keys` deals with any other node that is called sw2 so far.
@@ -14,11 +14,12 @@ from collections.abc import Callable, Container, Sequence
 from dataclasses import dataclass
 
 from ledger.plan.holds import Hold
+from ledger.plan.ids import NodeId, get_node_target
 from producers.errors import PlanningError
 from producers.planner.extract.records import NodeRecord, SourceRecord
 from producers.planner.match.row_ids import IssuedIds, find_former_addresses
 from producers.planner.match.similar_keys import hold_similar_keys
-from producers.planner.model import Matches, PlanningContext, Row, StageHolds
+from producers.planner.model import Draft, Matches, Need, PlanningContext, Row, StageHolds
 from producers.planner.problems import Problems
 from producers.planner.skipped import find_reserved_nodes
 
@@ -185,6 +186,8 @@ def _find_missed_nodes(context: PlanningContext) -> set[str]:
     node_ids = set(context.claims.dropped)
     for held in [*ledger.waiting, *ledger.rejected, *ledger.proposed]:
         node_ids.update(item.id for item in held.change.cascade)
+        if held.hold is None and any(hold.cause == "reassigned_ids" for hold in held.approval.request.holds):
+            node_ids.update(held.change.needs)  # A doubted row that writes nothing shows only in its descendants.
     # The delete of a device is skipped without a record while that of its port is rejected, so it may be missed too.
     pending: list[str] = [held.target for held in ledger.rejected if held.change.action == "delete"]
     while pending:
@@ -243,3 +246,26 @@ def _hold_deletes_of_children(matches: Matches, holds: StageHolds) -> StageHolds
             if hold := deletes.get(parent_id):
                 deletes.setdefault(node.id, hold)
     return StageHolds(holds.writes, deletes)
+
+
+def list_doubted_ancestor_needs(matches: Matches, drafts: Sequence[Draft]) -> list[Need]:
+    """Return that the change to a row needs the change to each ancestor whose row id is in doubt.
+
+    If a device has been matched wrongly, so have its interfaces. Usually they wait for its new name anyway, but the
+    plan has no rename if another source owns that name.
+    """
+    doubted = {record for record, hold in matches.holds.writes.items() if hold.cause == "reassigned_ids"}
+    if not doubted:
+        return []
+    targets = {row.record: get_node_target(NodeId(node_id)) for node_id, row in matches.rows_by_node.items()}
+    targets.update({draft.record: draft.operation.target for draft in drafts})
+    rows = {row.ref: row for row in matches.rows if row.record in targets}
+    needs = []
+    for row in rows.values():
+        pending = list(row.parents)
+        while pending:
+            if ancestor := rows.get(pending.pop()):
+                pending += ancestor.parents
+                if ancestor.record in doubted:
+                    needs.append(Need(targets[row.record], targets[ancestor.record]))
+    return needs
