@@ -14,7 +14,7 @@ from ledger.app.sync.schedules import trigger_sync
 from ledger.lifecycle.held_changes import HeldChange, HeldClaim
 from ledger.plan.describe import format_object
 from tests.schedules.month.delivery import BINDING_ID
-from tests.schedules.month.model import Identity, Model
+from tests.schedules.month.model import DEVICE_SOURCES, Identity, Model
 from tests.schedules.month.nodes import Nodes
 
 Held = HeldChange | HeldClaim
@@ -113,7 +113,9 @@ class Person:
         operation = change.operation
         if operation.action == "delete":
             members = [nodes[member.id] for member in operation.cascade or () if member.id in nodes]
-            return not any(self._needs_node(source, node.identity, nodes) for node in members)
+            # An object may have moved to a source that has yet to claim it, which only she can know.
+            sources = DEVICE_SOURCES if source in DEVICE_SOURCES else (source,)
+            return not any(self._needs_node(name, node.identity, nodes) for name in sources for node in members)
         written = Identity(operation.kind, operation.field_values.get("serial", ""))
         if operation.action == "create":
             return self._model.find(written) is not None
