@@ -116,7 +116,7 @@ async def apply_with_expiring_token(app: Application, sandbox: Sandbox) -> None:
         run = await app.acting_as("grace").apply(
             plan.run, expected_checksum=plan.plan_checksum, reason="CHG-1003 Add device types"
         )
-    require((run.applied, run.rejected) == (20, 1), f"run {run.run_id} did not stop at the refused write.")
+    require((run.applied, run.failed) == (20, 1), f"run {run.run_id} did not stop at the refused write.")
     print_line(
         f"Stopped at a write that Infrahub refused: {run.applied} applied, {run.not_attempted:,} not attempted", "red"
     )
