@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from structlog.testing import capture_logs
@@ -163,6 +164,7 @@ async def test_writer_that_keeps_crashing_is_reported_and_backs_off(
             await stop.wait()
 
     monkeypatch.setattr("consumers.writer.worker.wait_unless_stopped", skip_wait)
+    monkeypatch.setattr(Worker, "_continue_runs", AsyncMock())  # Its pauses are not those of the writer.
     harness.changes["poll_interval"] = 100.0
     await harness.plan(tag("a"))
     async with serving(harness, [harness.writer(harness.scripted, hooks=WriterHooks(on_failpoint=crash))]) as worker:
@@ -193,6 +195,7 @@ async def test_failure_is_reported_while_another_writer_holds_the_work(
         return (await harness.row()).lease_owner is None
 
     monkeypatch.setattr("consumers.writer.worker.wait_unless_stopped", back_off)
+    monkeypatch.setattr(Worker, "_continue_runs", AsyncMock())  # Its pauses are not those of the writer.
     monkeypatch.setattr("consumers.writer.worker.wait_for_any", poll)
     harness.changes["poll_interval"] = 100.0
     await harness.plan(tag("a"))

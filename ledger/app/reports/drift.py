@@ -193,7 +193,7 @@ async def _read_objects(ledger: Ledger, binding_id: int, schema: DestinationSche
                 continue
             baseline = _complete_baseline(kind, owned.get_baseline(), writes)
             # A branch inherits baselines that can be newer than its data, so only its own writes are compared.
-            fields = [name for name in baseline.fields if name in writes or node_id not in inherited]
+            fields = [name for name in sorted(baseline.fields) if name in writes or node_id not in inherited]
             objects[node_id] = _KnownObject(
                 node_id,
                 owned.kind,
