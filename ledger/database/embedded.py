@@ -26,6 +26,7 @@ import secrets
 import shutil
 import subprocess
 import tempfile
+import time
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
@@ -334,15 +335,20 @@ class Cluster:
         """Remove the lock files of a crashed server.
 
         PostgreSQL refuses to start if the recorded process ID was reused or belongs to a zombie. Removing the files
-        also disables its check for leftover backends, so wait for those to exit first.
+        also disables its check for leftover backends, so end those first.
         """
         pid_file = self.data / "postmaster.pid"
-        if not pid_file.exists():
+        if not pid_file.exists() or self.pid() is not None:
             return
-        for pid in self.find_processes():
-            with suppress(psutil.Error):
-                psutil.Process(pid).wait(self.timeout)
+        # A backend that waits for a lock of a dead process never exits by itself. Crash recovery follows in any case.
+        deadline = time.monotonic() + self.timeout
         leftovers = self.find_processes()
+        while leftovers and time.monotonic() < deadline:
+            for pid in leftovers:
+                with suppress(psutil.Error):
+                    psutil.Process(pid).kill()
+            time.sleep(0.05)
+            leftovers = self.find_processes()
         if leftovers:
             raise StoreError(
                 f"Processes of a crashed server are still running in {self.data}: {', '.join(map(str, leftovers))}.",

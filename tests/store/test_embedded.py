@@ -117,6 +117,25 @@ async def test_killed_server_recovers_although_its_process_id_was_reused(
         assert await ledger.get_binding(binding) is not None
 
 
+@pytest.mark.slow
+async def test_killed_server_recovers_although_its_backends_hang(created_folder: Path) -> None:
+    await EmbeddedPostgres(created_folder).ensure_running()
+    cluster = Cluster(created_folder)
+    postmaster = cluster.pid()
+    assert postmaster is not None
+    hanging = cluster.find_processes()
+    for pid in hanging:
+        with suppress(ProcessLookupError):
+            os.kill(pid, signal.SIGSTOP)
+    os.kill(postmaster, signal.SIGKILL)
+    await until(lambda: asyncio.to_thread(lambda: cluster.pid() is None))
+
+    await asyncio.to_thread(cluster.start)
+
+    assert cluster.pid() is not None
+    assert set(hanging).isdisjoint(cluster.find_processes())
+
+
 def test_shell_in_the_data_folder_is_not_a_server_process(created_folder: Path) -> None:
     cluster = Cluster(created_folder)
     with subprocess.Popen(["/bin/sh"], stdin=subprocess.PIPE, cwd=cluster.data) as shell:
