@@ -10,7 +10,6 @@ from pathlib import Path
 from pydantic import SecretStr
 
 from examples.demo.environment import (
-    CONFIGS,
     Sandbox,
     console,
     create_parser,
@@ -23,10 +22,10 @@ from ledger import Application, ApplyLedgerError, ConfigSource, Plan, PlanOption
 from ledger.app.context import Context
 from ledger.app.tokens import Role, create_token
 
-NETBOX = CONFIGS / "netbox-demo.config.yml"
-LIBRARY = CONFIGS / "overlap-devicetype-library.config.yml"
+NETBOX = Path(__file__).with_name("netbox.config.yml")
+LIBRARY = Path(__file__).with_name("library.config.yml")
 APPROVAL = "require_approval = { deletes = true }"
-PRECEDENCE = 'precedence.kinds.DcimDeviceType = ["overlap-devicetype-library"]'
+PRECEDENCE = 'precedence.kinds.DcimDeviceType = ["devicetype-library"]'
 
 
 def print_plan(plan: Plan) -> None:
@@ -61,7 +60,7 @@ async def apply(app: Application, plan: Plan, actor: str, reason: str) -> None:
 
 async def sync_netbox(app: Application, sandbox: Sandbox) -> None:
     print_step("1. Plan and review the import of NetBox's demo inventory")
-    plan = await app.plan(ConfigSource(NETBOX, settings={"directory": "../netbox-demo-data/day0"}))
+    plan = await app.plan(ConfigSource(NETBOX, settings={"directory": "../data/netbox-demo-data/day0"}))
     print_plan(plan)
     await print_changes(app, plan, "create", "DcimDevice")
     require(sandbox.count_writes() == 0, "planning wrote to Infrahub.")
