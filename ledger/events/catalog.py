@@ -18,6 +18,7 @@ from pydantic import BaseModel, ConfigDict, Discriminator, Field, Tag, field_val
 
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import Finding, Remedy
+from ledger.core.principal import Principal
 from ledger.events.commit import NAMESPACE, Delivery, FreshnessMode, PlanCommit, Policy, SourceName
 from ledger.events.run_state import RunState
 from ledger.plan.canonical import canonical_json_bytes
@@ -448,6 +449,19 @@ class OwnershipTransferred(Body):
     reason: str
 
 
+class LossAccepted(Body):
+    """A person accepted that the log has lost events, as after a failover or a restore.
+
+    Attributes:
+        head_position, head_hash: The abandoned head: the last event that is known to have been lost.
+    """
+
+    head_position: int
+    head_hash: str
+    principal: Principal
+    reason: str
+
+
 class BranchOpened(Body):
     """A run is about to write to a branch for the first time. Earlier events are about other branches of that name.
 
@@ -558,6 +572,7 @@ class EventKind(StrEnum):
     CHECKPOINT_PUBLISHED = "checkpoint.published"
     DELIVERY_FAILED = "delivery.failed"
     DELIVERY_STARTED = "delivery.started"
+    LOSS_ACCEPTED = "loss.accepted"
     OPERATION_APPLIED = "operation.applied"
     OPERATION_FAILED = "operation.failed"
     OPERATION_SKIPPED = "operation.skipped"
@@ -627,6 +642,7 @@ EVENT_KINDS: Mapping[EventKind, KindDefinition] = {
     EventKind.SERVER_IDENTIFIED: KindDefinition(ServerIdentified, EventRole.BINDING, since="0.4.0"),
     EventKind.SCHEMA_RECORDED: KindDefinition(SchemaRecorded, EventRole.BINDING),
     EventKind.OWNERSHIP_TRANSFERRED: KindDefinition(OwnershipTransferred, EventRole.BINDING),
+    EventKind.LOSS_ACCEPTED: KindDefinition(LossAccepted, EventRole.BINDING, since="0.4.0"),
     EventKind.BRANCH_OPENED: KindDefinition(BranchOpened, EventRole.BINDING),
     EventKind.BRANCH_CLOSED: KindDefinition(BranchClosed, EventRole.BINDING),
     EventKind.RUN_STARTED: KindDefinition(RunStarted, EventRole.START),

@@ -69,6 +69,7 @@ HOLD_CAUSES: Mapping[HoldCause, CauseTraits] = {
     "manual_edit": CauseTraits(rank=2, waiver=None, scope=("create", "update")),
     "similar_key": CauseTraits(rank=2, waiver=None, scope=_WRITES),
     "branch_agnostic": CauseTraits(rank=2, waiver=None, scope=_WRITES),
+    # Only plans of version 0.3.0 have this cause.
     "ledger_behind": CauseTraits(rank=2, waiver=None, scope="plan"),
     "destination_changed": CauseTraits(rank=2, waiver=None, scope="plan"),
     # It holds only deletes, but applying any part of its plan confirms the changed settings.

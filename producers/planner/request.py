@@ -114,7 +114,6 @@ class LedgerState:
         revision: How far the source has got. The writer refuses the plan as stale if this changes.
         fingerprints: Those of the source's last applied plan, which are the confirmed ones. Empty if it has none.
         ownership: The claims of all sources. None plans as if this were the only source, and claims nothing.
-        lost_run: A run that the cache shows as applied to this destination, but that the ledger lacks.
         server: The server that answers, as the manifest records it.
         destination_change: How the server was replaced or restored, until the source has applied a repair.
         past_writes: None unless the destination is a default branch.
@@ -138,7 +137,6 @@ class LedgerState:
     revision: SourceRevision | None = None
     fingerprints: Mapping[str, str] | None = None
     ownership: Ownership | None = None
-    lost_run: str | None = None
     server: ServerRecord | None = None
     destination_change: str | None = None
     past_writes: PastWrites | None = None

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import uuid
+from unittest.mock import AsyncMock
 
 import pytest
 from pydantic import SecretStr
@@ -12,6 +13,8 @@ from ledger import PlanOptions
 from ledger.app.tokens import Role, create_token
 from ledger.core.exit_codes import ExitCode
 from ledger.lifecycle.held_changes import HeldChange
+from ledger.lifecycle.servers import ServerChange
+from ledger.store.ledger import Ledger
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.schedules.installation import Installation
 from tests.support.harness.cli import CONFIGURATION, SYNC, make_tags
@@ -131,26 +134,17 @@ async def test_delete_of_a_document_is_held_without_prune(site: Installation) ->
 
 
 @pytest.mark.slow
-async def test_runs_that_the_ledger_lacks_hold_the_whole_pass(site: Installation, ledger_dsns: dict[str, str]) -> None:
-    site.cli.expect(ExitCode.DONE, *SYNC, APPLY_LEDGER_DSN=ledger_dsns["writer"])  # The ledger that is then lost.
+async def test_request_of_claims_follows_the_source(
+    site: Installation, ledger_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    other_installation = {"APPLY_LEDGER_DSN": ledger_dsns["writer"], "INFRAHUB_SYNC_CACHE_DIR": "other"}
+    site.cli.expect(ExitCode.DONE, *SYNC, **other_installation)
+    change = ServerChange("Infrahub was replaced", None, None)  # This holds a pass although it only claims objects.
+    monkeypatch.setattr(Ledger, "find_unrepaired_change", AsyncMock(return_value=change))
     claims_only = await site.sync()
     assert claims_only.state == "waiting"
     assert (await site.sync()).last_run == claims_only.last_run
 
-    site.write("abcd")
-    await site.sync()
-    assert await describe_waiting(site) == {"d": "ledger_behind"}
-    assert (await site.app.get_run(str(claims_only.last_run))).state == "superseded"
-    await decide(site, approve=True)
-    site.write("abcde")
-    await site.sync()
-    assert len(site.read()) == 5
-
-
-@pytest.mark.slow
-async def test_request_of_claims_follows_the_source(site: Installation, ledger_dsns: dict[str, str]) -> None:
-    site.cli.expect(ExitCode.DONE, *SYNC, APPLY_LEDGER_DSN=ledger_dsns["writer"])
-    await site.sync()
     site.write("ab")
     await site.sync(prune=False)
     waiting = await (await site.context.get_ledger()).list_waiting_claims(1, "tags")

@@ -6,10 +6,9 @@ The planner has no access to the ledger, so this module reads what it needs from
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from datetime import datetime
 from functools import partial
 from pathlib import Path
 
@@ -24,7 +23,7 @@ from ledger.app.destinations import (
     read_destination,
     select_destination,
 )
-from ledger.app.lookup import read_manifest, require_kind
+from ledger.app.lookup import require_kind
 from ledger.app.planning.inputs import ResolvedSource, Source, check_source, report_warnings, resolve_source
 from ledger.app.planning.ownership import find_renamed_sync, read_ownership, warn_about_misspelt_source
 from ledger.app.policy import predict_policy, warn_about_max_deletes
@@ -44,7 +43,7 @@ from ledger.lifecycle.approval_rules import validate_approval_kinds
 from ledger.lifecycle.approvals import Approval
 from ledger.lifecycle.retries import RetryPolicy
 from ledger.plan.files import write_durably
-from ledger.plan.manifest import PlanManifest, SourceRevision
+from ledger.plan.manifest import SourceRevision
 from ledger.store.ledger import Ledger
 from producers.config.model import LoadedConfiguration
 from producers.documents.parser import parse_document
@@ -55,7 +54,7 @@ from producers.planner.request import LedgerState, PlanOptions, PlanRequest
 from producers.planner.result import Plan
 from producers.planner.run import reduce_gc_frequency
 from producers.planner.sync import make_plan
-from producers.run_directory import RUN_FILE, STDIN_COPY, read_run_record, update_run_record
+from producers.run_directory import STDIN_COPY, update_run_record
 
 
 async def create_plan(context: Context, source: Source, options: PlanOptions = PlanOptions()) -> Plan:
@@ -166,7 +165,6 @@ async def read_ledger_state(
             position=0 if row is None else row.head_position,
             revision=revision,
             ownership=ownership,
-            lost_run=await _find_lost_run(ledger, context.settings.cache_dir, binding, source.name),
             fingerprints=await _read_fingerprints(ledger, (row, base), source.name),
         )
         known = await add_server(
@@ -303,48 +301,3 @@ async def _find_concurrent_run(context: Context, binding: DestinationBinding, po
     if row.in_flight is not None and row.has_live_lease:
         return row.in_flight.run_id
     return await ledger.find_last_writing_run(row.id, position)
-
-
-# Lost runs: the cache shows them as applied, but the ledger lacks them because it was lost or restored from a backup.
-# The ledger then has the wrong owners and row ids, so the next pass of each source is held.
-
-
-async def _find_lost_run(ledger: Ledger, cache_dir: Path, binding: DestinationBinding, source: str) -> str | None:
-    """Return the name of a run that was applied to a destination and that the ledger lacks, or None.
-
-    A lost run no longer counts once the ledger has applied a newer plan of that run's source, or of ``source``.
-    """
-    run_dirs = await asyncio.to_thread(lambda: [path.parent for path in cache_dir.glob(f"*/*/{RUN_FILE}")])
-    committed = await ledger.find_final_runs([path.name for path in run_dirs])
-    unknown = [path for path in run_dirs if path.name not in committed]
-    newest_by_source = await asyncio.to_thread(_read_newest_applied, unknown, binding)
-    for lost_source, lost in newest_by_source.items():
-        is_overtaken = [await _has_newer_plan(ledger, binding, name, lost) for name in (source, lost_source)]
-        if not any(is_overtaken):
-            return f"{lost_source}/{lost.run_id}"
-    return None
-
-
-def _read_newest_applied(run_dirs: Iterable[Path], binding: DestinationBinding) -> dict[str, PlanManifest]:
-    """Return the manifest of each source's newest run that was applied to a destination."""
-    manifests = []
-    for run_dir in run_dirs:
-        with suppress(ApplyLedgerError, OSError):  # The directory is damaged, or another process is removing it.
-            if read_run_record(run_dir).status == "applied":
-                manifests.append(read_manifest(run_dir))
-    newest = {}
-    for manifest in sorted(manifests, key=_get_creation_time):
-        # infrahub-sync uses the same folder. Its plans name no source, and it applies them without a ledger.
-        if manifest.source is not None and manifest.destination_binding == binding:
-            newest[manifest.source] = manifest
-    return newest
-
-
-async def _has_newer_plan(ledger: Ledger, binding: DestinationBinding, source: str, lost: PlanManifest) -> bool:
-    row = await ledger.get_binding(binding)
-    baseline = await ledger.get_baseline_manifest(row.id, source) if row else None
-    return baseline is not None and _get_creation_time(baseline) > _get_creation_time(lost)
-
-
-def _get_creation_time(manifest: PlanManifest) -> datetime:
-    return datetime.fromisoformat(manifest.created_at)

@@ -27,10 +27,6 @@ def find_guard_holds(context: PlanningContext, content: PlanContent) -> list[tup
     if destination_change := context.ledger.destination_change:
         hold = Hold(cause="destination_changed", reason=destination_change)
         holds += [(target, hold) for target in content.targets]
-    if lost_run := context.ledger.lost_run:
-        reason = f"the ledger does not know the applied run {lost_run}, so its owners and row ids may be out of date"
-        hold = Hold(cause="ledger_behind", reason=reason)
-        holds += [(target, hold) for target in content.targets]
     return holds
 
 

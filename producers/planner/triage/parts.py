@@ -81,9 +81,6 @@ def _needs_safe_plan(context: PlanningContext, safe: PlanPart, held: PlanPart, *
     ledger = context.ledger
     if safe.content.changes:
         return True
-    # A guard then holds every change. Applying even an empty plan would end it, which outweighs the reasons below.
-    if ledger.lost_run:
-        return False
     if closes_proposal:  # An approved run may be next, and is proposed before the held plan is committed.
         return True
     if safe.withdraws and held.duplicate_of:  # A duplicate is not committed, so it would withdraw nothing.
