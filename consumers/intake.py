@@ -16,6 +16,7 @@ from aiokafka.errors import NoOffsetForPartitionError, OffsetOutOfRangeError
 
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, RefusalError, UnavailableError
+from ledger.core.principal import Principal
 from ledger.core.telemetry import span
 from ledger.database.errors import LedgerPermissionError, LedgerSetupError, LedgerUnavailableError
 from ledger.kafka.client import call_brokers, open_consumer
@@ -71,7 +72,7 @@ class Intake:
             ApplyLedgerError: The ledger could not store the result. Handle the message again.
         """
         try:
-            await self._submit(message)
+            await self._submit(message, location)
         except _LEDGER_ERRORS:
             raise
         except ApplyLedgerError as error:
@@ -84,8 +85,9 @@ class Intake:
             )
             await self._refuse(message, location, internal_error)
 
-    async def _submit(self, message: Message) -> None:
+    async def _submit(self, message: Message, location: MessageLocation) -> None:
         commit = decode_commit(message)
+        commit = commit.attribute_to(Principal(name=commit.actor, via=str(location)))
         if not self._is_declared(commit.binding):
             raise RefusalError(
                 f"Destination {commit.binding.normalised()} is not declared in the worker's settings.",

@@ -709,14 +709,14 @@ MUTANTS = (
     ),
     Mutant(
         "only an approver's token decides",
-        "sql/schema.sql",
-        "and t.role = 'approver' and",
+        "sql/migrations/0006_principals.sql",
+        "and 'approver' = any(t.roles) and",
         "and",
         "tests/writer/test_approval_bypass.py::test_only_the_secret_of_an_active_approver_decides",
     ),
     Mutant(
         "a committer cannot decide what a rule holds",
-        "sql/schema.sql",
+        "sql/migrations/0006_principals.sql",
         "elsif v_request -> 'needs_approver' is distinct from 'false' then",
         "elsif false then",
         "tests/writer/test_holds.py::test_committer_cannot_decide_what_a_rule_holds",

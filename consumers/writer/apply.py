@@ -20,11 +20,11 @@ from consumers.writer.log import AttemptKey, Outcome, RunLog
 from consumers.writer.settings import Failpoint, WriterProgress
 from ledger.core import telemetry
 from ledger.core.errors import ApplyLedgerError, Finding, Remedy
+from ledger.core.principal import WRITER
 from ledger.core.text import sanitize_message
 from ledger.database.errors import SettlePeriodError, StoreError
 from ledger.events.catalog import (
     MAY_HAVE_WRITTEN,
-    WRITER_ACTOR,
     WRITER_CANCELLED,
     WRITER_DIED,
     EventKind,
@@ -297,7 +297,7 @@ class ApplyLoop:
         await self._log.finish([self._inbox_id])
 
     async def _end_on_request(self, stop: StopRequested) -> None:
-        self._log.add_stop(stop.actor, stop.reason)
+        self._log.add_stop(stop.principal, stop.reason)
         await self._log.finish([self._inbox_id] if stop.inbox_id is None else [self._inbox_id, stop.inbox_id])
 
     async def _end_on_exception(self, exception: BaseException) -> None:
@@ -314,7 +314,7 @@ class ApplyLoop:
             elif is_cancelled:
                 await self._log.flush()
             else:
-                self._log.add_stop(WRITER_ACTOR, f"internal error: {type(exception).__name__}")
+                self._log.add_stop(WRITER, f"internal error: {type(exception).__name__}")
                 await self._log.finish([self._inbox_id])
         except (StoreError, LeaseLostError) as error:
             _log.error("could not record the end of the run", run_id=self._history.run_id, error=str(error))

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 from pydantic import ValidationError
 
 from consumers.writer.history import RunHistory
@@ -60,11 +62,11 @@ def has_started_run(command: RunCommand, history: RunHistory) -> bool:
     return history.run.running or history.has_ended_since(command.position)
 
 
-def get_requester(command: RunCommand) -> tuple[str, str] | tuple[None, None]:
-    """Return the actor and reason of a resume command. A commit has its own event for them."""
+def get_request_fields(command: RunCommand) -> dict[str, Any]:
+    """Return the principal and reason of a resume command, as fields of an event. A commit has its own event."""
     if command.kind == "resume":
-        return command.body["actor"], command.body["reason"]
-    return None, None
+        return command.principal.to_fields() | {"reason": command.body["reason"]}
+    return {}
 
 
 async def load_commit(ledger: Ledger, binding_id: int, command: RunCommand) -> PlanCommit:

@@ -16,6 +16,7 @@ import structlog
 from tenacity import AsyncRetrying, retry_if_exception_type, stop_after_attempt, wait_exponential
 
 from consumers.writer.lease import LeaseExpiringError, LeaseKeeper, read_clock
+from ledger.core.principal import WRITER, Principal
 from ledger.database.errors import StoreError
 from ledger.infrahub.errors import DestinationUnavailableError
 from ledger.infrahub.nodes import FieldSelection, NodeReader, ObservedObject
@@ -32,9 +33,9 @@ TRANSIENT_READ_ERRORS = (DestinationUnavailableError, LeaseExpiringError)
 class StopRequested(Exception):
     """Somebody asked to stop the run. ``inbox_id`` is that of the stop command, if there is one."""
 
-    def __init__(self, actor: str, reason: str, inbox_id: int | None = None) -> None:
+    def __init__(self, principal: Principal, reason: str, inbox_id: int | None = None) -> None:
         super().__init__(reason)
-        self.actor = actor
+        self.principal = principal
         self.reason = reason
         self.inbox_id = inbox_id
 
@@ -49,13 +50,13 @@ class Signals:
 
     Attributes:
         shutdown: Leaves the current run open.
-        interrupt: Stops the run ``own_run`` in the name of ``actor``. Anybody else's run is left open.
+        interrupt: Stops the run ``own_run`` in the name of ``principal``. Anybody else's run is left open.
     """
 
     shutdown: asyncio.Event
     interrupt: asyncio.Event = field(default_factory=asyncio.Event)
     own_run: str | None = None
-    actor: str = ""
+    principal: Principal = WRITER
 
     def is_set(self) -> bool:
         """Return whether either event is set."""
@@ -77,16 +78,16 @@ class RunControl:
     async def raise_if_stopped(self) -> None:
         """Raise :class:`StopRequested` after a stop command or an interrupt."""
         if self._signals.interrupt.is_set() and self._signals.own_run == self._run_id:
-            raise StopRequested(self._signals.actor, "interrupted while waiting for the run")
+            raise StopRequested(self._signals.principal, "interrupted while waiting for the run")
         if read_clock() < self._next_poll_at:
             return
         self._next_poll_at = read_clock() + self._keeper.settings.stop_poll_interval
         if command := await self._poll_stop_command(self._keeper.lease.binding_id):
-            raise StopRequested(command.body["actor"], command.body["reason"], command.inbox_id)
+            raise StopRequested(command.principal, command.body["reason"], command.inbox_id)
         if self._base_id is None:
             return
         if command := await self._poll_stop_command(self._base_id):
-            raise StopRequested(command.body["actor"], command.body["reason"])  # That branch's writer closes it.
+            raise StopRequested(command.principal, command.body["reason"])  # That branch's writer closes it.
 
     async def raise_if_requested(self) -> None:
         """Raise :class:`StopRequested` or :class:`ShutdownRequested` if the run should not go on."""

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from consumers.writer.history import RunHistory
 from consumers.writer.lease import LeaseKeeper, run_to_completion
 from consumers.writer.settings import Failpoint
+from ledger.core.principal import Principal
 from ledger.database.log import InFlight
 from ledger.events.catalog import (
     MAX_EVENTS_PER_APPEND,
@@ -120,13 +121,13 @@ class RunLog:
         )
         self.add_event(body, kind=kind)
 
-    def add_stop(self, actor: str, reason: str) -> None:
+    def add_stop(self, principal: Principal, reason: str) -> None:
         """Queue ``run.stopped`` or, with an operation in doubt, ``run.interrupted`` (G3)."""
         if self.history.in_doubt:
             (operation_id,) = self.history.in_doubt  # A run never gets past an operation that is in doubt.
             self.add_ending(EventKind.RUN_INTERRUPTED, operation_id)
         else:
-            self.add_event(RunStopped(actor=actor, reason=reason, last_ordinal=self.history.last_ordinal))
+            self.add_event(RunStopped(**principal.to_fields(), reason=reason, last_ordinal=self.history.last_ordinal))
 
     async def flush(self) -> None:
         """Append the queued events, if there are any."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import errno
 from collections.abc import Sequence
 
-from consumers.writer.commands import get_requester, has_started_run
+from consumers.writer.commands import get_request_fields, has_started_run
 from consumers.writer.control import StopRequested
 from consumers.writer.lease import LeaseExpiringError, LeaseLostError
 from consumers.writer.log import RunLog
@@ -51,10 +51,10 @@ def describe_exception(run_id: str, exception: Exception) -> Sequence[Finding]:
         return [_complete_finding(finding) for finding in exception.findings]
     if isinstance(exception, StopRequested):
         return StoppedBeforeStartError(
-            f"Run {run_id} was stopped by {exception.actor} before it started.",
+            f"Run {run_id} was stopped by {exception.principal} before it started.",
             checked=f"run {run_id}, while connecting to its destination",
             expected="no stop request",
-            found=f"stopped by {exception.actor}: {exception.reason}",
+            found=f"stopped by {exception.principal}: {exception.reason}",
             next_action="use `apply-ledger resume` to start it again",
         ).findings
     return RefusalError(
@@ -79,9 +79,9 @@ async def record_refusal(
 ) -> None:
     """Append ``plan.refused``, and close the command in the same transaction."""
     # If this command has already started the run, that event names its actor and reason.
-    actor, reason = (None, None) if has_started_run(command, log.history) else get_requester(command)
+    request = {} if has_started_run(command, log.history) else get_request_fields(command)
     kept, truncation = await _truncate_findings(ledger, findings)
-    body = PlanRefused(findings=kept, truncation=truncation, actor=actor, reason=reason, freshness=freshness)
+    body = PlanRefused(findings=kept, truncation=truncation, freshness=freshness, **request)
     log.add_event(body)
     await log.finish([command.inbox_id], "refused")
 

@@ -24,7 +24,7 @@ from consumers.writer.admission.freshness.monitor import FreshnessMonitor
 from consumers.writer.apply import ApplyLoop, MergeInProgress, RefusedMidway
 from consumers.writer.commands import (
     build_command_error,
-    get_requester,
+    get_request_fields,
     has_started_run,
     is_executed,
     load_commit,
@@ -46,10 +46,10 @@ from consumers.writer.session import WriterSession
 from consumers.writer.settings import Failpoint
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding, RefusalError
 from ledger.core.exit_codes import ExitCode
+from ledger.core.principal import WRITER
 from ledger.core.telemetry import Attributes, span
 from ledger.database.log import BindingRow
 from ledger.events.catalog import (
-    WRITER_ACTOR,
     ApprovalRequested,
     DeliveryStarted,
     PlanSuperseded,
@@ -310,7 +310,7 @@ class _Run:
         await self._ledger.store_plan(binding_id, artifact, source=commit.source)
         if artifact.manifest.reverts is not None:  # The next scheduled pass would undo the revert.
             reason = f"Run {self._run_id} reverts {artifact.manifest.reverts}."
-            await self._ledger.pause_source(binding_id, self._run_id, actor=commit.actor, reason=reason)
+            await self._ledger.pause_source(binding_id, self._run_id, principal=commit.principal, reason=reason)
         is_first_admission = self._history.run.approval is None and not self._history.started
         if is_first_admission and not self._is_delivered:
             await record_restore(self._session, artifact.manifest)
@@ -319,15 +319,14 @@ class _Run:
     # Delivering
 
     async def _record_delivery_start(self, artifact: PlanArtifact) -> None:
-        actor, reason = get_requester(self._command)
+        request = get_request_fields(self._command)
         body = DeliveryStarted(
             plan_checksum=self._commit.plan_checksum,
             source=self._commit.source,
             branch=get_branch_name(self._run_id),
             policy=self._policy,
             reverts=artifact.manifest.reverts,
-            actor=actor,
-            reason=reason,
+            **request,
             freshness=self._freshness.result,
         )
         self._log.add_event(body)
@@ -360,7 +359,7 @@ class _Run:
     async def _record_start(self, base: BindingRow | None) -> None:
         """Record ``run.started`` or ``run.resumed``, unless the last writer left the run open."""
         self._keeper.hooks.on_failpoint(Failpoint.BEFORE_RUN_STARTED)
-        actor, reason = get_requester(self._command)
+        request = get_request_fields(self._command)
         policy, freshness = self._policy, self._freshness.result
         if not self._history.started:
             started = RunStarted(
@@ -369,16 +368,15 @@ class _Run:
                 policy=policy,
                 source=self._commit.source,
                 base_position=None if base is None else base.head_position,
-                actor=actor,
-                reason=reason,
+                **request,
                 freshness=freshness,
             )
             self._log.add_event(started)
         elif not self._history.run.running:
-            if actor is None or reason is None or has_started_run(self._command, self._history):
-                actor, reason = WRITER_ACTOR, "takeover from the previous writer"  # Nobody has asked for it.
+            if not request or has_started_run(self._command, self._history):
+                request = WRITER.to_fields() | {"reason": "takeover from the previous writer"}  # Nobody has asked.
             ordinal = self._history.done
-            resumed = RunResumed(actor=actor, reason=reason, from_ordinal=ordinal, policy=policy, freshness=freshness)
+            resumed = RunResumed(**request, from_ordinal=ordinal, policy=policy, freshness=freshness)
             self._log.add_event(resumed)
         await self._log.flush()
         self._keeper.hooks.on_failpoint(Failpoint.AFTER_RUN_STARTED)
@@ -396,7 +394,7 @@ class _Run:
             return RunOutcome(self._run_id, run=None)
         raise_unless_plans_fault(self._run_id, exception)
         if isinstance(exception, StopRequested) and self._history.run.running:  # Any other run has nothing to stop.
-            self._log.add_stop(exception.actor, exception.reason)
+            self._log.add_stop(exception.principal, exception.reason)
             await self._finish()
             return RunOutcome.from_history(self._history)
         outcome = await self._refuse(describe_exception(self._run_id, exception))
@@ -413,7 +411,7 @@ class _Run:
         """Close the command without starting the run, so that it blocks nobody."""
         was_left_open = self._history.run.running
         if was_left_open:  # Ownership takes in a run's writes only when it ends.
-            self._log.add_stop(WRITER_ACTOR, "the policy has changed")
+            self._log.add_stop(WRITER, "the policy has changed")
         self._log.add_event(body)
         await self._log.finish([self._command.inbox_id])
         return RunOutcome.from_history(self._history)

@@ -25,6 +25,7 @@ from consumers.writer.session import WriterSession
 from consumers.writer.settings import Failpoint, WriterHooks, WriterSettings
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError, RefusalError, UnavailableError
+from ledger.core.principal import WRITER, Principal
 from ledger.core.schema import DestinationSchema
 from ledger.database.errors import IntegrityError
 from ledger.database.log import InFlight
@@ -136,8 +137,9 @@ class BindingWriter:
             UnavailableError: The files of an earlier run in the queue are not on this host.
             Exception: See :meth:`claim` and :func:`execute_command`.
         """
-        signals = Signals(shutdown or asyncio.Event(), interrupted or asyncio.Event(), run_id, actor)
         async with self.claim() as session:
+            principal = await session.ledger.attribute(Principal(name=actor)) if interrupted else WRITER
+            signals = Signals(shutdown or asyncio.Event(), interrupted or asyncio.Event(), run_id, principal)
             while not signals.is_set():
                 commands = await prepare_queue(session.ledger, session.keeper)
                 if all(command.run_id != run_id for command in commands):

@@ -135,7 +135,7 @@ class Application:
     @property
     def actor(self) -> str:
         """The name that this application records in the ledger."""
-        return self._context.actor
+        return self._context.principal.name
 
     def acting_as(self, actor: str) -> Self:
         """Return an application that records another name in the ledger. It shares this one's connections."""

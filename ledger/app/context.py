@@ -20,6 +20,7 @@ import structlog
 
 from ledger.app.settings import Settings, load_settings
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
+from ledger.core.principal import Principal
 from ledger.database.embedded import Dsns, EmbeddedPostgres, get_default_data_dir
 from ledger.store.ledger import Ledger
 
@@ -71,8 +72,7 @@ class Context:
     """The first argument of every use case.
 
     Attributes:
-        actor: The name that commands record in the ledger.
-        authenticated: Whether this process has verified the actor.
+        principal: Who commands are recorded for. The database adds its login to a claim.
         remote: Whether the caller is somewhere else. This host's environment and run directories then do not choose
             destinations, and errors do not reveal local paths.
         traceparent: The W3C trace context that a commit continues.
@@ -89,8 +89,7 @@ class Context:
     ) -> None:
         self.settings = settings
         self.reporter = reporter or LogReporter()
-        self.actor = actor or get_current_user()
-        self.authenticated = False
+        self.principal = Principal(name=actor or get_current_user())
         self.remote = False
         self.traceparent = os.environ.get("TRACEPARENT")
         self.clock: Callable[[], datetime] = partial(datetime.now, UTC)
@@ -123,16 +122,16 @@ class Context:
                 self.settings = self.settings.model_copy(update={"destination": tuple(destinations)})
 
     def acting_as(self, actor: str) -> Self:
-        """Return a context that records another name in the ledger. It shares this context's connections."""
+        """Return a context that claims another name. It shares this context's connections."""
         context = copy.copy(self)
-        context.actor = actor
+        context.principal = Principal(name=actor)
         return context
 
-    def on_behalf_of(self, actor: str, *, authenticated: bool, traceparent: str | None = None) -> Self:
+    def on_behalf_of(self, principal: Principal, *, traceparent: str | None = None) -> Self:
         """Return a context for a remote caller, such as an HTTP client. It shares this context's connections."""
-        context = self.acting_as(actor)
+        context = copy.copy(self)
         context.reporter = LogReporter()
-        context.authenticated = authenticated
+        context.principal = principal
         context.remote = True
         context.traceparent = traceparent
         return context

@@ -10,16 +10,19 @@ import hashlib
 import hmac
 import re
 import secrets
+from collections.abc import Sequence
 from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from enum import Enum, StrEnum
 from typing import TYPE_CHECKING
 
-from pydantic import SecretStr
+from pydantic import SecretStr, TypeAdapter, ValidationError
 
 from ledger.core.errors import NotFoundError, UsageError
+from ledger.core.principal import Principal
 from ledger.database.errors import LedgerPermissionError
+from ledger.events.commit import SourceName
 from ledger.store.ledger import Ledger
 
 if TYPE_CHECKING:
@@ -66,16 +69,21 @@ class NewToken:
 
 @dataclass(frozen=True, slots=True)
 class Caller:
-    """An authenticated client. ``token_id`` is None in local mode. Only an approver keeps the token as ``secret``."""
+    """A client of the server.
 
-    name: str
-    role: Role
-    token_id: str | None
+    Attributes:
+        sources: The sources that it may act for, or None for any.
+        secret: The token of an approver, which the database requires for each decision.
+    """
+
+    principal: Principal
+    roles: frozenset[Role]
+    sources: frozenset[str] | None = None
     secret: SecretStr | None = None
 
     def has(self, permission: Permission) -> bool:
-        """Return whether the caller's role has a permission."""
-        return self.role in permission.value
+        """Return whether one of the caller's roles has a permission."""
+        return not self.roles.isdisjoint(permission.value)
 
     @property
     def can_read_events(self) -> bool:
@@ -83,9 +91,9 @@ class Caller:
         return self.has(Permission.AUDIT)
 
     @property
-    def actor(self) -> str:
-        """The name that is recorded with the caller's commands."""
-        return self.name if self.token_id is None else f"{self.name} (token {self.token_id})"
+    def token_id(self) -> str | None:
+        """The ID of the caller's token, or None in local mode."""
+        return self.principal.via
 
 
 def redact_tokens(text: str) -> str:
@@ -124,7 +132,7 @@ class TokenVerifier:
         if stored is None or not stored.active or not hmac.compare_digest(hash_token(token), stored.digest):
             return None
         caller = await self._admit(stored)
-        return replace(caller, secret=SecretStr(token)) if caller.role is Role.APPROVER else caller
+        return replace(caller, secret=SecretStr(token)) if Role.APPROVER in caller.roles else caller
 
     async def get_caller(self, token_id: str) -> Caller | None:
         """Return the owner of a previously verified token, or None if it is no longer active."""
@@ -136,19 +144,31 @@ class TokenVerifier:
     async def _admit(self, token: StoredToken) -> Caller:
         with suppress(LedgerPermissionError):  # The server's database login may be read-only.
             await self._store.record_token_use(token.token_id)
-        return Caller(token.name, Role(token.role), token.token_id)
+        sources = None if token.sources is None else frozenset(token.sources)
+        return Caller(token.principal, frozenset(map(Role, token.roles)), sources)
 
 
-async def create_token(context: Context, name: str, role: Role, *, days: float | None = None) -> NewToken:
+async def create_token(
+    context: Context, name: str, role: Role, *, days: float | None = None, sources: Sequence[str] = ()
+) -> NewToken:
     """Create a token that expires after ``days``, or never. Its text cannot be retrieved later.
 
+    With ``sources``, it can act only for those.
+
     Raises:
-        UsageError: The name is invalid.
+        UsageError: The name or a source is invalid.
         ApplyLedgerError: An active token has this name, or the role is approver and the database login is not the
             administrator's.
     """
     if not name.strip() or not name.isprintable() or len(name.encode()) > 128:
         raise UsageError("A token name must be 1 to 128 bytes of printable text.", next_action="choose another name")
+    try:
+        TypeAdapter(list[SourceName]).validate_python(sources)
+    except ValidationError:
+        raise UsageError(
+            "A source's name can contain only letters, digits, dots, dashes and underscores.",
+            next_action="use the `name` in the sync's configuration file, and repeat --source for each",
+        ) from None
     token = generate_token()
     seconds = None if days is None else days * 86400
     # The database lets only its administrator create an approver, or an operator could approve their own plans.
@@ -159,7 +179,12 @@ async def create_token(context: Context, name: str, role: Role, *, days: float |
         else:
             ledger = await context.get_ledger()
         expires_at = await ledger.create_token(
-            token.token_id, name=name, role=role.value, digest=token.digest, seconds=seconds
+            token.token_id,
+            name=name,
+            role=role.value,
+            digest=token.digest,
+            seconds=seconds,
+            sources=sorted(set(sources)) or None,
         )
     return replace(token, expires_at=expires_at)
 

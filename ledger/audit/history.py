@@ -7,7 +7,7 @@ so a change that was made directly at the destination does not appear.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from datetime import datetime
 from itertools import chain
 from typing import Any
@@ -17,6 +17,7 @@ from pydantic import Field
 from ledger.audit.field_names import read_field_names
 from ledger.audit.state import ObjectState, find_outcomes_by_name, get_state
 from ledger.core.models import Position, View
+from ledger.core.principal import Principal, read_principal
 from ledger.events.catalog import Effect
 from ledger.ownership.rules import ObjectOwnership
 from ledger.plan.claims import rename_keys
@@ -36,9 +37,10 @@ class ValueChange(View):
 
 
 class Signoff(View):
-    """The approval or the resumption of a run."""
+    """The approval, the release or the resumption of a run."""
 
-    actor: str
+    principal: Principal
+    actor: str = Field(description="The name of `principal`.")
     reason: str
     at: datetime
 
@@ -72,11 +74,13 @@ class HistoryEntry(View):
     ordinal: int
     attempt: int
     source: str
-    actor: str = Field(description="Who committed the run.")
+    committer: Principal
+    actor: str = Field(description="The name of `committer`.")
     reason: str
     error: str | None
     message: str | None
-    approval: Signoff | None
+    approval: Signoff | None = Field(description="The decision of a second person under an approval rule.")
+    release: Signoff | None = Field(description="The decision on a plan that only a guard held.")
     resumption: Signoff | None = Field(description="The last resume command before this attempt.")
     cause: Cause | None = Field(description="The deleted object, if the operation is the delete of another one.")
     changes: dict[str, ValueChange]
@@ -239,9 +243,10 @@ async def _load_entries(ledger: Ledger, node: Node, positions: Collection[int]) 
 def _build_entry(
     node: Node, row: OutcomeRow, writes: Sequence[FieldWrite], merge: RecordedMerge | None = None
 ) -> HistoryEntry:
-    approval = Signoff.model_validate(row.approval) if row.approval else None
-    resumption = Signoff.model_validate(row.resumption) if row.resumption else None
-    if approval and resumption and (approval.actor, approval.reason) == (resumption.actor, resumption.reason):
+    is_approved = bool(row.approval and row.approval["needs_approver"])
+    grant = _parse_signoff(row.approval) if row.approval else None
+    resumption = _parse_signoff(row.resumption) if row.resumption else None
+    if grant and resumption and (grant.actor, grant.reason) == (resumption.actor, resumption.reason):
         resumption = None  # An approval queues its run with a resume command of its own.
 
     is_other_delete = row.action == "delete" and row.node_id not in (None, node.node_id)
@@ -260,15 +265,21 @@ def _build_entry(
         ordinal=row.ordinal,
         attempt=row.attempt,
         source=row.source,
+        committer=Principal(name=row.actor, proof=row.actor_proof, via=row.actor_via, subject=row.actor_subject),
         actor=row.actor,
         reason=row.reason,
         error=row.error,
         message=row.message,
-        approval=approval,
+        approval=grant if is_approved else None,
+        release=None if is_approved else grant,
         resumption=resumption,
         cause=Cause.model_validate(row) if is_other_delete else None,
         changes={write.field: ValueChange.model_validate(write) for write in writes} or _list_planned_changes(row),
     )
+
+
+def _parse_signoff(body: Mapping[str, Any]) -> Signoff:
+    return Signoff.model_validate({**body, "principal": read_principal(body)})
 
 
 def _list_planned_changes(row: OutcomeRow) -> dict[str, ValueChange]:

@@ -13,6 +13,7 @@ import pyarrow.parquet as pq
 
 from ledger.audit.records import get_text, parse_commit, try_parse_json
 from ledger.audit.verify import PlanFiles
+from ledger.core.principal import Principal
 from ledger.events.catalog import StoredEvent
 from ledger.events.commit import PlanCommit
 from ledger.lifecycle.approvals import APPROVAL_KINDS, Approval, fold_approval
@@ -44,16 +45,26 @@ _EVENT_COLUMNS = {
 _RUN_COLUMNS = {
     "run_id": _TEXT,
     "source": _TEXT,
-    "actor": _TEXT,
     "reason": _TEXT,
     "committed_at": _TIME,
     "branch": _TEXT,
     "committed_position": _INTEGER,
     "plan_checksum": _TEXT,
     "approval": _TEXT,
-    "approver": _TEXT,
     "approval_reason": _TEXT,
     "decided_at": _TIME,
+    "actor": _TEXT,
+    "actor_proof": _TEXT,
+    "actor_via": _TEXT,
+    "approver": _TEXT,
+    "approver_proof": _TEXT,
+    "approver_via": _TEXT,
+    "releaser": _TEXT,
+    "releaser_proof": _TEXT,
+    "releaser_via": _TEXT,
+    "rejecter": _TEXT,
+    "rejecter_proof": _TEXT,
+    "rejecter_via": _TEXT,
 }
 _OPERATION_COLUMNS = {
     "plan_checksum": _TEXT,
@@ -96,17 +107,22 @@ def _build_run_row(event: StoredEvent, commit: PlanCommit, approval: Approval | 
     row: dict[str, Any] = {
         "run_id": commit.run_id,
         "source": commit.source,
-        "actor": commit.actor,
         "reason": commit.reason,
         "committed_at": event.recorded_at,
         "branch": event.branch,
         "committed_position": event.position,
         "plan_checksum": commit.plan_checksum,
     }
+    people: dict[str, Principal | None] = {"actor": commit.principal}
     if approval is not None:
-        row["approval"] = approval.state
+        row["approval"] = "released" if approval.releaser else approval.state
+        rejecter = approval.rejection.principal if approval.rejection else None
+        people |= {"approver": approval.approver, "releaser": approval.releaser, "rejecter": rejecter}
         if decision := approval.decision:
-            row |= {"approver": decision.actor, "approval_reason": decision.reason, "decided_at": decision.at}
+            row |= {"approval_reason": decision.reason, "decided_at": decision.at}
+    for column, principal in people.items():
+        if principal is not None:
+            row |= {column: principal.name, f"{column}_proof": principal.proof, f"{column}_via": principal.via}
     return row
 
 

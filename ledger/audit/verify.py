@@ -48,7 +48,7 @@ from ledger.events.catalog import (
 from ledger.events.chain import ChainVerifier
 from ledger.events.commit import PlanCommit
 from ledger.lifecycle.approval_rules import match_approval_rules
-from ledger.lifecycle.approvals import APPROVAL_KINDS, Approval, fold_approval, is_same_person
+from ledger.lifecycle.approvals import APPROVAL_KINDS, Approval, fold_approval
 from ledger.lifecycle.proposals import get_branch_name, must_be_proposed
 from ledger.plan.changes import PlanRecords, join_records
 from ledger.plan.claims import ClaimChange
@@ -627,4 +627,4 @@ def _find_approval_problem(approval: Approval, commit: PlanCommit, *, needs_appr
         return None
     if grant.token_id is None:
         return "an approval rule applied, but no approver decided"
-    return "its committer approved it" if is_same_person(grant.actor, commit.actor) else None
+    return "its committer approved it" if grant.principal.is_same_person(commit.principal) else None

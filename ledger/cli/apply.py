@@ -279,7 +279,7 @@ def approve(
             stderr.print(f"The rejection of run {approval.run_id} is lifted. Nothing has been written.")
             stderr.print(f"The next pass of {approval.request.source} proposes the changes that it still asks for.")
             return ExitCode.DONE
-        stderr.print(f"Run {approval.run_id} is {approval.state}.")
+        stderr.print(f"Run {approval.run_id} is {'released' if approval.releaser else approval.state}.")
         receipt = await find_waitable_run(app, run, target) if wait else None
         if receipt is not None:
             return await _wait_and_print(app, receipt, run, target, wait_timeout, output)
@@ -292,7 +292,7 @@ def approve(
 
 
 def _confirm_lift(rejection: Decision) -> bool:
-    print_warning(f"This run was rejected by {shorten_text(rejection.actor)}: {shorten_text(rejection.reason)}")
+    print_warning(f"This run was rejected by {rejection.principal}: {shorten_text(rejection.reason)}")
     return not sys.stdin.isatty() or ask("Lift the rejection?")
 
 

@@ -175,22 +175,23 @@ def _print_deletion(delete: HistoryEntry) -> None:
     verb = "was" if delete.outcome == "applied" else "may have been"
     cause = f" with {delete.cause.kind} '{delete.cause.name}'" if delete.cause else ""
     print_line(
-        f"This object {verb} deleted{cause} by {delete.actor} at {format_time(delete.recorded_at)},"
+        f"This object {verb} deleted{cause} by {delete.committer} at {format_time(delete.recorded_at)},"
         f" in run {delete.run_id} of source {delete.source} (event {delete.position:,}).",
         "red",
     )
 
 
 def _print_approvals(entries: Sequence[HistoryEntry]) -> None:
-    approvals = {entry.run_id: entry.approval for entry in entries if entry.approval}
-    for run_id, approval in approvals.items():
-        print_line(f"Run {run_id} was approved by {approval.actor} at {format_time(approval.at)}: {approval.reason}")
+    approvals = {entry.run_id: ("approved", entry.approval) for entry in entries if entry.approval}
+    releases = {entry.run_id: ("released", entry.release) for entry in entries if entry.release}
+    for run_id, (verb, signoff) in (releases | approvals).items():
+        print_line(f"Run {run_id} was {verb} by {signoff.principal} at {format_time(signoff.at)}: {signoff.reason}")
 
 
 def _print_merges(entries: Sequence[HistoryEntry]) -> None:
     merges = {entry.run_id: entry.merge for entry in entries if entry.merge}
     for run_id, merge in merges.items():
-        actor = f" by {merge.merged_by}" if merge.merged_by else ""
+        actor = f" by the Infrahub account {merge.merged_by}" if merge.merged_by else ""
         proposal = f" through {merge.proposal_url}" if merge.proposal_url else ""
         print_line(
             f"Run {run_id} wrote to branch {merge.branch}, which was merged{actor} at {format_time(merge.merged_at)}"
@@ -203,7 +204,8 @@ def _describe_entry(entry: HistoryEntry) -> dict[str, Any]:
         **dict(entry),
         "recorded_at": format_time(entry.recorded_at),
         "outcome": _describe_outcome(entry),
-        "approver": entry.approval.actor if entry.approval else None,
+        "actor": str(entry.committer),
+        "approver": str(entry.approval.principal) if entry.approval else None,
         "merged_at": format_time(entry.merge.merged_at) if entry.merge else None,
     }
 

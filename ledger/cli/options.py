@@ -72,7 +72,7 @@ BranchOption = Annotated[str | None, typer.Option("--branch", help="Only the des
 
 ReasonOption = Annotated[str, typer.Option("--reason", help="Reason to record in the ledger, such as a change number.")]
 ActorOption = Annotated[
-    str | None, typer.Option("--actor", help="Name to record in the ledger (not authenticated). Default: this user.")
+    str | None, typer.Option("--actor", help="Name to record in the ledger, as a claim. Default: this user.")
 ]
 MovedConfigOption = Annotated[
     Path | None, typer.Option("--config-file", help="The configuration or document, if it has moved since planning.")

@@ -8,6 +8,7 @@ from dataclasses import replace
 from typing import Annotated, Any, TypeVar
 
 import typer
+from pydantic import ValidationError
 
 from ledger.app.context import Context
 from ledger.app.reports import history as queries
@@ -26,6 +27,7 @@ from ledger.cli.output import (
     write_record_line,
     write_stream_header,
 )
+from ledger.core.principal import read_principal
 from ledger.core.text import escape_text
 from ledger.events.catalog import EventKind
 from ledger.plan.describe import escape_name, format_name
@@ -221,6 +223,11 @@ def summarize_event(kind: str, body: object) -> str:
 
 def _format_values(body: Mapping[str, Any], keys: Sequence[str]) -> str:
     texts = {key.removesuffix("_id"): _get_text(body, key) for key in keys}
+    if texts.get("actor"):
+        try:
+            texts["actor"] = str(read_principal(body))
+        except ValidationError:
+            texts["actor"] = "unreadable"
     return ", ".join(f"{label} {text}" for label, text in texts.items() if text)
 
 

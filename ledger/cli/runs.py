@@ -130,7 +130,7 @@ def _build_table_row(run: Run) -> dict[str, Any]:
 
 def _format_queued(run: Run) -> str:
     commands = [command for command in run.queued_commands if command.kind != "commit"]
-    return ", ".join(f"{command.kind} by {command.actor}" for command in commands)
+    return ", ".join(f"{command.kind} by {command.principal}" for command in commands)
 
 
 def print_run(run: Run) -> None:
@@ -190,7 +190,7 @@ def _format_timeline(run: Run) -> Iterator[Text]:
     yield from _format_omitted(len(run.timeline))
     width = max((len(f"{step.position:,}") for step in steps), default=0)
     for step in steps:
-        actor = f"by {step.actor}" if step.actor else ""
+        actor = f"by {step.principal}" if step.principal else ""
         details = ", ".join(text for text in (step.detail, actor) if text)
         details += f": {step.reason}" if step.reason else ""
         line = f"  {step.name:<11}  {format_time(step.at)}  event {step.position:>{width},}  {details}"

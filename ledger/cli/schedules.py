@@ -107,7 +107,7 @@ def _format_value(value: object) -> object:
 def _list_notes(settings: Settings, status: SyncStatus) -> list[str]:
     notes = []
     if status.paused:
-        notes.append(f"Paused by {status.paused_by}. {status.pause_reason}")
+        notes.append(f"Paused by {status.pauser}. {status.pause_reason}")
     if status.error:
         notes.append(status.error)
     if status.binding_id and status.waiting_run:

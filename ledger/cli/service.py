@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+from dataclasses import asdict
 from datetime import datetime
 from functools import partial
 from pathlib import Path
@@ -30,6 +31,7 @@ from ledger.cli.output import (
 )
 from ledger.core.errors import UsageError
 from ledger.database.migrate import get_schema_state
+from ledger.store.tokens import StoredToken
 
 if TYPE_CHECKING:
     from ledger.core.http_server import Certificate
@@ -45,7 +47,18 @@ MetricsHostOption = Annotated[str, typer.Option("--metrics-host", help="Address 
 
 DEFAULT_PORT = 8400
 MAX_TOKEN_DAYS = 3650
-TOKEN_COLUMNS = ("token_id", "name", "role", "state", "created_at", "expires_at", "last_used_at", "created_by")
+TOKEN_COLUMNS = (
+    "token_id",
+    "name",
+    "role",
+    "sources",
+    "proof",
+    "state",
+    "created_at",
+    "expires_at",
+    "last_used_at",
+    "created_by",
+)
 """All that is shown of a token, in any format."""
 
 kafka_commands = typer.Typer(help="Manage the topics for plan commits and ledger events.", no_args_is_help=True)
@@ -264,16 +277,20 @@ def create_token(
         float | None,
         typer.Option("--expires-in", min=0.001, max=MAX_TOKEN_DAYS, help="Days until it expires; default: never."),
     ] = None,
+    sources: Annotated[
+        list[str] | None, typer.Option("--source", help="Let it act only for this source. Repeat it for several.")
+    ] = None,
     output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Create a token for the HTTP API and print it. Only its digest is stored."""
-    token = call_app(context, lambda app: tokens.create_token(app, name, role, days=days))
+    token = call_app(context, lambda app: tokens.create_token(app, name, role, days=days, sources=sources or ()))
     expires_at = _format_value(token.expires_at)
     record = {
         "token_id": token.token_id,
         "token": token.text,
         "name": name,
         "role": role.value,
+        "sources": sources,
         "expires_at": expires_at,
     }
     write_result(record, output, stream="token")
@@ -287,11 +304,16 @@ def create_token(
 def list_tokens(context: typer.Context, output: OutputOption = OutputFormat.TABLE) -> None:
     """List tokens, including revoked and expired ones. Their secrets are not stored and cannot be shown."""
     stored = call_app(context, tokens.list_tokens)
-    rows = [{name: _format_value(getattr(token, name)) for name in TOKEN_COLUMNS} for token in stored]
-    write_rows(rows, output, stream="tokens", columns=TOKEN_COLUMNS, spare=("created_by", "created_at"))
+    rows = [_describe_token(token) for token in stored]
+    write_rows(rows, output, stream="tokens", columns=TOKEN_COLUMNS, spare=("created_by", "created_at", "last_used_at"))
     if not rows:
         stderr.print("There are no tokens.")
         print_next("apply-ledger token create NAME --role reader")
+
+
+def _describe_token(token: StoredToken) -> dict[str, object]:
+    values = asdict(token) | {"role": ", ".join(token.roles), "proof": token.principal.proof, "state": token.state}
+    return {name: _format_value(values[name]) for name in TOKEN_COLUMNS}
 
 
 @token_commands.command("revoke", short_help="Revoke a token.")

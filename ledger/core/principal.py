@@ -1,12 +1,34 @@
-"""Who acted, and how the ledger knows."""
+"""Who acted, and how the ledger knows (ADR 0052).
+
+Commands and events record a principal as fields of their body::
+
+    {"actor": "ada", "proof": "token", "via": "5f0c9d1e2b3a4c6d", "reason": "CHG-1007"}
+
+People see it as ``ada (token)``. Somebody who passes that text as ``--actor`` is shown as ``"ada (token)" (claimed)``.
+"""
 
 from __future__ import annotations
 
-from typing import Literal
+import re
+import unicodedata
+from collections.abc import Mapping
+from typing import Any, Literal
 
 from pydantic import BaseModel, ConfigDict, Field
 
+from ledger.core.text import shorten_text
+
 Proof = Literal["sign_in", "token", "database_login", "claim"]
+
+_LABELS: Mapping[Proof, str] = {
+    "sign_in": "signed in",
+    "token": "token",
+    "database_login": "database login",
+    "claim": "claimed",
+}
+_MAX_SHOWN_LENGTH = 64
+_PLAIN_NAME = re.compile(r"[\w.@+' -]+")
+_NAME_WITH_TOKEN = re.compile(r"(.*) \(token ([0-9a-f]{16})\)")
 
 
 class Principal(BaseModel):
@@ -19,13 +41,71 @@ class Principal(BaseModel):
     via: str | None = Field(
         default=None, description="The ID of the token, the database login, or the location of the Kafka message."
     )
+    subject: str | None = Field(
+        default=None, description="`ISSUER#SUBJECT` of a person who signed in. Unlike the name, it never changes."
+    )
 
     @property
     def is_proven(self) -> bool:
         """Whether a credential vouches for the name."""
         return self.proof != "claim"
 
+    def is_same_person(self, other: Principal) -> bool:
+        """Return whether the subjects or the names match. Such a pair cannot be committer and approver."""
+        if self.subject is not None and self.subject == other.subject:
+            return True
+        return _normalise_name(self.name) == _normalise_name(other.name)
+
+    def to_fields(self) -> dict[str, Any]:
+        """Return the fields that record this principal in a body."""
+        return {"actor": self.name} | self.model_dump(exclude={"name"}, exclude_none=True)
+
     def __str__(self) -> str:
-        """Return the name with its proof. The proof always comes last, so that no name can imitate one."""
-        labels = {"sign_in": "signed in", "token": "token", "database_login": "database login", "claim": "claimed"}
-        return f"{self.name} ({labels[self.proof]})"
+        """Return the name with its proof. An unusual name is quoted, so that no part of it can pass for a proof."""
+        name = shorten_text(self.name, _MAX_SHOWN_LENGTH)
+        if not _PLAIN_NAME.fullmatch(name):
+            name = '"' + name.replace('"', r"\"") + '"'
+        return f"{name} ({_LABELS[self.proof]})"
+
+
+# Only a login with the writer's role can record these two.
+WRITER = Principal(name="writer", proof="database_login")
+SCHEDULER = Principal(name="scheduler", proof="database_login")
+
+
+class ProofFields(BaseModel):
+    """The fields that accompany the ``actor`` of a body. Version 0.3.0 recorded none of them."""
+
+    proof: Proof | None = Field(default=None, exclude_if=lambda value: value is None)
+    via: str | None = Field(default=None, exclude_if=lambda value: value is None)
+    subject: str | None = Field(default=None, exclude_if=lambda value: value is None)
+
+    @property
+    def principal(self) -> Principal:
+        """Who acted. The name is empty if the body has no actor."""
+        return read_principal(dict(self))
+
+
+def read_principal(body: Mapping[str, Any]) -> Principal:
+    """Return the principal that a command or event of any version records.
+
+    Raises:
+        pydantic.ValidationError: The fields are malformed.
+    """
+    name = str(body.get("actor") or "")
+    if body.get("proof") is not None:
+        return Principal(name=name, proof=body["proof"], via=body.get("via"), subject=body.get("subject"))
+
+    # Version 0.3.0 vouched for an approver, and for a commit through the API or by the scheduler.
+    if body.get("token_id") is not None:
+        return Principal(name=name, proof="token", via=body["token_id"])
+    if not body.get("authenticated"):
+        return Principal(name=name)
+    if match := _NAME_WITH_TOKEN.fullmatch(name):
+        return Principal(name=match[1], proof="token", via=match[2])
+    return Principal(name=name, proof="database_login")
+
+
+def _normalise_name(name: str) -> bytes:
+    """Mirror the SQL function ``normalise_name``, which changes the case of ASCII letters only."""
+    return unicodedata.normalize("NFKC", name).strip(" ").encode().lower()

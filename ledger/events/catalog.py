@@ -18,7 +18,7 @@ from pydantic import BaseModel, ConfigDict, Discriminator, Field, Tag, field_val
 
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import Finding, Remedy
-from ledger.core.principal import Principal
+from ledger.core.principal import Principal, ProofFields
 from ledger.events.commit import NAMESPACE, Delivery, FreshnessMode, PlanCommit, Policy, SourceName
 from ledger.events.run_state import RunState
 from ledger.plan.canonical import canonical_json_bytes
@@ -75,7 +75,7 @@ class PlanCommitted(Body):
     commit: PlanCommit
 
 
-class PlanRefused(Body):
+class PlanRefused(Body, ProofFields):
     """A run, or the rest of it, was refused. ``actor`` and ``reason`` are set if a resume command was refused."""
 
     findings: list[Finding]
@@ -85,7 +85,7 @@ class PlanRefused(Body):
     freshness: Freshness | None = None
 
 
-class RunStarted(Body):
+class RunStarted(Body, ProofFields):
     """A run passed admission.
 
     Attributes:
@@ -103,7 +103,7 @@ class RunStarted(Body):
     freshness: Freshness | None = None
 
 
-class RunResumed(Body):
+class RunResumed(Body, ProofFields):
     """A stopped or interrupted run was resumed."""
 
     actor: str
@@ -200,7 +200,7 @@ class WriteObserved(Body):
         return f"Checked afterwards: {EFFECT_LABELS[self.effect]} ({self.reason})."
 
 
-class RunStopped(Body):
+class RunStopped(Body, ProofFields):
     """A run was stopped between two operations."""
 
     actor: str
@@ -401,11 +401,11 @@ class ApprovalRequested(Body):
         return [hold.reason for hold in self.holds] + self.warnings
 
 
-class PlanDecided(Body):
+class PlanDecided(Body, ProofFields):
     """The body of ``plan.approved``, ``plan.rejected`` and ``rejection.lifted``.
 
     Attributes:
-        actor: The name of the approver's token or, without a ``token_id``, the name that a committer gave.
+        token_id: Set if the database itself has checked an approver's token.
         targets: The changes that a rejection is limited to. Empty if the decision is about the whole plan.
     """
 
@@ -440,7 +440,7 @@ class PlanSuperseded(Body):
     duplicate: bool = False
 
 
-class OwnershipTransferred(Body):
+class OwnershipTransferred(Body, ProofFields):
     """All claims of ``source`` passed to the source ``to``, or were released if ``to`` is None."""
 
     source: SourceName
@@ -497,7 +497,7 @@ class BranchClosed(Body):
     proposal_id: str | None = None
 
 
-class DeliveryStarted(Body):
+class DeliveryStarted(Body, ProofFields):
     """A run passed admission on the default branch, and is about to start or resume on a branch of its own.
 
     Attributes:
@@ -685,9 +685,6 @@ RUN_END_KINDS = frozenset(
     kind for kind, definition in EVENT_KINDS.items() if definition.state and not definition.state.is_unapproved
 )
 """The events that can end an attempt. ``plan.refused`` also occurs outside of one."""
-
-WRITER_ACTOR = "writer"
-"""The actor recorded when the writer stops or resumes a run without a command."""
 
 WRITER_DIED = "WriterDiedError"
 """The error code that a new writer records for an operation left in flight."""

@@ -9,6 +9,7 @@ from typing import Annotated, Literal
 from pydantic import BaseModel, ConfigDict, Field
 
 from ledger.core.binding import DestinationBinding
+from ledger.core.principal import Principal, ProofFields
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.manifest import ConfigVersion
 from ledger.plan.model import Sha256Hex
@@ -64,7 +65,7 @@ class PolicyChanges(BaseModel):
         return committed.model_copy(update=self.model_dump(exclude_none=True))
 
 
-class PlanCommit(BaseModel):
+class PlanCommit(ProofFields):
     """One request to apply one saved plan to one destination."""
 
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
@@ -81,11 +82,16 @@ class PlanCommit(BaseModel):
     artifact: str
     ledger_position: LedgerPosition | None = None
     actor: str
-    authenticated: bool = Field(default=False, description="The API or the scheduler vouches for the actor.")
+    authenticated: bool = Field(default=False, description="Whether `proof` is more than a claim.")
     reason: str = ""
     policy: Policy = Policy()
     committed_at: str
     traceparent: str | None = None
+
+    def attribute_to(self, principal: Principal) -> PlanCommit:
+        """Return this commit with another principal."""
+        cleared = dict.fromkeys(ProofFields.model_fields)
+        return self.model_copy(update=cleared | principal.to_fields() | {"authenticated": principal.is_proven})
 
     def canonical_bytes(self) -> bytes:
         """Return the bytes that are stored and published."""

@@ -16,6 +16,7 @@ from pydantic import ValidationError
 
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError, RefusalError
+from ledger.core.principal import Principal
 from ledger.events.catalog import MAX_BODY_BYTES, StoredEvent
 from ledger.events.commit import MAX_ACTOR_BYTES, MAX_REASON_BYTES, PlanCommit, commit_id
 from ledger.plan.canonical import canonical_json_bytes
@@ -104,7 +105,7 @@ def decode_commit(message: Message) -> PlanCommit:
     _check_text_sizes(commit)
     _check_identifiers(commit, message)
     _check_location(commit.artifact)
-    return commit.model_copy(update={"authenticated": False})  # A publisher can claim any name.
+    return commit.attribute_to(Principal(name=commit.actor))  # A publisher can claim any name.
 
 
 def _encode_headers(values: Mapping[str, object]) -> list[tuple[str, bytes]]:

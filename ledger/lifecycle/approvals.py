@@ -12,8 +12,6 @@ If only some changes are rejected or withdrawn, the request is also *narrowed*: 
 
 from __future__ import annotations
 
-import re
-import unicodedata
 from collections.abc import Iterable
 from contextlib import suppress
 from datetime import datetime
@@ -22,6 +20,7 @@ from typing import Literal
 
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
+from ledger.core.principal import Principal
 from ledger.core.text import shorten_text
 from ledger.events.catalog import (
     START_KINDS,
@@ -49,9 +48,6 @@ APPROVAL_KINDS = frozenset(
         EventKind.PROPOSAL_ENDED,
     }
 )
-
-_TOKEN_SUFFIX = re.compile(r"( \(token [0-9a-f]{16}\))+$")
-"""The HTTP API records an actor as ``NAME (token ID)``."""
 
 
 class Decision(PlanDecided):
@@ -109,6 +105,16 @@ class Approval(BaseModel):
         return self.decision if self.state == "approved" else None
 
     @property
+    def approver(self) -> Principal | None:
+        """The second person who approved the plan under an approval rule."""
+        return self.grant.principal if self.grant and self.request.needs_approver else None
+
+    @property
+    def releaser(self) -> Principal | None:
+        """Who released a plan that only a guard held. This can be its committer."""
+        return self.grant.principal if self.grant and not self.request.needs_approver else None
+
+    @property
     def rejection(self) -> Decision | None:
         """The decision that rejected the plan or some of its changes, even if it no longer holds."""
         return self.decision if self.state in ("rejected", "lifted", "withdrawn") else None
@@ -120,7 +126,7 @@ class Approval(BaseModel):
 
     def describe_rejection(self) -> str:
         """Return who rejected the plan, why, and how to lift the rejection."""
-        who = f"{self.decision.actor}: {shorten_text(self.decision.reason)}" if self.decision else "nobody"
+        who = f"{self.decision.principal}: {shorten_text(self.decision.reason)}" if self.decision else "nobody"
         return f"rejected by {who} (undo with `apply-ledger approve {self.run_id}`)"
 
     def covers(self, fingerprint: str) -> bool:
@@ -197,14 +203,3 @@ def _parse_decision(event: StoredEvent, plan_checksum: str) -> Decision | None:
     if body.plan_checksum != plan_checksum:
         return None
     return Decision(**dict(body), position=event.position, at=event.recorded_at)
-
-
-def is_same_person(actor: str, other: str) -> bool:
-    """Return whether two actors are one person, as the database decides before it accepts an approval."""
-    return _parse_person(actor) == _parse_person(other)
-
-
-def _parse_person(actor: str) -> bytes:
-    """Mirror the SQL function ``parse_person``, which changes the case of ASCII letters only."""
-    name = _TOKEN_SUFFIX.sub("", unicodedata.normalize("NFKC", actor))
-    return name.strip(" ").encode().lower()

@@ -14,6 +14,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import Finding, Remedy
 from ledger.core.exit_codes import ExitCode
 from ledger.core.models import Position, View
+from ledger.core.principal import Principal
 from ledger.core.text import format_count, shorten_text
 from ledger.events.catalog import START_KINDS, Effect, EventKind, Freshness, Truncation
 from ledger.events.commit import PlanCommit, Policy, format_utc
@@ -109,11 +110,17 @@ class RunStep(View):
     kind: str
     name: str
     at: Timestamp
-    actor: str | None = None
+    principal: Principal | None = None
     reason: str | None = None
     policy: str | None = None
     detail: str | None = None
     writer_epoch: int | None = None
+
+    @computed_field  # type: ignore[prop-decorator]
+    @property
+    def actor(self) -> str | None:
+        """The name of `principal`."""
+        return self.principal.name if self.principal else None
 
 
 class Ending(View):
@@ -129,13 +136,19 @@ class OpenCommand(View):
     """A command that is queued or being executed."""
 
     kind: Literal["commit", "resume", "stop", "narrow"]
-    actor: str | None
+    principal: Principal
     reason: str | None
     received_at: Timestamp
 
+    @computed_field  # type: ignore[prop-decorator]
+    @property
+    def actor(self) -> str:
+        """The name of `principal`."""
+        return self.principal.name
+
     def describe(self) -> str:
         """Return the time, actor and reason of the command on one line."""
-        return describe_command(self.received_at, self.actor, self.reason)
+        return describe_command(self.received_at, self.principal, self.reason)
 
 
 class ActiveWriter(View):
@@ -186,7 +199,7 @@ class Run(View):
     branch: str = ""
     commit: PlanCommit | None = Field(default=None, description="Null if it is invalid. The writer then refuses it.")
     source: str = ""
-    actor: str = ""
+    actor: str = Field(default="", description="The name of `committer`.")
     reason: str = ""
     plan_checksum: str = ""
     planned: int = 0
@@ -350,19 +363,37 @@ class Run(View):
         """The position of `ending`."""
         return self.ending.position if self.ending else None
 
-    # Approval
+    # People
+
+    @computed_field  # type: ignore[prop-decorator]
+    @property
+    def committer(self) -> Principal:
+        """Who committed the plan."""
+        return self.commit.principal if self.commit else Principal(name=self.actor)
+
+    @computed_field  # type: ignore[prop-decorator]
+    @property
+    def approver(self) -> Principal | None:
+        """The second person who approved it under an approval rule."""
+        return self.approval.approver if self.approval else None
+
+    @computed_field  # type: ignore[prop-decorator]
+    @property
+    def releaser(self) -> Principal | None:
+        """Who released it, if only a guard held it. This is no approval."""
+        return self.approval.releaser if self.approval else None
 
     @computed_field  # type: ignore[prop-decorator]
     @property
     def approved_by(self) -> str | None:
-        """The name of the approver's token."""
-        return self.approval.grant.actor if self.approval and self.approval.grant else None
+        """The name of `approver`."""
+        return self.approver.name if self.approver else None
 
     @computed_field  # type: ignore[prop-decorator]
     @property
     def approved_at(self) -> Timestamp | None:
         """The time of the approval."""
-        return self.approval.grant.at if self.approval and self.approval.grant else None
+        return self.approval.grant.at if self.approval and self.approval.grant and self.approver else None
 
     @computed_field  # type: ignore[prop-decorator]
     @property
@@ -513,7 +544,7 @@ def format_policy(policy: Policy) -> str:
     return ", ".join(choices + flags)
 
 
-def describe_command(time: datetime, actor: str | None, reason: str | None) -> str:
+def describe_command(time: datetime, principal: Principal, reason: str | None) -> str:
     """Return when, by whom and why a command was submitted, on one line."""
     explanation = f": {reason}" if reason else ""
-    return shorten_text(f"{time.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ} by {actor}{explanation}")
+    return shorten_text(f"{time.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ} by {principal}{explanation}")

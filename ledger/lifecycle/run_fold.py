@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Any, assert_never
 
+from ledger.core.principal import ProofFields
 from ledger.core.text import format_count
 from ledger.events.catalog import (
     EVENT_KINDS,
@@ -73,7 +74,7 @@ def apply_event(run: Run, loaded: LoadedEvent) -> Run:
         changes |= _count_success(run, loaded)
         changes |= _add_effect(run, event, body)
     else:
-        changes["timeline"] = [*run.timeline, _build_step(event, body)]
+        changes["timeline"] = [*run.timeline, _build_step(run, event, body)]
         changes["approval"] = advance_approval(run.approval, event)
         changes["proposal"] = advance_proposal(run.proposal, event, body)
         changes |= _copy_from_event(run, loaded)
@@ -158,7 +159,7 @@ def _copy_from_event(run: Run, loaded: LoadedEvent) -> Changes:
             return {
                 "commit": commit,
                 "source": commit.source,
-                "actor": commit.actor,
+                "actor": commit.principal.name,
                 "reason": commit.reason,
                 "plan_checksum": commit.plan_checksum,
                 "planned": min(commit.operations_count, _MAX_PLANNED),  # Nobody has checked the number yet.
@@ -204,15 +205,19 @@ def _change_state(run: Run, event: StoredEvent, body: Body) -> Changes:
             assert_never(definition.role)
 
 
-def _build_step(event: StoredEvent, body: Body) -> RunStep:
+def _build_step(run: Run, event: StoredEvent, body: Body) -> RunStep:
     request = body.commit if isinstance(body, PlanCommitted) else body
     policy = getattr(request, "policy", None)
+    principal = request.principal if isinstance(request, ProofFields) else None
+    name = EVENT_KINDS[EventKind(event.kind)].state or event.kind.partition(".")[2]
+    if event.kind == EventKind.PLAN_APPROVED and run.approval and not run.approval.request.needs_approver:
+        name = "released"
     return RunStep(
         position=event.position,
         kind=event.kind,
-        name=EVENT_KINDS[EventKind(event.kind)].state or event.kind.partition(".")[2],
+        name=name,
         at=event.recorded_at,
-        actor=getattr(request, "actor", None) or None,
+        principal=principal if principal and principal.name else None,
         reason=getattr(request, "reason", None) or None,
         policy=format_policy(policy) if policy else None,
         detail=_describe_decision(body) or _describe_delivery(body) or _describe_progress(body),

@@ -106,6 +106,11 @@ def encode_runs(runs: Iterable[Run]) -> str:
     rows = []
     for run in runs:
         columns = run.model_dump(mode="json", include=_COLUMNS)
+        columns |= {"actor_proof": run.committer.proof, "actor_via": run.committer.via}
+        if approver := run.approver:
+            columns |= {"approver_proof": approver.proof, "approver_via": approver.via}
+        if releaser := run.releaser:
+            columns |= {"released_by": releaser.name, "releaser_proof": releaser.proof, "releaser_via": releaser.via}
         rows.append(columns | {"details": run.model_dump(mode="json", include=_DETAILS)})
     return json.dumps(rows)
 

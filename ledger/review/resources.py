@@ -378,10 +378,11 @@ def _describe_request(approval: Approval) -> Iterator[str]:
     for warning in approval.request.warnings:
         yield f"Note that {warning}."
     if decision := approval.decision:
-        verdict = "Rejected" if approval.rejection else "Approved"
-        yield f"{verdict}{' in part' if decision.targets else ''} by {decision.actor}: {decision.reason}"
+        grant = "Approved" if approval.request.needs_approver else "Released"
+        verdict = "Rejected" if approval.rejection else grant
+        yield f"{verdict}{' in part' if decision.targets else ''} by {decision.principal}: {decision.reason}"
     if approval.lifted:
-        yield f"The rejection was lifted by {approval.lifted.actor}: {approval.lifted.reason}"
+        yield f"The rejection was lifted by {approval.lifted.principal}: {approval.lifted.reason}"
     if approval.state == "withdrawn":
         yield "The rejection has ended, because the source no longer asks for these changes."
     if approval.superseded_by:

@@ -10,6 +10,7 @@ from typing import TypeVar
 
 from pydantic import SecretStr
 
+from ledger.core.principal import Principal
 from ledger.database.log import parse_event
 from ledger.database.plans import PlanQueries
 from ledger.events.catalog import ApprovalRequested, EventKind
@@ -39,15 +40,16 @@ class ApprovalQueries(PlanQueries):
         checksum: str,
         *,
         reason: str,
-        by: SecretStr | str,
+        by: SecretStr | Principal,
         targets: Sequence[str] = (),
     ) -> None:
-        """Append a decision of this event kind. ``by`` is an approver's token, or the name of a committer.
+        """Append a decision of this event kind. ``by`` is an approver's token, or a committer.
 
         An approval also queues the run. A rejection of only some ``targets`` queues a command to narrow the request.
         """
-        token, actor = (by.get_secret_value(), None) if isinstance(by, SecretStr) else (None, by)
-        arguments = (binding_id, run_id, kind, checksum, reason, token, actor, list(targets))
+        token = by.get_secret_value() if isinstance(by, SecretStr) else None
+        principal = json.dumps(by.to_fields()) if isinstance(by, Principal) else None
+        arguments = (binding_id, run_id, kind, checksum, reason, token, principal, list(targets))
         await self._session.fetch_one("decide_plan", *arguments, action=f"decide on run {run_id}")
 
     async def record_narrowing(

@@ -11,6 +11,7 @@ from typing import Any, Literal, NamedTuple
 from pydantic import Field, computed_field
 
 from ledger.core.models import Position, View
+from ledger.core.principal import Proof
 from ledger.database.connections import Record, Session, build_record
 from ledger.events.catalog import Effect
 from ledger.plan.canonical import object_key
@@ -162,6 +163,9 @@ class OutcomeRow:
     attempt: int
     source: str
     actor: str
+    actor_proof: Proof
+    actor_via: str | None
+    actor_subject: str | None
     reason: str
     error: str | None
     message: str | None

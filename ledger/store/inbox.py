@@ -17,10 +17,11 @@ from pydantic import ValidationError
 from ledger.core.cancellation import wait_unless_stopped
 from ledger.core.errors import Finding
 from ledger.core.models import Sha256, View
+from ledger.core.principal import WRITER, Principal, read_principal
 from ledger.database.connections import Connection, Record, Timeouts, build_record, open_connection
 from ledger.database.errors import DRIVER_ERRORS, CommandRefusedError, StoreError, UnreadableValueError
 from ledger.database.log import BindingQueries, BindingRow
-from ledger.events.catalog import WRITER_ACTOR, EventKind, PlanRefused, derive_event_id, new_event
+from ledger.events.catalog import EventKind, PlanRefused, derive_event_id, new_event
 from ledger.events.commit import MAX_ACTOR_BYTES, MAX_REASON_BYTES, PlanCommit, Policy
 from ledger.lifecycle.run import describe_command
 from ledger.plan.canonical import canonical_json_text
@@ -54,9 +55,14 @@ class RunCommand:
     received_at: datetime
     closed_at: datetime | None
 
+    @property
+    def principal(self) -> Principal:
+        """Who submitted the command."""
+        return read_principal(self.body)
+
     def describe(self) -> str:
         """Return the time, actor and reason of the command on one line."""
-        return describe_command(self.received_at, self.body.get("actor"), self.body.get("reason"))
+        return describe_command(self.received_at, self.principal, self.body.get("reason"))
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,6 +112,11 @@ class InboxQueries(BindingQueries):
     is_committer: bool
     """Whether the login has ``ledger_committer`` and cannot be a writer. The database then checks every field."""
 
+    async def attribute(self, principal: Principal) -> Principal:
+        """Add this login to a principal, for an event that is appended without a command. Needs the writer's role."""
+        fields = await self._session.fetch_value("attribute", json.dumps(principal.to_fields()))
+        return read_principal(json.loads(fields))
+
     async def submit_commit(self, binding_id: int, commit: PlanCommit) -> StoredCommand:
         """Add a commit to the inbox and append ``plan.committed``, in one transaction.
 
@@ -139,7 +150,7 @@ class InboxQueries(BindingQueries):
         binding_id: int,
         *,
         run_id: str,
-        actor: str,
+        principal: Principal,
         reason: str,
         policy: Policy,
         command_id: uuid.UUID | None = None,
@@ -151,7 +162,7 @@ class InboxQueries(BindingQueries):
         Args:
             binding_id: The run's binding.
             run_id: The run to resume.
-            actor: Who asks, as reported by the caller.
+            principal: Who asks.
             reason: Free text of at most 64 KiB.
             policy: The policy for the rest of the run.
             command_id: An idempotency key. Generated if omitted.
@@ -159,25 +170,26 @@ class InboxQueries(BindingQueries):
         Raises:
             CommandRefusedError: The run cannot be resumed, or an open resume command has a different policy.
         """
-        body = {"actor": actor, "policy": policy.model_dump(mode="json"), "reason": reason}
+        body = principal.to_fields() | {"policy": policy.model_dump(mode="json"), "reason": reason}
         return await self._submit(binding_id, command_id, "resume", run_id, body)
 
     async def list_interrupted_runs(
         self, url: str, branch: str | None, *, min_age: timedelta, max_age: timedelta
     ) -> list[InterruptedRun]:
         """Return those of one branch or all, unless stopped, resumed, paused or followed by a run of their source."""
-        rows = await self._session.fetch_all("interrupted_runs", url, branch, min_age, max_age, WRITER_ACTOR)
+        writer = json.dumps(WRITER.to_fields())
+        rows = await self._session.fetch_all("interrupted_runs", url, branch, min_age, max_age, writer)
         return [build_record(InterruptedRun, row, policy=Policy.model_validate_json(row["policy"])) for row in rows]
 
     async def submit_stop(
-        self, binding_id: int, *, run_id: str, actor: str, reason: str, command_id: uuid.UUID | None = None
+        self, binding_id: int, *, run_id: str, principal: Principal, reason: str, command_id: uuid.UUID | None = None
     ) -> StoredCommand:
         """Submit a command to stop a run after its current operation, and pause the schedule of its source.
 
         Raises:
             CommandRefusedError: The run is not open.
         """
-        return await self._submit(binding_id, command_id, "stop", run_id, {"actor": actor, "reason": reason})
+        return await self._submit(binding_id, command_id, "stop", run_id, principal.to_fields() | {"reason": reason})
 
     async def list_open_commands(self, binding_id: int) -> list[RunCommand]:
         """Return the open commands of a binding, oldest first."""

@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 
 from pydantic import Field
 
+from ledger.core.principal import read_principal
 from ledger.database.connections import Record
 from ledger.database.log import BindingRow
 from ledger.database.plans import PlanQueries
@@ -234,7 +235,7 @@ def _add_activity(run: Run, activity: Record | None, binding: BindingRow, worker
     if activity is not None:
         fields["command_state"] = activity["command_state"]
         fields["plan_stored"] = activity["plan_stored"]
-        fields["open_commands"] = [OpenCommand.model_validate_json(command) for command in activity["open_commands"]]
+        fields["open_commands"] = [_parse_open_command(command) for command in activity["open_commands"]]
     if binding.has_live_lease:
         fields["writer"] = ActiveWriter(
             host=binding.lease_host, since=binding.lease_taken_at, epoch=binding.writer_epoch
@@ -242,6 +243,12 @@ def _add_activity(run: Run, activity: Record | None, binding: BindingRow, worker
     if binding.in_flight is not None and binding.in_flight.run_id == run.run_id:
         fields["in_flight"] = InFlightView.model_validate(binding.in_flight)
     return run.model_copy(update=fields)
+
+
+def _parse_open_command(document: str) -> OpenCommand:
+    command = json.loads(document)
+    body = command.pop("body")
+    return OpenCommand(**command, principal=read_principal(body), reason=body.get("reason"))
 
 
 def _select_ordinals(run: Run, filters: OperationFilter) -> list[int] | None:

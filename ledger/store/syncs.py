@@ -13,6 +13,7 @@ from pydantic import AwareDatetime, BaseModel, ConfigDict, Field, TypeAdapter, V
 
 from ledger.core.errors import SafeText, format_sentence
 from ledger.core.exit_codes import ExitCode
+from ledger.core.principal import SCHEDULER, Principal, read_principal
 from ledger.database.connections import Record
 from ledger.events.run_state import RUN_STATES, RunState
 from ledger.lifecycle.proposals import Proposal
@@ -96,7 +97,8 @@ class SyncStatus(BaseModel):
     running: bool = Field(default=False, description="Whether a scheduled pass is planning.")
     applying: bool = Field(default=False, description="Whether a run is queued or in progress.")
     paused: bool = False
-    paused_by: str | None = None
+    paused_by: str | None = Field(default=None, description="The name of `pauser`.")
+    pauser: Principal | None = None
     pause_reason: SafeText | None = None
     last_check: datetime | None = None
     last_success: datetime | None = Field(
@@ -177,6 +179,9 @@ class SyncQueries(RunQueries, ProposalQueries):
         for row in rows:
             summary = _parse_summary(row["summary"])
             values = {**row, "problems": _parse_problems(row["problems"]), "kept_edits": summary.kept_edits}
+            if row["pauser"] is not None:
+                pauser = read_principal(json.loads(row["pauser"]))
+                values |= {"pauser": pauser, "paused_by": pauser.name}
             own_runs = _NotableRuns() if row["binding_id"] is None else runs[row["binding_id"]][row["source"]]
             statuses.append(_add_runs(SyncStatus(**values), own_runs, summary, idle_at=row["idle_at"]))
         return statuses
@@ -229,13 +234,15 @@ class SyncQueries(RunQueries, ProposalQueries):
         ttl, keep_holder = 0, repeat  # A lease that has expired but keeps its holder hands the pass to the next worker.
         await self._session.fetch_value("renew_pass", name, holder, ttl, keep_holder)
 
-    async def control_schedule(self, name: str, action: SyncAction, actor: str = "", reason: str = "") -> None:
-        """Change a schedule. ``actor`` and ``reason`` are stored with a pause."""
-        await self._session.fetch_value("control_schedule", name, action, actor, reason)
+    async def control_schedule(
+        self, name: str, action: SyncAction, principal: Principal = SCHEDULER, reason: str = ""
+    ) -> None:
+        """Change a schedule. ``principal`` and ``reason`` are stored with a pause."""
+        await self._session.fetch_value("control_schedule", name, action, json.dumps(principal.to_fields()), reason)
 
-    async def pause_source(self, binding_id: int, run_id: str, *, actor: str, reason: str) -> None:
+    async def pause_source(self, binding_id: int, run_id: str, *, principal: Principal, reason: str) -> None:
         """Pause the schedule of an open run's source, if there is one."""
-        await self._session.fetch_value("pause_source", binding_id, run_id, actor, reason)
+        await self._session.fetch_value("pause_source", binding_id, run_id, json.dumps(principal.to_fields()), reason)
 
     async def record_pass(
         self,

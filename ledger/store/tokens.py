@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Literal
 
+from ledger.core.principal import Principal, Proof
 from ledger.database.connections import Session
 
 TokenRole = Literal["reader", "auditor", "operator", "approver", "trigger"]
@@ -13,11 +15,20 @@ TokenRole = Literal["reader", "auditor", "operator", "approver", "trigger"]
 
 @dataclass(frozen=True, slots=True)
 class StoredToken:
-    """An API token. ``digest`` is its SHA-256. It is ``active`` until it is revoked or expires."""
+    """An API token. ``digest`` is its SHA-256. It is ``active`` until it is revoked or expires.
+
+    Attributes:
+        sources: The sources that it may act for, or None for any.
+        subject: Set if a person got it by signing in. See ``Principal``.
+        parent_id: Set if it is a dashboard session: the token that was used to log in.
+    """
 
     token_id: str
     name: str
-    role: TokenRole
+    roles: list[TokenRole]
+    sources: list[str] | None
+    subject: str | None
+    parent_id: str | None
     digest: bytes
     created_at: datetime
     created_by: str
@@ -25,6 +36,12 @@ class StoredToken:
     revoked_at: datetime | None
     last_used_at: datetime | None
     active: bool
+
+    @property
+    def principal(self) -> Principal:
+        """The owner, as the ledger records them."""
+        proof: Proof = "token" if self.subject is None else "sign_in"
+        return Principal(name=self.name, proof=proof, via=self.parent_id or self.token_id, subject=self.subject)
 
     @property
     def state(self) -> Literal["active", "revoked", "expired"]:
@@ -40,7 +57,14 @@ class TokenQueries:
     _session: Session
 
     async def create_token(
-        self, token_id: str, *, name: str, role: TokenRole, digest: bytes, seconds: float | None
+        self,
+        token_id: str,
+        *,
+        name: str,
+        role: TokenRole,
+        digest: bytes,
+        seconds: float | None,
+        sources: Sequence[str] | None = None,
     ) -> datetime | None:
         """Store a token and return its expiry time, or None if it never expires.
 
@@ -50,13 +74,14 @@ class TokenQueries:
             role: The role that the token grants.
             digest: The SHA-256 of the token.
             seconds: A lifetime of at most ten years, or None.
+            sources: The sources that it may act for, or None for any.
 
         Raises:
             CommandRefusedError: An active token has this name.
             StoreError: The lifetime is invalid.
         """
         expires_at: datetime | None = await self._session.fetch_value(
-            "create_api_token", token_id, name, role, digest, seconds
+            "create_api_token", token_id, name, role, digest, seconds, sources
         )
         return expires_at
 

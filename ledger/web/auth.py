@@ -22,9 +22,10 @@ from pydantic import SecretStr
 from ledger.app.settings import ApiSettings
 from ledger.app.tokens import Caller, Permission, Role, TokenVerifier
 from ledger.core.errors import ForbiddenError
+from ledger.core.principal import Principal
 from ledger.web.problems import UnauthenticatedError
 
-LOCAL_CALLER = Caller("local", Role.OPERATOR, token_id=None)
+LOCAL_CALLER = Caller(Principal(name="local"), frozenset({Role.OPERATOR}))
 MAX_FAILURES_PER_MINUTE = 30
 MAX_SESSIONS_PER_TOKEN = 20
 
@@ -194,8 +195,9 @@ def check_permission(caller: Caller, permission: Permission) -> None:
     """Raise ``ForbiddenError`` unless the caller's role has a permission."""
     if not caller.has(permission):
         roles = " or ".join(permission.value)
+        held = " and ".join(sorted(caller.roles))
         raise ForbiddenError(
-            f"This request needs the role {roles}, but {caller.name} has the role {caller.role}.",
+            f"This request needs the role {roles}, but {caller.principal.name} has the role {held}.",
             next_action="create a token with the required role: `apply-ledger token create NAME --role ROLE`",
         )
 

@@ -118,7 +118,8 @@ order by o.position;
 -- The outcomes at the positions $2, newest first, each with its run and the decisions that preceded it. An outcome
 -- without rows in field_write comes with the lines of its plan. A proposed run was approved on the default branch $3.
 select o.position, o.recorded_at, o.outcome, o.rejected, o.action, o.run_id, o.operation_id, o.ordinal, o.attempt,
-       o.source, r.actor, r.reason, o.error, o.message, o.node_id, o.kind, o.name, p.line, c.line as coverage,
+       o.source, r.reason, o.error, o.message, o.node_id, o.kind, o.name, p.line, c.line as coverage,
+       r.actor, r.actor_proof, r.actor_via, r.details #>> '{commit,subject}' as actor_subject,
        o.effect, o.observed_position, approval.signoff as approval, resumption.signoff as resumption
 from ledger.operation o
 join ledger.run r using (binding_id, run_id)
@@ -134,8 +135,12 @@ left join lateral (
     limit 1
 ) c on true
 left join lateral (
-    select body::jsonb || jsonb_build_object('at', recorded_at) as signoff
-    from ledger.event
+    select body::jsonb || jsonb_build_object('at', recorded_at, 'needs_approver', (
+        select body::jsonb -> 'needs_approver' from ledger.event
+        where (binding_id, run_id, kind) = (decision.binding_id, decision.run_id, 'approval.requested')
+          and position < decision.position
+        order by position desc limit 1)) as signoff
+    from ledger.event decision
     where binding_id in ($1, $3) and run_id = o.run_id and kind = 'plan.approved'
       and (binding_id <> $1 or position < o.position)
     order by position desc limit 1

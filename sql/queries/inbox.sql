@@ -1,10 +1,14 @@
 -- name: submit_commit
 -- Put a commit into the inbox and its plan.committed into the log.
-select command_id, inbox_id, first, "position" from ledger.submit_commit($1, $2, $3, $4);
+select command_id, inbox_id, first, "position" from ledger.submit_commit($1, $2, $3, ledger.attribute($4));
 
 -- name: submit_command
 -- Put a resume or a stop into the inbox.
-select command_id, inbox_id, first, "position" from ledger.submit_command($1, $2, $3, $4, $5);
+select command_id, inbox_id, first, "position" from ledger.submit_command($1, $2, $3, $4, ledger.attribute($5));
+
+-- name: attribute
+-- Add this login to the fields of a principal.
+select ledger.attribute($1);
 
 -- name: open_commands
 -- A binding's open commands, oldest first.
@@ -33,14 +37,14 @@ select body from ledger.inbox where binding_id = $1 and run_id = $2 and kind = '
 
 -- name: interrupted_runs
 -- The fields of InterruptedRun for the server $1 and its branch $2, or all branches, from $4 ago until $3 ago. A delivered
--- run is listed under the default branch, where it has failed. $5 is the writer's name as an actor.
+-- run is listed under the default branch, where it has failed. $5 is the writer as a principal.
 select r.binding_id, coalesce(own.id, r.binding_id) as outcome_binding_id, r.run_id, r.ended_position,
        commands.policy::text, commands.continuations
 from ledger.run r
 left join ledger.binding own on (own.url, own.branch) = (r.url, r.details #>> '{proposal,branch}')
 cross join lateral (
     select (array_agg(body::jsonb -> 'policy' order by inbox_id desc))[1] as policy,
-           count(*) filter (where kind = 'resume' and body::jsonb ->> 'actor' = $5) as continuations,
+           count(*) filter (where kind = 'resume' and body::jsonb @> $5::jsonb) as continuations,
            bool_or(kind = 'stop' or state = 'open' or position >= r.ended_position) as is_attended
     from ledger.inbox where (binding_id, run_id) = (r.binding_id, r.run_id)
 ) commands

@@ -36,7 +36,8 @@ from (
       and ($9::timestamptz is null or committed_at >= $9)
       and ($10::timestamptz is null or committed_at < $10)
       and ($11::text is null
-           or strpos(lower(concat_ws(' ', run_id collate "default", source, actor, approved_by, reason)), lower($11)) > 0)
+           or strpos(lower(concat_ws(' ', run_id collate "default", source, actor, approved_by, released_by, reason)),
+                     lower($11)) > 0)
       and ($12::text[] is null or run_id = any($12))
       and ($13::timestamptz is null or last_outcome_at >= $13)
       and ($14::timestamptz is null or last_outcome_at < $14)
@@ -55,9 +56,7 @@ where i.kind = 'commit' and b.branch <> 'apply-ledger-' || i.run_id collate "def
 select n.binding_id, n.run_id, c.state as command_state,
        exists (select from ledger.plan where checksum = c.plan_checksum) as plan_stored,
        array(
-           select jsonb_build_object(
-               'kind', kind, 'actor', body::jsonb ->> 'actor', 'reason', body::jsonb ->> 'reason',
-               'received_at', received_at)
+           select jsonb_build_object('kind', kind, 'body', body::jsonb, 'received_at', received_at)
            from ledger.inbox where binding_id = n.binding_id and run_id = n.run_id and state = 'open' order by inbox_id
        ) as open_commands
 from unnest($1::bigint[], $2::text[]) as n (binding_id, run_id)

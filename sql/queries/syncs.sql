@@ -54,7 +54,7 @@ select coalesce(s.name, source) as name, source, url, branch, b.id as binding_id
        s.cron as schedule,
        case when s.paused_by is null then s.next_pass end as next_pass,
        s.triggered is true as triggered,
-       s.paused_by is not null as paused, s.paused_by, s.pause_reason,
+       s.paused_by is not null as paused, s.paused_by as pauser, s.pause_reason,
        (s.lease_expires_at > clock_timestamp()) is true as running,
        u.binding_id is not null as applying,
        (s.polled_at > clock_timestamp() - interval '1 minute') is true as served,
@@ -204,8 +204,8 @@ join ledger.binding b on b.id = $1;
 -- Whether each committed run among $1 has ended for good on all its destinations. The inbox says what is committed,
 -- because the projections may be behind. Nobody needs to resume a scheduled run, because the next pass replaces it.
 select i.run_id, bool_and((r.state in ('applied', 'proposed', 'rejected', 'superseded')
-                           or r.actor = 'scheduler' and r.state in ('refused', 'failed', 'interrupted')
-                              and not r.running) is true) as is_final
+                           or (r.actor, r.actor_proof) = ('scheduler', 'database_login')
+                              and r.state in ('refused', 'failed', 'interrupted') and not r.running) is true) as is_final
 from ledger.binding b
 join ledger.inbox i on i.binding_id = b.id and i.kind = 'commit' and i.run_id = any($1::text[])
 left join ledger.run r on r.binding_id = b.id and r.run_id = i.run_id

@@ -124,7 +124,7 @@ def test_lost_response_exits_5_and_can_be_resumed(cli: CommandLine, planned: dic
 
     assert cli.run("runs", "--output", "json", "show", planned["run_id"]).stdout.startswith("{")
     shown = cli.expect(0, "runs", "show", planned["run_id"])
-    for text in ("by jo: CHG-1007", "by ana: ok", "attempt 1 unknown", "attempt 2 applied"):
+    for text in ("by jo (claimed): CHG-1007", "by ana (claimed): ok", "attempt 1 unknown", "attempt 2 applied"):
         assert text in shown
     assert cli.sandbox.store.count("BuiltinTag", branch=cli.branch) == 2
 

@@ -100,7 +100,7 @@ def test_committer_rejects_one_change_and_releases_the_rest(cli: CommandLine) ->
     review = cli.expect(0, "show", remainder, "--output", "markdown")
     assert ("(mass delete)" in review, "BuiltinTag 'c'" in review, "BuiltinTag 'b'" in review) == (True, True, False)
     applied = cli.read(0, "approve", remainder, "--reason", "retired", "--actor", "ada")
-    assert (applied["state"], applied["approved_by"], cli.mutations()) == ("applied", "ada", 4)
+    assert (applied["state"], applied["releaser"]["name"], cli.mutations()) == ("applied", "ada", 4)
 
 
 @pytest.mark.slow

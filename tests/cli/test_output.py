@@ -206,8 +206,8 @@ def _render(capsys: pytest.CaptureFixture[str], **changes: Any) -> list[str]:
     return capsys.readouterr().out.splitlines()
 
 
-def _step(position: int, what: str, **texts: str) -> dict[str, Any]:
-    empty = dict.fromkeys(("actor", "reason", "policy", "detail"))
+def _step(position: int, what: str, **texts: object) -> dict[str, Any]:
+    empty = dict.fromkeys(("principal", "reason", "policy", "detail"))
     return {
         "position": position,
         "kind": f"run.{what}",
@@ -262,25 +262,28 @@ def test_running_run_shows_rate_and_remaining_time(capsys: pytest.CaptureFixture
 
 def test_executing_command_is_not_listed_as_waiting(capsys: pytest.CaptureFixture[str]) -> None:
     commands = [
-        {"kind": kind, "actor": by, "reason": reason, "received_at": "2026-11-30T02:52:00+00:00"}
+        {"kind": kind, "principal": {"name": by}, "reason": reason, "received_at": "2026-11-30T02:52:00+00:00"}
         for kind, by, reason in (("resume", "ana", ""), ("stop", "jo", "freeze"))
     ]
     waiting = [
         line for line in _render(capsys, running=True, writer=WRITER, open_commands=commands) if "waiting" in line
     ]
-    assert waiting == ["  waiting: stop, submitted 2026-11-30T02:52:00Z by jo: freeze"]
+    assert waiting == ["  waiting: stop, submitted 2026-11-30T02:52:00Z by jo (claimed): freeze"]
     waiting = [line for line in _render(capsys, open_commands=commands) if "waiting" in line]
-    assert waiting[0] == "  waiting: resume, submitted 2026-11-30T02:52:00Z by ana"
+    assert waiting[0] == "  waiting: resume, submitted 2026-11-30T02:52:00Z by ana (claimed)"
     assert len(waiting) == 2
 
 
 def test_timeline_shows_latest_entries_in_order(capsys: pytest.CaptureFixture[str]) -> None:
-    steps = [_step(number, "resumed", actor="ana", detail="from operation 3 on") for number in range(MAX_ITEMS + 2)]
-    steps.append(_step(2000, "stopped", actor="jo\x1b[2J", reason="freeze"))
+    steps = [
+        _step(number, "resumed", principal={"name": "ana"}, detail="from operation 3 on")
+        for number in range(MAX_ITEMS + 2)
+    ]
+    steps.append(_step(2000, "stopped", principal={"name": "jo\x1b[2J"}, reason="freeze"))
     output = [line for line in _render(capsys, timeline=steps) if "event" in line and "2026" in line]
     assert len(output) == MAX_ITEMS
-    assert output[0].endswith("event     3  from operation 3 on, by ana")
-    assert output[-1] == "  stopped      2026-11-30T02:52:00Z  event 2,000  by jo\\u001b[2J: freeze"
+    assert output[0].endswith("event     3  from operation 3 on, by ana (claimed)")
+    assert output[-1] == '  stopped      2026-11-30T02:52:00Z  event 2,000  by "jo\\u001b[2J" (claimed): freeze'
 
 
 def test_unrelated_events_are_counted_separately(capsys: pytest.CaptureFixture[str]) -> None:

@@ -63,7 +63,7 @@ def test_second_question_releases_what_a_guard_holds(cli: CommandLine) -> None:
     assert (unattended["outcome"], unattended["held_run"]["state"]) == ("duplicate", "waiting")
 
     assert (answer(cli, "y", *SYNC[:-1], "--prune", "--actor", "ada").returncode, cli.mutations()) == (0, 6)
-    assert cli.read(0, "runs", "show", unattended["held_run"]["run_id"])["approved_by"] == "ada"
+    assert cli.read(0, "runs", "show", unattended["held_run"]["run_id"])["releaser"]["name"] == "ada"
 
 
 @pytest.mark.slow

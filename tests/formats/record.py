@@ -43,7 +43,8 @@ _CONFIGURATION = CONFIGURATION.replace("BuiltinTag", "LabTag") + _PARENT_MAPPING
 
 _SUMMARY_QUERIES = {
     "runs": """
-        select concat_ws(' ', branch, run_id, state, planned, applied, skipped, failed, unknown, approved_by)
+        select concat_ws(' ', branch, run_id, state, planned, applied, skipped, failed, unknown,
+                         coalesce(approved_by, released_by))
         from ledger.run order by binding_id, committed_position
     """,
     "writes": """

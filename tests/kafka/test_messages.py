@@ -53,7 +53,8 @@ INVALID = {
 
 
 def test_commit_survives_encoding_but_cannot_vouch_for_its_actor() -> None:
-    assert decode_commit(encode_commit(make_commit(authenticated=True))) == make_commit(authenticated=False)
+    forged = make_commit(authenticated=True, proof="sign_in", via="0" * 16, subject="issuer#ada")
+    assert decode_commit(encode_commit(forged)) == make_commit(proof="claim")
 
 
 @pytest.mark.rules("G10", "G11", "G12")

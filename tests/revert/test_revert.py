@@ -9,6 +9,7 @@ import pytest
 
 from ledger.audit.history import get_history
 from ledger.core.errors import UnavailableError, UsageError
+from ledger.core.principal import Principal
 from ledger.events.commit import Policy
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.files import COVERAGE_FILE
@@ -248,7 +249,9 @@ async def test_run_must_have_started_and_ended(lab: RevertLab) -> None:
         await lab.plan_revert(run)
     await lab.execute(run, fail_at=1)
     async with lab.pipeline.open_ledger() as ledger:
-        await ledger.submit_resume(lab.pipeline.binding_id, run_id=run.run_id, actor="ada", reason="", policy=Policy())
+        await ledger.submit_resume(
+            lab.pipeline.binding_id, run_id=run.run_id, principal=Principal(name="ada"), reason="", policy=Policy()
+        )
     with pytest.raises(UnavailableError):
         await lab.plan_revert(run)
 

@@ -8,6 +8,7 @@ from datetime import UTC, datetime
 
 import pytest
 
+from ledger.core.principal import Principal
 from ledger.store.ledger import Ledger
 from ledger.store.syncs import SyncTarget
 
@@ -37,7 +38,7 @@ async def test_one_worker_claims_a_pass(ledger: Ledger) -> None:
 
 
 async def test_missed_passes_coalesce_after_restart_and_pause(ledger: Ledger) -> None:
-    await ledger.control_schedule("tags", "pause", "ada")
+    await ledger.control_schedule("tags", "pause", Principal(name="ada"))
     await ledger.declare_schedule("tags", TARGET, "* * * * *", FUTURE)
     assert await count_due_passes(ledger) == 0
     await ledger.control_schedule("tags", "unpause")

@@ -74,7 +74,7 @@ async def test_operator_decides_on_a_guard_in_their_own_name(site: Installation,
         assert [(change["name"], change["hold"]) for change in review["changes"]] == [("c", "mass_delete")]
         body["expected_checksum"] = review["plan_checksum"]
         approval = (await operator.post(f"{runs}/{review['run_id']}/approve", json=body)).json()
-    assert approval["decision"]["actor"].startswith("the operator (token ")
+    assert (approval["decision"]["actor"], approval["decision"]["proof"]) == ("the operator", "token")
     assert ((await site.app.wait(review["run_id"])).state, sorted(site.read())) == ("applied", ["a", "b"])
 
 

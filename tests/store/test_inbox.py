@@ -12,6 +12,7 @@ import pytest
 
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
+from ledger.core.principal import Principal
 from ledger.database.errors import CommandRefusedError, StoreError
 from ledger.database.log import Lease
 from ledger.events.catalog import PlanCommitted
@@ -47,12 +48,17 @@ async def receipt(ledger: Ledger, binding_id: int, commit: PlanCommit) -> Stored
 
 
 async def resume(ledger: Ledger, binding_id: int, **changes: Any) -> StoredCommand:
-    arguments: dict[str, Any] = {"run_id": RUN, "actor": "ada", "reason": "", "policy": Policy()} | changes
+    arguments: dict[str, Any] = {
+        "run_id": RUN,
+        "principal": Principal(name="ada"),
+        "reason": "",
+        "policy": Policy(),
+    } | changes
     return await ledger.submit_resume(binding_id, **arguments)
 
 
 async def stop(ledger: Ledger, binding_id: int) -> StoredCommand:
-    return await ledger.submit_stop(binding_id, run_id=RUN, actor="ada", reason="enough")
+    return await ledger.submit_stop(binding_id, run_id=RUN, principal=Principal(name="ada"), reason="enough")
 
 
 @pytest.mark.rules("G7")
@@ -203,11 +209,12 @@ async def test_command_wakes_its_listener_also_after_a_lost_connection(
 
 
 async def test_committer_cannot_vouch_for_its_actor(dsns: dict[str, str], binding_id: int, commit: PlanCommit) -> None:
-    claimed = commit.model_copy(update={"authenticated": True})
+    claimed = commit.attribute_to(Principal(name="ada", proof="token", via="0" * 16))
     async with await Ledger.open(dsns["committer"], allow_unsafe_fsync=True) as ledger:
         assert [(await ledger.submit_commit(binding_id, claimed)).first for _ in range(2)] == [True, False]
         (event,) = [event async for event in ledger.iter_events(binding_id)]
-    assert event.body == PlanCommitted(commit=commit).canonical_bytes()
+        marked = commit.attribute_to(Principal(name="ada", via=(await ledger.read_login()).name))
+    assert event.body == PlanCommitted(commit=marked).canonical_bytes()
 
 
 def mutate(document: dict[str, Any]) -> Iterator[dict[str, Any]]:
@@ -222,7 +229,7 @@ def mutate(document: dict[str, Any]) -> Iterator[dict[str, Any]]:
 async def test_committer_cannot_store_a_commit_that_the_writer_cannot_read(
     dsns: dict[str, str], binding_id: int, commit: PlanCommit
 ) -> None:
-    document = commit.model_dump(mode="json")
+    document = commit.attribute_to(Principal(name="ada", via="ci", subject="1")).model_dump(mode="json")
     bodies = [json.dumps(body) for body in (*mutate(document), *JUNK)]
     bodies.append('{"actor": 1, "\\u0061uthenticated": true, ' + json.dumps(document)[1:])
     stored = []

@@ -181,7 +181,7 @@ async def test_triggers_block_a_superuser_in_replica_mode(
         "binding": "head_position = 0",
         "inbox": "body = '{}'",
         "relay": "epoch = 0",
-        "api_token": "role = 'approver'",
+        "api_token": "roles = '{approver}'",
     }
     for table, change in changes.items():
         for statement in (f"update ledger.{table} set {change}", f"delete from ledger.{table}"):

@@ -11,6 +11,7 @@ from fastapi.routing import APIRoute
 
 from ledger.app.settings import ApiSettings, Settings
 from ledger.app.tokens import Caller, Role, generate_token
+from ledger.core.principal import Principal
 from ledger.store.ledger import Ledger
 from ledger.web import dashboard
 from ledger.web.application import MAX_BODY_BYTES, SECURITY_HEADERS
@@ -184,7 +185,10 @@ async def test_session_can_only_read_the_api_from_the_same_site(writable: Writab
 
 
 async def test_sessions_expire_and_are_limited_per_token() -> None:
-    ada, bob = Caller("ada", Role.READER, "a"), Caller("bob", Role.READER, "b")
+    ada, bob = (
+        Caller(Principal(name="ada", via="a"), frozenset({Role.READER})),
+        Caller(Principal(name="bob", via="b"), frozenset({Role.READER})),
+    )
     expiring = Sessions(lifetime=0)
     assert expiring.find(expiring.begin(ada)) is None
 

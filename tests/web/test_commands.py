@@ -63,7 +63,7 @@ async def test_reviewed_plan_is_committed_once(saved: SavedPlan) -> None:
     assert (first.status_code, first.json()["first"], again.json()["first"]) == (202, True, False)
     assert (run["commit"]["traceparent"], run["commit"]["authenticated"]) == (trace, True)
     [command] = run["open_commands"]
-    assert command["actor"].startswith("the operator (token ")
+    assert (command["actor"], command["principal"]["proof"]) == ("the operator", "token")
 
 
 @pytest.mark.rules("G1")

@@ -20,6 +20,7 @@ from ledger.app.runs.decisions import approve_plan, reject_plan
 from ledger.app.settings import Settings
 from ledger.app.tokens import Role, generate_token, hash_token, revoke_token
 from ledger.core.errors import UsageError
+from ledger.core.principal import Principal
 from ledger.database import errors
 from ledger.events.catalog import EventKind, PlanDecided
 from ledger.events.commit import PlanCommit, Policy
@@ -77,7 +78,9 @@ class Site:
         )
 
     async def resume(self, by: str = "mallory") -> None:
-        await self.ledger.submit_resume(1, run_id="run", actor=by, reason="", policy=Policy(freshness="none"))
+        await self.ledger.submit_resume(
+            1, run_id="run", principal=Principal(name=by), reason="", policy=Policy(freshness="none")
+        )
 
     async def assert_unwritten(self, ending: str = WAITING) -> None:
         assert (await self.drain(), self.pipeline.mutations()) == (ending, [])
@@ -150,7 +153,7 @@ async def test_resume_starts_no_waiting_or_rejected_plan(site: Site) -> None:
 async def test_nobody_approves_what_they_committed_or_resumed(site: Site) -> None:
     commit = site.plan("run", actor=" \uff27race ")
     await site.ledger.submit_commit(1, commit)
-    await site.ledger.submit_stop(1, run_id="run", actor="mallory", reason="")
+    await site.ledger.submit_stop(1, run_id="run", principal=Principal(name="mallory"), reason="")
     await site.assert_unwritten("plan.refused")
     await site.resume(by="ada")
     await site.assert_unwritten()
@@ -165,7 +168,7 @@ async def test_nobody_approves_the_remainder_of_what_they_resumed(site: Site) ->
     root, binding = site.pipeline.root, site.pipeline.binding
     run_dir = save(root, "run", operations, binding=binding, coverage=cover(operations, {}))
     await site.ledger.submit_commit(1, commit_of(root, run_dir, binding=binding, actor="mallory", ledger_position=None))
-    await site.ledger.submit_stop(1, run_id="run", actor="mallory", reason="")
+    await site.ledger.submit_stop(1, run_id="run", principal=Principal(name="mallory"), reason="")
     await site.assert_unwritten("plan.refused")
     await site.resume(by="grace")
     await site.assert_unwritten()
@@ -217,13 +220,16 @@ async def test_concurrent_decisions_record_one_event(site: Site) -> None:
     commit, reason = await site.request(), 'CHG "1"\n\\ é'
     decisions = (site.decide(commit, state, reason=reason) for state in ("approved", "rejected") * 2)
     assert (await asyncio.gather(*decisions, return_exceptions=True)).count(None) == 2
-    body = PlanDecided(plan_checksum=commit.plan_checksum, actor="grace", token_id=site.token[4:20], reason=reason)
+    grace = Principal(name="grace", proof="token", via=site.token[4:20])
+    body = PlanDecided(plan_checksum=commit.plan_checksum, token_id=grace.via, reason=reason, **grace.to_fields())
     assert [item.body async for item in site.ledger.iter_events(1, run_id="run")][2:] == [body.canonical_bytes()]
 
 
 async def test_server_does_not_lend_its_own_token(site: Site) -> None:
     await site.request()
-    approvals = site.build_context(approver_token=site.token).on_behalf_of("ada", authenticated=True)
+    approvals = site.build_context(approver_token=site.token).on_behalf_of(
+        Principal(name="ada", proof="database_login")
+    )
     with pytest.raises(errors.DecisionForbiddenError):
         await approve_plan(approvals, "run", reason="ok")
     for reason in (" ", "\0", f"see {site.token}"):

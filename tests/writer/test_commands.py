@@ -120,7 +120,8 @@ async def test_stop_takes_effect_between_two_operations(harness: Harness) -> Non
     harness.during(planned[0], harness.stop)
 
     assert (await harness.drain()).exit_code is ExitCode.INTERRUPTED
-    assert await harness.last("run.stopped") == {"actor": "grace", "reason": "window closed", "last_ordinal": 0}
+    principal = {"actor": "grace", "proof": "claim", "via": (await harness.ledger.read_login()).name}
+    assert await harness.last("run.stopped") == principal | {"reason": "window closed", "last_ordinal": 0}
     assert await harness.open_commands() == []
 
     await harness.resume(RUN)

@@ -12,6 +12,7 @@ from consumers.writer.run import RunOutcome
 from consumers.writer.settings import Failpoint
 from ledger.core.errors import Remedy
 from ledger.core.exit_codes import ExitCode
+from ledger.core.principal import Principal
 from ledger.database.errors import CommandRefusedError
 from ledger.events.catalog import EventKind
 from ledger.events.commit import Policy
@@ -224,7 +225,7 @@ async def test_closing_by_a_person_is_a_rejection_that_can_be_lifted(lab: Delive
     checksum = (await lab.get_run(run_id)).plan_checksum
     async with lab.pipeline.open_ledger("committer") as ledger:
         await ledger.decide_plan(
-            lab.pipeline.binding_id, run_id, EventKind.REJECTION_LIFTED, checksum, reason="ok", by="ada"
+            lab.pipeline.binding_id, run_id, EventKind.REJECTION_LIFTED, checksum, reason="ok", by=Principal(name="ada")
         )
     assert (await lab.propose(hosts(a="1"))).ending == "run.proposed"
     await lab.verify()

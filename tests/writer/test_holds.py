@@ -12,6 +12,7 @@ import pytest
 from ledger.app.planning.review import find_staleness
 from ledger.audit.verify import verify_binding
 from ledger.core.exit_codes import ExitCode
+from ledger.core.principal import Principal
 from ledger.database.errors import DecisionForbiddenError
 from ledger.events.catalog import ApprovalRules, EventKind
 from ledger.lifecycle.approval_rules import AGNOSTIC_HOLD
@@ -85,7 +86,9 @@ async def get_approval(lab: Lab, run_id: str) -> Approval:
 async def decide_as_committer(lab: Lab, kind: str, run_id: str) -> None:
     checksum = (await get_approval(lab, run_id)).request.plan_checksum
     async with lab.pipeline.open_ledger("committer") as ledger:
-        await ledger.decide_plan(lab.pipeline.binding_id, run_id, EventKind(kind), checksum, reason="mine", by="ada")
+        await ledger.decide_plan(
+            lab.pipeline.binding_id, run_id, EventKind(kind), checksum, reason="mine", by=Principal(name="ada")
+        )
 
 
 async def release(lab: Lab, run_id: str) -> ExitCode:

@@ -345,10 +345,10 @@ def _find_rejected_changes(
         run_id, decision = earlier.approval.run_id, earlier.approval.decision
         subject = f"{operation.action} of {format_object(operation.kind, operation.identity, secrets=secrets)}"
         findings += RefusalError(
-            f"The {subject} was rejected by {decision.actor}.",
+            f"The {subject} was rejected by {decision.principal}.",
             checked=f"the {subject}",
             expected="a change that has not been rejected",
-            found=f"rejected by {decision.actor} in run {run_id}: {decision.reason}",
+            found=f"rejected by {decision.principal} in run {run_id}: {decision.reason}",
             next_action=f"create a new plan, or lift the rejection with `apply-ledger approve {run_id}`",
             remedy=Remedy.REPLAN,
         ).findings

@@ -20,8 +20,9 @@ from consumers.writer.log import RunLog
 from consumers.writer.session import WriterSession
 from consumers.writer.settings import Failpoint
 from ledger.core.errors import ApplyLedgerError, ErrorGroup, RefusalError, Remedy
+from ledger.core.principal import WRITER
 from ledger.database.errors import LeaseHeldError
-from ledger.events.catalog import WRITER_ACTOR, DeliveryFailed, EventKind, RunProposed
+from ledger.events.catalog import DeliveryFailed, EventKind, RunProposed
 from ledger.events.commit import NAMESPACE, PlanCommit
 from ledger.events.run_state import RunState
 from ledger.infrahub.branches import Branch, BranchClient, ProposedChange
@@ -141,7 +142,7 @@ class BranchDelivery:
             self._log.add_event(DeliveryFailed(**run.failure.model_dump(exclude={"sent"})))
         else:
             stop = run.timeline[-1]  # The run was stopped on its branch, which is the only ending that is left.
-            self._log.add_stop(stop.actor or WRITER_ACTOR, stop.reason or "")
+            self._log.add_stop(stop.principal or WRITER, stop.reason or "")
 
     def _start_settle_period(self) -> None:
         """Allow for a request whose response was lost, and which Infrahub may still be working on."""
@@ -198,7 +199,7 @@ class BranchDelivery:
             await self._ledger.submit_resume(
                 branch.binding_id,
                 run_id=run_id,
-                actor=WRITER_ACTOR,
+                principal=WRITER,
                 reason=reason,
                 policy=policy,
                 command_id=command_id,

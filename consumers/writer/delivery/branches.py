@@ -22,9 +22,9 @@ from consumers.writer.lease import read_clock
 from consumers.writer.recovery.checks import check_leftover_writes
 from consumers.writer.session import BranchClaimer, WriterSession
 from ledger.core.errors import RefusalError, Remedy, UnavailableError
+from ledger.core.principal import WRITER, Principal
 from ledger.database.errors import LeaseHeldError
 from ledger.events.catalog import (
-    WRITER_ACTOR,
     BranchClosed,
     BranchOpened,
     EventKind,
@@ -267,7 +267,7 @@ async def _stop_abandoned_run(session: WriterSession, life: BranchLife) -> None:
         for command in await ledger.list_open_commands(life.binding_id):
             log = await branch_session.open_log(command.run_id)
             if log.history.run.running:
-                log.add_stop(WRITER_ACTOR, _BRANCH_ENDED)
+                log.add_stop(WRITER, _BRANCH_ENDED)
             if log.history.started:  # A run that has not started has nothing to end.
                 await log.finish([command.inbox_id])
 
@@ -287,7 +287,7 @@ async def _reject_waiting_plans(session: WriterSession, life: BranchLife) -> Non
     async with session.claim_branch(life.branch) as branch_session:
         for approval in waiting:
             checksum = approval.request.plan_checksum
-            decision = PlanDecided(plan_checksum=checksum, actor=WRITER_ACTOR, token_id=None, reason=_BRANCH_ENDED)
+            decision = PlanDecided(plan_checksum=checksum, token_id=None, reason=_BRANCH_ENDED, **WRITER.to_fields())
             log = await branch_session.open_log(approval.run_id)
             log.add_event(decision, kind=EventKind.PLAN_REJECTED)
             await log.flush()
@@ -361,8 +361,9 @@ async def _end_proposal(
         log.add_event(ProposalEnded(state="withdrawn"))
         log.add_event(PlanSuperseded(plan_checksum=run.plan_checksum, superseded_by=successor))
     else:
-        actor, reason = closed_by or _UNKNOWN_ACTOR, f"closed {run.proposal.url}"
-        decision = PlanDecided(plan_checksum=run.plan_checksum, actor=actor, token_id=None, reason=reason)
+        closer = Principal(name=closed_by or _UNKNOWN_ACTOR, via="Infrahub")  # An account can choose its label.
+        reason = f"closed {run.proposal.url}"
+        decision = PlanDecided(plan_checksum=run.plan_checksum, token_id=None, reason=reason, **closer.to_fields())
         plan = await session.ledger.read_plan(session.binding_id, run.run_id)
         request = await asyncio.to_thread(describe_as_request, plan, run.source, run.policy)
         log.add_event(ProposalEnded(state="rejected", request=request))

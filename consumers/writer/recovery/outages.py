@@ -12,8 +12,8 @@ from datetime import timedelta
 from consumers.writer.history import RunHistory, read_history
 from consumers.writer.settings import WriterSettings
 from ledger.core.binding import DestinationBinding
+from ledger.core.principal import WRITER
 from ledger.database.errors import CommandRefusedError
-from ledger.events.catalog import WRITER_ACTOR
 from ledger.events.commit import NAMESPACE
 from ledger.events.run_state import RunState
 from ledger.store.inbox import InterruptedRun
@@ -66,7 +66,7 @@ class OutageRecovery:
             await self._ledger.submit_resume(
                 run.binding_id,
                 run_id=run.run_id,
-                actor=WRITER_ACTOR,
+                principal=WRITER,
                 reason=f"continued after an outage ({run.continuations + 1} of {MAX_CONTINUATIONS})",
                 policy=run.policy,
                 command_id=uuid.uuid5(NAMESPACE, f"continue {run.run_id} {run.ended_position}"),

@@ -10,6 +10,7 @@ from ledger.app.context import Context
 from ledger.app.lookup import select_binding
 from ledger.app.runs.submit import validate_reason
 from ledger.core.errors import UnavailableError, UsageError
+from ledger.core.principal import Principal
 from ledger.core.text import with_close_match
 from ledger.database.errors import HEAD_MOVED, StoreError
 from ledger.database.log import BindingRow
@@ -58,8 +59,8 @@ async def transfer_ownership(
         UnavailableError: A run is queued or in progress. It must keep the ownership with which it was admitted.
     """
     validate_reason(context, reason)
-    body = _build_transfer_event(source, to, actor=context.actor, reason=reason)
     ledger = await context.get_existing_ledger()
+    body = _build_transfer_event(source, to, await ledger.attribute(context.principal), reason)
     row = await select_binding(ledger, url, branch)
     await _require_idle(ledger, row)
     await ledger.wait_for_ownership(row.id)
@@ -84,12 +85,12 @@ async def transfer_ownership(
     return transfer.model_copy(update={"position": appended.last_position})
 
 
-def _build_transfer_event(source: str, to: str | None, *, actor: str, reason: str) -> OwnershipTransferred:
+def _build_transfer_event(source: str, to: str | None, principal: Principal, reason: str) -> OwnershipTransferred:
     advice = "use the `name` in the sync's configuration file"
     if source == to:
         raise UsageError("The old and the new source are the same.", next_action=advice)
     try:
-        return OwnershipTransferred(source=source, to=to, actor=actor, reason=reason)
+        return OwnershipTransferred(source=source, to=to, reason=reason, **principal.to_fields())
     except ValidationError:
         raise UsageError(
             "A source's name can contain only letters, digits, dots, dashes and underscores.", next_action=advice

@@ -20,6 +20,7 @@ from ledger.app.runs.execution import WaitOptions, wait_for_run
 from ledger.app.runs.submit import parse_checksum, select_run_binding, validate_reason
 from ledger.app.tokens import parse_token_id
 from ledger.core.errors import ConflictError, UnavailableError, UsageError
+from ledger.core.principal import Principal
 from ledger.core.text import format_duration, shorten_text, with_close_match
 from ledger.database.errors import DecisionForbiddenError
 from ledger.database.log import BindingRow
@@ -141,13 +142,13 @@ def _select_checksum(approval: Approval, expected: str | None) -> str:
     return approval.request.plan_checksum if expected is None else parse_checksum(expected)
 
 
-def _get_decider(context: Context, token: SecretStr | None) -> SecretStr | str:
-    """Return the approver's token or, if there is none, the caller's name."""
+def _get_decider(context: Context, token: SecretStr | None) -> SecretStr | Principal:
+    """Return the approver's token or, if there is none, the caller."""
     if token is None and not context.remote:
         token = context.settings.approver_token
     text = token.get_secret_value().strip() if token else ""
     if not text:
-        return context.actor
+        return context.principal
     if parse_token_id(text) is None:  # Another system's secret must not reach the database.
         raise DecisionForbiddenError(
             "The approver's token is not a token of apply-ledger.",

@@ -238,7 +238,7 @@ async def _write_or_follow(
             writer = create_writer(context, dsns.writer, destination, WriterHooks(on_progress=waiter.observe))
         elif may_write and was_pending and not await ledger.is_served(row):
             context.reporter.warning(f"This login cannot write. Waiting for `apply-ledger work` on {row.binding}.")
-        await waiter.wait(writer, actor=context.actor, stop=stop, detach=detach)
+        await waiter.wait(writer, actor=context.principal.name, stop=stop, detach=detach)
     return was_pending
 
 

@@ -105,7 +105,7 @@ def prepare_commit(
     """Return the commit that :func:`commit_plan` would send, and its declared destination."""
     commit = build_commit(
         _find_plan(context, run),
-        actor=context.actor,
+        actor=context.principal.name,
         reason=reason,
         policy=policy,
         expected_checksum=None if expected_checksum is None else parse_checksum(expected_checksum),
@@ -113,7 +113,7 @@ def prepare_commit(
         select_binding=lambda planned: _select_other_binding(context, planned, target, policy),
     )
     destination = resolve_run_destination(context, commit.binding, run, target)
-    commit = commit.model_copy(update={"binding": destination.binding, "authenticated": context.authenticated})
+    commit = commit.model_copy(update={"binding": destination.binding}).attribute_to(context.principal)
     return commit, destination
 
 
@@ -142,9 +142,9 @@ async def resume_run(
     commit = await ledger.get_run_commit(row.id, run_id)  # If there is none, the inbox refuses the command.
     merged = policy.apply_to(Policy() if commit is None else commit.policy)
     stored = await ledger.submit_resume(
-        row.id, run_id=run_id, actor=context.actor, reason=reason, policy=merged, command_id=command_id
+        row.id, run_id=run_id, principal=context.principal, reason=reason, policy=merged, command_id=command_id
     )
-    body = {"actor": context.actor, "reason": reason, "policy": merged.model_dump(mode="json")}
+    body = {"actor": context.principal.name, "reason": reason, "policy": merged.model_dump(mode="json")}
     await _check_repeat(context, row, stored, command_id, body)
     return await build_receipt(ledger, row, run_id, stored)
 
@@ -157,8 +157,10 @@ async def stop_run(
     run_id = parse_run_id(run)
     row = await select_run_binding(context, run_id, target)
     ledger = await context.get_ledger()
-    stored = await ledger.submit_stop(row.id, run_id=run_id, actor=context.actor, reason=reason, command_id=command_id)
-    await _check_repeat(context, row, stored, command_id, {"actor": context.actor, "reason": reason})
+    stored = await ledger.submit_stop(
+        row.id, run_id=run_id, principal=context.principal, reason=reason, command_id=command_id
+    )
+    await _check_repeat(context, row, stored, command_id, {"actor": context.principal.name, "reason": reason})
     return await build_receipt(ledger, row, run_id, stored)
 
 
@@ -173,7 +175,7 @@ def validate_reason(context: Context, reason: str) -> None:
             "A reason is required, because require_reason is set.",
             next_action="give one with --reason, or in the reason field",
         )
-    for name, text in (("reason", reason), ("actor", context.actor)):
+    for name, text in (("reason", reason), ("actor", context.principal.name)):
         if _UNSTORABLE.search(text):
             raise UsageError(f"The {name} is not valid UTF-8 text.", next_action="check the locale of this terminal")
         if TOKEN_PATTERN.search(text):
@@ -304,7 +306,7 @@ async def _upload(context: Context, commit: PlanCommit) -> None:
 async def _send_commit(context: Context, commit: PlanCommit, destination: DestinationSettings) -> Receipt:
     """Publish a new commit if Kafka is configured. Submit any other directly to the inbox."""
     # Kafka cannot vouch for an actor, so an authenticated commit bypasses it.
-    use_kafka = context.settings.kafka.is_configured and not commit.authenticated
+    use_kafka = context.settings.kafka.is_configured and not commit.principal.is_proven
     if use_kafka and not ledger_exists(context.settings):  # This producer can reach only Kafka.
         return await _publish(context, commit, row=None)
 
@@ -330,15 +332,14 @@ async def _repeat_or_resume(
 ) -> inbox.StoredCommand:
     """Submit a commit again. This has no effect, unless it now allows the deletes for which the run was refused."""
     ledger = await context.get_ledger()
-    # The first actor stays on record.
-    stored = await ledger.submit_commit(row.id, commit.model_copy(update={"authenticated": earlier.authenticated}))
+    stored = await ledger.submit_commit(row.id, commit)  # The first principal stays on record.
     if commit.policy.allow_deletes:
         run = await ledger.get_run(row.id, commit.run_id)
         findings = run.findings if run is not None and not run.running else []
         was_refused_for_deletes = any(finding.code == DeletesNotAllowedError.code for finding in findings)
         if was_refused_for_deletes:
             return await ledger.submit_resume(
-                row.id, run_id=commit.run_id, actor=commit.actor, reason=commit.reason, policy=commit.policy
+                row.id, run_id=commit.run_id, principal=commit.principal, reason=commit.reason, policy=commit.policy
             )
     asks_for_other_policy = commit.policy not in (earlier.policy, Policy())
     if asks_for_other_policy:
@@ -393,7 +394,7 @@ async def _check_repeat(
     if earlier is None:
         return
     has_same_key = stored.command_id == command_id  # Otherwise the inbox has matched an open command of the same kind.
-    if has_same_key and dict(earlier.body) != body:
+    if has_same_key and any(earlier.body.get(name) != value for name, value in body.items()):
         raise IdempotencyConflictError(
             "The idempotency key was already used for a different request.",
             next_action="use a new key for each command",

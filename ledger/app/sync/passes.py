@@ -47,6 +47,7 @@ from ledger.app.sync.schedules import (
 from ledger.app.sync.shortcut import PendingShortcut, Shortcut
 from ledger.core.errors import ApplyLedgerError, UsageError
 from ledger.core.exit_codes import ExitCode
+from ledger.core.principal import SCHEDULER
 from ledger.database.errors import StoreError
 from ledger.events.commit import Policy
 from ledger.events.run_state import RunState
@@ -63,7 +64,6 @@ from producers.planner.request import PlanOptions
 from producers.planner.result import Plan
 
 MAX_REPLANS = 10
-SCHEDULER_ACTOR = "scheduler"
 
 Outcome = Literal["unchanged", "declined", "duplicate", "committed"]
 
@@ -520,7 +520,7 @@ class Pass:
     def _committer(self) -> Context:
         if self.schedule is None:
             return self.context
-        return self.context.on_behalf_of(SCHEDULER_ACTOR, authenticated=True)
+        return self.context.on_behalf_of(SCHEDULER)
 
     @property
     def _target(self) -> Target:

@@ -63,7 +63,7 @@ async def trigger_sync(context: Context, name: str, *, retry: bool = True) -> Sy
 async def pause_sync(context: Context, name: str, *, reason: str = "") -> SyncStatus:
     """Stop scheduling a sync. A pass that is planning commits nothing, but a committed run continues."""
     validate_reason(context, reason)
-    return await _control(context, name, "pause", context.actor, reason)
+    return await _control(context, name, "pause", reason)
 
 
 async def unpause_sync(context: Context, name: str) -> SyncStatus:
@@ -71,7 +71,7 @@ async def unpause_sync(context: Context, name: str) -> SyncStatus:
     return await _control(context, name, "unpause")
 
 
-async def _control(context: Context, name: str, action: SyncAction, actor: str = "", reason: str = "") -> SyncStatus:
+async def _control(context: Context, name: str, action: SyncAction, reason: str = "") -> SyncStatus:
     ledger = await context.get_ledger()
     entry = context.settings.find_sync(name)
     if entry is not None and await ledger.read_schedule_clock(name) is None:  # No worker has declared it yet.
@@ -83,7 +83,7 @@ async def _control(context: Context, name: str, action: SyncAction, actor: str =
         )
     if status.paused and action in ("trigger", "retry"):
         raise ConflictError(f"Sync '{name}' is paused.", next_action=f"run `apply-ledger syncs unpause {name}`")
-    await ledger.control_schedule(name, action, actor, reason)
+    await ledger.control_schedule(name, action, context.principal, reason)
     return await get_sync(context, name)
 
 

@@ -17,7 +17,7 @@ from ledger.app.planning.review_pages import ReviewFilter
 from ledger.app.runs.decisions import approve_plan, reject_plan
 from ledger.app.tokens import Caller, Permission, Role
 from ledger.core.errors import ApplyLedgerError, NotFoundError, UsageError
-from ledger.lifecycle.approvals import Approval, is_same_person
+from ledger.lifecycle.approvals import Approval
 from ledger.lifecycle.run import Run
 from ledger.web.auth import CAN_DECIDE, CAN_OPERATE, CAN_READ, CSRF_CHECK, get_caller
 from ledger.web.dashboard.commands import CommitForm, render_form
@@ -129,9 +129,9 @@ def _list_offered_decisions(run: Run, caller: Caller) -> list[str]:
     decisions = ["approve", "reject"] if approval.state == "waiting" else ["lift"]
     if not approval.needs_token or caller.token_id is None:  # In local mode, the form asks for the token.
         return decisions
-    if caller.role is not Role.APPROVER:
+    if Role.APPROVER not in caller.roles:
         return []
-    if approval.request.needs_approver and is_same_person(run.actor, caller.name):
+    if approval.request.needs_approver and run.committer.is_same_person(caller.principal):
         # Those who committed a plan may reject it, but not approve it.
         return [decision for decision in decisions if decision == "reject"]
     return decisions

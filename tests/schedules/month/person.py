@@ -11,6 +11,7 @@ from ledger import Application
 from ledger.app.admin.transfer import transfer_ownership
 from ledger.app.context import Context
 from ledger.app.sync.schedules import trigger_sync
+from ledger.core.principal import Principal
 from ledger.lifecycle.held_changes import HeldChange, HeldClaim
 from ledger.plan.describe import format_object
 from tests.schedules.month.delivery import BINDING_ID
@@ -45,7 +46,7 @@ class Person:
     """
 
     def __init__(self, context: Context, token: SecretStr, model: Model, log: list[str]) -> None:
-        self._context = context.on_behalf_of("grace", authenticated=True)
+        self._context = context.on_behalf_of(Principal(name="grace", proof="database_login"))
         self._api = Application(self._context)
         self._token = token
         self._model = model

@@ -21,6 +21,7 @@ from ledger.app.tokens import generate_token
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
+from ledger.core.principal import Principal
 from ledger.events.catalog import ApprovalPolicy, EventKind, Precedence, StoredEvent
 from ledger.events.commit import Delivery, PlanCommit, Policy
 from ledger.infrahub.destination import InfrahubOpener, InfrahubWriteSurface
@@ -196,14 +197,14 @@ class Pipeline:
         """Resume a run and apply it."""
         async with self.open_ledger() as ledger:
             await ledger.submit_resume(
-                self.binding_id, run_id=run_id, actor="ada", reason="", policy=policy or Policy()
+                self.binding_id, run_id=run_id, principal=Principal(name="ada"), reason="", policy=policy or Policy()
             )
             return await self.writer().drain(run_id, actor="ada")
 
     async def stop(self, run_id: str) -> None:
         """Submit a stop command."""
         async with self.open_ledger() as ledger:
-            await ledger.submit_stop(self.binding_id, run_id=run_id, actor="ada", reason="")
+            await ledger.submit_stop(self.binding_id, run_id=run_id, principal=Principal(name="ada"), reason="")
 
     async def decide(self, kind: str, run_id: str, *targets: str) -> None:
         """Record an approver's decision, such as ``plan.approved``."""

@@ -14,6 +14,7 @@ from pydantic import SecretStr
 from consumers.writer.settings import WriterHooks, WriterSettings
 from consumers.writer.writer import BindingWriter
 from ledger.core.binding import DestinationBinding
+from ledger.core.principal import Principal
 from ledger.events.catalog import OUTCOME_KINDS, StoredEvent
 from ledger.events.commit import PlanCommit, Policy
 from ledger.infrahub.destination import DestinationOpener, InfrahubOpener
@@ -127,12 +128,18 @@ class WriterOnLedger:
     async def resume(self, run_id: str, policy: Policy | None = None) -> None:
         """Submit a resume command."""
         await self.ledger.submit_resume(
-            await self.binding_id(), run_id=run_id, actor="grace", reason="looked at it", policy=policy or Policy()
+            await self.binding_id(),
+            run_id=run_id,
+            principal=Principal(name="grace"),
+            reason="looked at it",
+            policy=policy or Policy(),
         )
 
     async def stop(self, run_id: str) -> None:
         """Submit a stop command."""
-        await self.ledger.submit_stop(await self.binding_id(), run_id=run_id, actor="grace", reason="window closed")
+        await self.ledger.submit_stop(
+            await self.binding_id(), run_id=run_id, principal=Principal(name="grace"), reason="window closed"
+        )
 
     async def head(self) -> int:
         """Return the binding's head position."""

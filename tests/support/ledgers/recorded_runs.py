@@ -11,6 +11,7 @@ from typing import Any
 
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import Finding
+from ledger.core.principal import Principal
 from ledger.database.log import AppendResult, Lease
 from ledger.events.catalog import (
     TERMINAL_KINDS,
@@ -187,7 +188,9 @@ class Recorder:
 
     async def submit_resume(self, plan: RecordedPlan, *, by: str, reason: str) -> None:
         """Submit a resume command with the default policy."""
-        await self.ledger.submit_resume(self.binding_id, run_id=plan.run_id, actor=by, reason=reason, policy=Policy())
+        await self.ledger.submit_resume(
+            self.binding_id, run_id=plan.run_id, principal=Principal(name=by), reason=reason, policy=Policy()
+        )
 
     async def requested(self, plan: RecordedPlan) -> AppendResult:
         """Append ``approval.requested``."""
