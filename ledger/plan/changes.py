@@ -228,7 +228,7 @@ def _find_claim_target(line: CoverageLine) -> TargetId | None:
     """Return the target of the claim that a line without a write goes with, if any.
 
     A recorded delete goes with the release of its object. A claim can also force a value that the node already has.
-    Its line then has no operation, but the writer requires it.
+    Its line then has no operation, but names the peers of a link, which the claim has only by id.
     """
     forced = [conflict for conflict in line.conflicts if conflict.status == "forced"]
     if line.destination_id and forced and all(conflict.peer is None for conflict in forced):

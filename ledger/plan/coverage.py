@@ -67,10 +67,11 @@ class Difference(StrictModel):
 
 
 class ConflictPeer(StrictModel):
-    """The peer at whose end a link is in conflict."""
+    """The peer at whose end a link is in conflict. Only a forced conflict has its ``destination_id``."""
 
     peer_kind: str
     identity: Identity
+    destination_id: str | None = None
 
 
 class FieldConflict(StrictModel):

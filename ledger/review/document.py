@@ -12,6 +12,7 @@ from ledger.plan.manifest import APPLICABLE_FORMATS
 from ledger.plan.model import RemovedObject
 from ledger.plan.saved import Resource, SavedPlan
 from ledger.review.changes import NOT_RECORDED, get_field_changes, get_other_sent_fields, get_steps
+from ledger.review.claims import add_forced_claims
 from ledger.review.context import NO_LEDGER, PlanOrigin, ReviewContext
 from ledger.review.summary import SIGNS
 
@@ -32,6 +33,7 @@ def build_review_document(
     if the plan does not record that value, and a ``protected`` key only if another owner has protected it.
     """
     resources = saved.resources(kind)
+    with_claims = add_forced_claims(resources, saved.claims, kind)
     summary = saved.summary
     return {
         "document": DOCUMENT,
@@ -46,7 +48,7 @@ def build_review_document(
         "problems": [finding.model_dump() for finding in saved.problems],
         "holds": [hold.model_dump() for hold in saved.manifest.holds or ()],
         "stale": [finding.model_dump() for finding in ledger.stale],
-        "conflicts": [record for resource in resources for record in _build_conflicts(resource)],
+        "conflicts": [record for resource in with_claims for record in _build_conflicts(resource)],
         "kind": kind,
         "groups": _build_groups(resources),
         "resources": [_build_resource(resource) for resource in resources],

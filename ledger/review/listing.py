@@ -10,6 +10,7 @@ from typing import Any, Literal, get_args
 from pydantic import BaseModel, Field
 
 from ledger.plan.canonical import canonical_json_text
+from ledger.plan.claims import ClaimChange
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.describe import format_name, format_object, format_value, mask_fields, mask_value
 from ledger.plan.holds import HoldCause
@@ -28,10 +29,11 @@ from ledger.review.changes import (
     group_changes,
     split_numbers,
 )
+from ledger.review.claims import add_forced_claims, add_held_losses
 
-Category = Literal["delete", "conflict", "protected", "update", "create", "skip", "kept"]
+Category = Literal["delete", "release", "conflict", "protected", "update", "create", "skip", "kept"]
 CATEGORIES: tuple[Category, ...] = get_args(Category)
-"""The categories in review order. ``kept`` is a delete that is recorded but not executed."""
+"""The categories in review order. ``kept`` is a delete that is only recorded, and ``release`` a held loss."""
 
 
 class FieldDiff(BaseModel):
@@ -54,7 +56,7 @@ class ObjectChange(BaseModel):
     node_id: str | None
     ordinals: Sequence[int] = Field(description="The operations on this object, the main one first.")
     outcome: str | None = Field(default=None, description="Null until the run has started.")
-    target: str | None = Field(description="The key by which a rejection names this change. Null without a write.")
+    target: str | None = Field(description="The key by which a rejection names this write or release.")
     hold: HoldCause | Literal["dependant"] | None = Field(
         description="The rule or guard that holds the change, or `dependant` if it only needs another held change."
     )
@@ -70,9 +72,15 @@ class ObjectChange(BaseModel):
 class ChangeList:
     """The resources of a verified plan that have anything to review, in review order."""
 
-    def __init__(self, operations: Sequence[PlannedOperation], coverage: Sequence[CoverageLine]) -> None:
+    def __init__(
+        self,
+        operations: Sequence[PlannedOperation],
+        coverage: Sequence[CoverageLine],
+        claims: Sequence[ClaimChange] = (),
+    ) -> None:
         resources = list_resources(operations, coverage)
         changed = [resource for resource in resources if resource.action != "none" or resource.conflicts]
+        changed = add_held_losses(add_forced_claims(changed, claims), claims)
         self._resources = sorted(changed, key=_get_review_order)
         self._ordinals = {operation.operation_id: ordinal for ordinal, operation in enumerate(operations)}
         self.branch_agnostic_count = sum(resource.is_branch_agnostic for resource in changed)
@@ -109,8 +117,9 @@ class ChangeList:
         """Return a resource in the form in which it is displayed."""
         operations = [resource.operation, *resource.steps] if resource.operation else []
         also_sent = get_other_sent_fields(resource)
+        is_write = resource.target is not None and resource.operation is not None
         # In a held plan, a write without a cause of its own is there because it needs another one.
-        is_dependant = self._is_held and resource.target is not None and resource.hold is None
+        is_dependant = self._is_held and is_write and resource.hold is None
         return ObjectChange(
             action=_get_action(resource),
             kind=resource.kind,
@@ -130,6 +139,8 @@ class ChangeList:
 
 
 def _get_action(resource: Resource) -> Category:
+    if resource.change is not None and resource.change.loss is not None:
+        return "release"
     action = resource.action
     if action == "remove":
         return "delete" if resource.cascade else "kept"

@@ -15,6 +15,7 @@ from rich.console import Console
 from rich.text import Text
 
 from ledger.plan.saved import SavedPlan
+from ledger.review.claims import add_forced_claims
 from ledger.review.context import NO_LEDGER, PlanOrigin, ReviewContext
 from ledger.review.printer import Printer
 from ledger.review.resources import (
@@ -77,7 +78,7 @@ def render_review(
     print_change_groups(printer, resources)
     print_filtered_rows(printer, origin, resources, kind)
     print_shared(printer, resources)
-    print_conflicts(printer, resources, detail=detail)
+    print_conflicts(printer, add_forced_claims(resources, saved.claims, kind), detail=detail)
     print_protected(printer, resources)
     print_undone_edits(printer, resources, detail=detail)
     problems = origin.problems if origin else ()
@@ -146,7 +147,7 @@ def render_markdown(
         print_recorded_deletes(printer, saved, resources, detail=detail)
         print_released(printer, saved, kind)
     with _capture(sections, "Conflicts") as printer:
-        print_conflicts(printer, resources, detail=detail)
+        print_conflicts(printer, add_forced_claims(resources, saved.claims, kind), detail=detail)
     for title, action in {"Updates": "update", "Creates": "create", "Skipped": "skip"}.items():
         with _capture(sections, title) as printer:
             listed = [item for item in resources if item.action == action and not item.blocker]

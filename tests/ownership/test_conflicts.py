@@ -10,9 +10,13 @@ import pytest
 
 from ledger.core.exit_codes import ExitCode
 from ledger.events.catalog import ApprovalRules, Precedence
+from ledger.plan import read_saved_plan
 from ledger.plan.manifest import PlanHeader
 from ledger.plan.read import load_plan_artifact
 from ledger.plan.write import write_plan_artifact
+from ledger.review.document import build_review_document
+from ledger.review.listing import ChangeList
+from ledger.review.render import render_markdown
 from producers.errors import PlanRefusedError
 from producers.planner.result import Plan
 from producers.run_directory import create_run_directory
@@ -193,22 +197,39 @@ async def test_forced_one_to_one_link_unlinks_previous_peer(lab: Lab) -> None:
 
 
 @pytest.mark.slow
-async def test_review_must_show_each_forced_attribute(lab: Lab) -> None:
-    await lab.sync("a", {"Host": {"x": {"note": "a"}, "y": {"note": "a"}}})
-    run = await lab.plan("b", {"Host": {"x": {"note": "b"}, "y": {"note": "b"}}}, force_conflicts=True)
+@pytest.mark.parametrize(
+    ("field", "inventory"),
+    [
+        ("note", {"Host": {"x": {"note": "b"}, "y": {"note": "b"}}}),
+        ("place", {"Host": {"x": {"place": "south"}, "y": {"place": "south"}}}),
+        ("place", {"Campus": {"north": {"hosts": []}, "south": {"hosts": ["x", "y"]}}, "Host": {"x": {}, "y": {}}}),
+    ],
+)
+async def test_review_shows_a_forced_field_that_the_report_omits(lab: Lab, field: str, inventory: Inventory) -> None:
+    owned = {"note": "a", "place": "north"}
+    await lab.sync("a", {"Host": {"x": owned, "y": owned}, "Campus": {"north": {}, "south": {}}})
+    run = await lab.plan("b", inventory, force_conflicts=True)
     plan = load_plan_artifact(run.run_dir)
-    shown, hidden = list(plan.coverage or ())
-    coverage = [shown, hidden.model_copy(update={"conflicts": []})]
+    coverage = []
+    for line in plan.coverage or ():
+        shown = [item for item in line.conflicts if item.locate(line.kind, line.identity) != ("LabHost", {"name": "y"})]
+        coverage.append(line.model_copy(update={"conflicts": shown}))
     header = PlanHeader(**{name: getattr(plan.manifest, name) for name in PlanHeader.model_fields})
     header, now = header.model_copy(update={"source_snapshot": []}), datetime.now(UTC)
     forged = create_run_directory(run.run_dir.parent, now)
     write_plan_artifact(forged, header, plan.operations, created_at=now, coverage=coverage, claims=plan.claims)
-    outcome = await lab.pipeline.apply(forged, ledger_position=len(lab.pipeline.log))
-    assert [finding.checked for finding in outcome.findings] == [f"note of LabHost '{hidden.identity['name']}'"]
+
+    for saved in (read_saved_plan(run.run_dir), read_saved_plan(forged)):
+        conflicts = build_review_document(saved)["conflicts"]
+        assert sorted((item["identity"]["name"], item["field"]) for item in conflicts) == [("x", field), ("y", field)]
+        assert f"LabHost 'y' {field}" in render_text(saved.run_dir)
+        assert f"LabHost 'y' {field}" in render_markdown(saved)
+        listing = ChangeList(saved.operations, saved.coverage or (), list(saved.claims or ()))
+        assert len(listing.filter("'y'", None, "conflict")) == 1
 
 
 @pytest.mark.slow
-async def test_request_warns_of_forced_links_that_the_review_lacks(lab: Lab) -> None:
+async def test_held_plan_shows_a_forced_link_whose_line_is_in_the_safe_plan(lab: Lab) -> None:
     await lab.sync("a", {"Host": {"x": {"place": "north"}, "y": {"place": "north"}}, "Campus": {"north": {}}})
     await lab.sync("b", {"Campus": {"south": {}, "west": {}}})
     lab.edit("y", place=lab.find("west").id)  # The line of west shows this conflict, but has no write to hold.
@@ -216,7 +237,7 @@ async def test_request_warns_of_forced_links_that_the_review_lacks(lab: Lab) -> 
     inventory = campuses | {"Host": {"x": {"place": "south"}}, "Tag": {"safe": {}}}
     run = await lab.plan("b", inventory, force_conflicts=True, approval=ApprovalRules(forced_conflicts=True))
     assert [await lab.apply(part) for part in run.parts] == [ExitCode.DONE, ExitCode.APPROVAL_MISSING]
-    assert lab.pipeline.body("approval.requested")["warnings"] == ["it forces 2 conflicts, but its review shows only 1"]
+    assert [item["status"] for item in review(run.parts[1])["conflicts"]] == ["forced", "forced"]
 
 
 @pytest.mark.slow

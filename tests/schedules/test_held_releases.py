@@ -7,6 +7,7 @@ import json
 import pytest
 
 from ledger import DocumentSource, PlanOptions
+from ledger.app.planning.review_pages import ReviewFilter, Reviews
 from ledger.app.sync.passes import SyncResult
 from ledger.core.exit_codes import ExitCode
 from tests.schedules.installation import Installation
@@ -98,3 +99,10 @@ async def test_cleared_values_are_withdrawn_when_they_are_back(site: Installatio
 async def test_truncated_document_is_held(site: Installation) -> None:
     await sync_rival(site)
     assert [hold.cause for hold in (await sync_rival(site, "a")).plan.holds] == ["mass_delete"]
+
+
+async def test_review_page_lists_each_release_so_that_it_can_be_rejected(site: Installation) -> None:
+    run = await site.app.get_run(await hold_releases(site))
+    review = await Reviews(await site.context.get_ledger(), site.context.settings).get_stored(run, ReviewFilter())
+    listed = [(change.action, change.name, change.target) for change in review.changes]
+    assert listed == [("release", name, site.find(name)) for name in NAMES]

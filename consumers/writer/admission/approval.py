@@ -26,7 +26,6 @@ from ledger.events.catalog import ApprovalRequested, PlanSuperseded
 from ledger.lifecycle.approval_rules import (
     AGNOSTIC_HOLD,
     find_agnostic_targets,
-    list_forced_fields,
     match_approval_rules,
 )
 from ledger.lifecycle.held_changes import HeldChange, fingerprint_plan
@@ -171,9 +170,6 @@ async def _build_request(admission: Admission, artifact: PlanArtifact, holds: li
     if misnamed:
         example = shorten_text(misnamed[0], 300)
         warnings.append(f"Infrahub has another name for {len(misnamed):,} of its objects: check {example}")
-    forced, shown = len(list_forced_fields(artifact.content.changes)), _count_shown_as_forced(artifact)
-    if shown < forced:  # Admission cannot require a line for each forced link, because the planner omits some.
-        warnings.append(f"it forces {format_count(forced, 'conflict')}, but its review shows only {shown:,}")
     return ApprovalRequested(
         plan_checksum=commit.plan_checksum,
         source=commit.source,
@@ -186,10 +182,6 @@ async def _build_request(admission: Admission, artifact: PlanArtifact, holds: li
         reverts=artifact.manifest.reverts,
         narrows=admission.approved.narrows if admission.approved else None,
     )
-
-
-def _count_shown_as_forced(artifact: PlanArtifact) -> int:
-    return sum(conflict.status == "forced" for line in artifact.coverage or () for conflict in line.conflicts)
 
 
 async def _find_duplicate(

@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import cached_property, lru_cache
+from functools import lru_cache
 from typing import Any, NamedTuple
 
 from consumers.writer.admission.effects import NodeField, PlanEffects
@@ -189,8 +189,8 @@ class _Rules:
 
         - The owner or its value is not the one that the plan recorded for its review, or it recorded none: refused.
         - The plan does not force the field: the claim stands beside the owner's, as an open conflict.
-        - The review shows the field as forced, and precedence does not favour the owner: granted.
-        - Otherwise: refused.
+        - Precedence favours the owner: refused.
+        - Otherwise: granted. Every review shows the field as forced, because it reads the same claims.
         """
         refused: dict[NodeField, _Violation] = {}
         granted: set[NodeField] = set()
@@ -207,10 +207,10 @@ class _Rules:
                     refused[claimed] = _build_violation(claimed, state, owner, value, reviewed)
                 elif name not in change.forced:
                     continue  # A claim may disagree with the owner. Writing its value is another matter.
-                elif self._may_force(claimed, state):
-                    granted.add(claimed)
-                else:
+                elif self._precedence.outranks(owner, self._source, state.kind, name):
                     refused[claimed] = _build_violation(claimed, state, owner, value)
+                else:
+                    granted.add(claimed)
         return refused, granted
 
     def _find_disputed_values(self, change: ClaimChange, node: str, state: ObjectOwnership) -> dict[str, Any]:
@@ -233,26 +233,6 @@ class _Rules:
             return False
         has_precedence = self._precedence.outranks(self._source, owner, state.kind, claimed.name)
         return not (has_precedence and claimed in self._new_values)
-
-    def _may_force(self, claimed: NodeField, state: ObjectOwnership) -> bool:
-        """Return whether the review shows a conflict as forced, and precedence does not favour the owner."""
-        owner = state.owners[claimed.name]
-        if self._precedence.outranks(owner, self._source, state.kind, claimed.name):
-            return False
-        shown_on = self._shown_as_forced.get((claimed.name, owner), set())
-        if claimed.name in state.claims[owner].links:  # A link can be shown on the line of its other end instead.
-            return bool(shown_on)
-        return claimed.node in shown_on
-
-    @cached_property
-    def _shown_as_forced(self) -> dict[tuple[str, str], set[str | None]]:
-        """The nodes on whose lines the review shows a forced conflict, by field and owner."""
-        shown: dict[tuple[str, str], set[str | None]] = {}
-        for line in self._artifact.coverage or ():
-            for conflict in line.conflicts:
-                if conflict.status == "forced":
-                    shown.setdefault((conflict.field, conflict.owner), set()).add(line.destination_id)
-        return shown
 
     # Writes
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from itertools import islice
 from pathlib import Path
 from typing import Any, Literal
@@ -21,6 +21,7 @@ from ledger.core.models import View
 from ledger.lifecycle.approvals import Approval
 from ledger.lifecycle.run import Run
 from ledger.plan import read_saved_plan
+from ledger.plan.claims import ClaimChange
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.errors import raise_for_findings
 from ledger.plan.holds import Hold
@@ -140,7 +141,8 @@ class Reviews:
     async def _read_stored(self, checksum: str) -> ChangeList:
         operations = [line async for line in self._ledger.iter_plan_lines(checksum)]
         coverage = [line async for line in self._ledger.iter_coverage_lines(checksum)]
-        return await asyncio.to_thread(_parse_stored, operations, coverage)
+        claims = [line async for line in self._ledger.iter_claim_lines(checksum)]
+        return await asyncio.to_thread(_parse_stored, operations, coverage, claims)
 
     async def _add_decisions(self, review: PlanReview, binding_id: int, approval: Approval) -> PlanReview:
         rejected = await find_rejected_targets(self._ledger, binding_id, approval)
@@ -199,11 +201,17 @@ def _has_content(run_dir: Path) -> bool:
     return bool(manifest.operations_count or skipped or claims)
 
 
-def _parse_stored(operations: list[bytes], coverage: list[bytes]) -> ChangeList:
+def _parse_stored(operations: list[bytes], coverage: list[bytes], claims: list[bytes]) -> ChangeList:
     return ChangeList(
         [PlannedOperation.model_validate_json(line) for line in operations],
         [CoverageLine.model_validate_json(line) for line in coverage],
+        _select_reviewed(map(ClaimChange.model_validate_json, claims)),
     )
+
+
+def _select_reviewed(claims: Iterable[ClaimChange]) -> list[ClaimChange]:
+    """Return the claims that a review can show. The others would take as much memory as the inventory."""
+    return [claim for claim in claims if claim.forced or claim.loss]
 
 
 def _read_saved(run_dir: Path, checksum: str) -> ChangeList:
@@ -211,4 +219,4 @@ def _read_saved(run_dir: Path, checksum: str) -> ChangeList:
     if plan.manifest.plan_checksum != checksum:
         raise ConflictError("The plan was replaced while it was being read.", next_action="load the review again")
     raise_for_findings(plan.problems)
-    return ChangeList(plan.operations, plan.coverage or ())
+    return ChangeList(plan.operations, plan.coverage or (), _select_reviewed(plan.claims or ()))

@@ -202,6 +202,7 @@ STATES: Mapping[str, State] = {
     "create": State("good", "create", "A new object"),
     "update": State("busy", "update", "An object with changed fields"),
     "delete": State("bad", "delete", "The object is removed from the destination"),
+    "release": State("warn", "release", "The source stops claiming an object or some of its fields"),
     "conflict": State("warn", "conflict", "A value differs from that of its owner"),
     "protected": State("warn", "protected", "The plan overwrites a protected value"),
     "skip": State("quiet", "skipped", "Not in the plan"),

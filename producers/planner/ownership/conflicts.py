@@ -164,7 +164,8 @@ def _attach_conflicts(
             peer_row = matches.get_row(owned_id)
             if peer_row is not None and peer_row.peers.get(owned_field):
                 continue  # That row reports it.
-            update["peer"] = ConflictPeer(**conflict.peer.to_json())
+            forced_id = owned_id if conflict.details.status == "forced" else None  # A review finds the claim by it.
+            update["peer"] = ConflictPeer(**conflict.peer.to_json(), destination_id=forced_id)
             update["value"] = item.row.ref.to_json()
         reported.append(conflict.details.model_copy(update=update))
     return replace(item, conflicts=(*item.conflicts, *reported))

@@ -1,0 +1,82 @@
+"""The part of a review that comes from a plan's claims, and not from its coverage report.
+
+Suppose that a plan forces the site of sw1 and of sw2, and that its report has a conflict only for sw1. It may have been
+made by hand, or divided so that the other line is in another plan. The writer goes by the claims, so the review adds
+the conflict of sw2 from there. A plan therefore cannot take over a field unseen.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Any
+
+from ledger.plan.changes import Change
+from ledger.plan.claims import Claim, ClaimChange
+from ledger.plan.coverage import CoverageLine, FieldConflict
+from ledger.plan.ids import NodeId
+from ledger.plan.model import NODE_ID
+from ledger.plan.saved import Resource
+
+
+def add_forced_claims(
+    resources: Sequence[Resource], claims: Iterable[ClaimChange] | None, kind: str | None = None
+) -> list[Resource]:
+    """Return ``resources``, and one more for each object of ``kind`` with forced fields that they do not show."""
+    shown = _collect_forced_fields(resources)
+    added = []
+    for change in claims or ():
+        if kind not in (None, change.kind):
+            continue
+        conflicts = _list_forced_conflicts(change)
+        missing = [conflict for conflict in conflicts if (change.node, conflict.field, conflict.owner) not in shown]
+        if missing:
+            identity = change.claim.identity if change.claim else None
+            added.append(Resource(_build_line(change, identity or {NODE_ID: change.node}, conflicts=missing)))
+    return [*resources, *added]
+
+
+def add_held_losses(resources: Sequence[Resource], claims: Iterable[ClaimChange]) -> list[Resource]:
+    """Return ``resources``, and one more for each held loss. That takes the place of the object's recorded delete."""
+    losses: dict[str, Resource] = {}
+    for change in claims:
+        if change.loss is None:
+            continue
+        lost = ", ".join(change.loss.fields) or "this object"
+        reason = f"The source releases {lost}, which other sources may then overwrite."
+        line = _build_line(change, change.loss.identity, reason=reason)
+        losses[change.node] = Resource(line, Change(change.node, change.kind, claim=change))
+    others = []
+    for resource in resources:
+        is_replaced = resource.recorded_delete is not None and resource.destination_id in losses
+        if resource.conflicts or not is_replaced:
+            others.append(resource)
+    return [*others, *losses.values()]
+
+
+def _collect_forced_fields(resources: Sequence[Resource]) -> set[tuple[str | None, str, str]]:
+    """Return the node, the field and the owner of each conflict that is shown as forced."""
+    fields: set[tuple[str | None, str, str]] = set()
+    for resource in resources:
+        for conflict in resource.conflicts:
+            if conflict.status == "forced":
+                node_id = conflict.peer.destination_id if conflict.peer else resource.destination_id
+                fields.add((node_id, conflict.field, conflict.owner))
+    return fields
+
+
+def _list_forced_conflicts(change: ClaimChange) -> list[FieldConflict]:
+    conflicts = []
+    for name, owned in change.contested.items():  # The writer refuses to force a field that is not among these.
+        if name in change.forced:
+            value = (change.claim or Claim()).get(name)
+            conflicts.append(
+                FieldConflict(field=name, value=value, owner=owned.owner, owner_value=owned.value, status="forced")
+            )
+    return conflicts
+
+
+def _build_line(change: ClaimChange, identity: dict[str, Any], **details: Any) -> CoverageLine:
+    """Return a line for display. It could not be saved, because a claim names no mapping entry and no providers."""
+    return CoverageLine.model_construct(
+        kind=change.kind, identity=identity, action="none", destination_id=NodeId(change.node), **details
+    )
