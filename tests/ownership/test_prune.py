@@ -295,6 +295,20 @@ async def test_links_that_an_object_made_do_not_block_its_delete(lab: Lab, was_d
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("was_dropped_earlier", [False, True])
+async def test_hand_made_link_from_a_mapped_object_blocks_a_delete(lab: Lab, was_dropped_earlier: bool) -> None:
+    hosts: Inventory = {"Host": {name: {} for name in "fgh"}}
+    remaining = hosts | {"Campus": {"kept": {"hosts": ["f"]}}}
+    await load(lab, hosts | {"Campus": {"kept": {"hosts": ["f"]}, "old": {"hosts": ["g"]}}})
+    lab.edit("h", place=lab.find("old").id)
+    if was_dropped_earlier:
+        await load(lab, remaining)
+    assert list(get_blocked(await prune(lab, remaining))) == ["old"]
+    lab.edit("h", place=None)
+    assert list_writes(await prune(lab, remaining)) == ["delete old"]
+
+
+@pytest.mark.slow
 async def test_row_that_changes_its_kind_is_held_without_prune(lab: Lab) -> None:
     await load(lab, {"Single": {"po1": {}, "gone": {}, "e1": {"mtu": 1}}, "Bundle": {}})
     run = await lab.plan("a", {"Single": {"e1": {"mtu": 2}}, "Bundle": {"po1": {}}})

@@ -184,7 +184,7 @@ def _read_graph(context: PlanningContext, read_cascades: ReadCascades, node_ids:
     nodes = context.destination.nodes
     graph = read_cascades([PeerPointer(nodes[node_id].kind, node_id) for node_id in node_ids])
     for link in graph.find_references(graph.objects):
-        if _is_mapped_only_on_peer(context, graph, link) and _may_be_made_by_this_source(context, link):
+        if _is_mapped_only_on_peer(context, graph, link) and _is_made_by_this_source(context, link):
             graph.remove_links([link])
     return graph
 
@@ -204,14 +204,17 @@ def _is_mapped(context: PlanningContext, kind: str, name: str) -> bool:
     return mapped is not None and name in mapped.fields
 
 
-def _may_be_made_by_this_source(context: PlanningContext, link: Link) -> bool:
-    """Return whether this source alone claims a link or, if none does, whether it has probably claimed it before."""
+def _is_made_by_this_source(context: PlanningContext, link: Link) -> bool:
+    """Return whether this source alone claims a link or, if none does, whether it is in a baseline."""
     sources: set[str] = set()  # Those that claim the link, on either end.
     for holder, name, peer in link.list_ends(context.schema):
         if state := context.claims.get(holder.id):
             sources.update(state.list_linking_sources(name, peer.id))
     if sources:
         return sources == {context.source}
-    # A pass without --prune has released the claims of the dropped cable, so an unclaimed link can be its own too. Only
-    # an interface that no source has ever mapped was surely linked by hand.
-    return context.claims.get(link.holder.id) is not None
+    # A pass without --prune has released the claims of the dropped cable. Its links have kept their baselines.
+    for holder, name, peer in link.list_ends(context.schema):
+        baseline = context.claims.get_baseline(holder.id)
+        if baseline.links.get(name) == peer.id or peer.id in baseline.peers.get(name, ()):
+            return True
+    return False
