@@ -83,10 +83,12 @@ class RetryPolicy:
     Attributes:
         skip_after: Skip what was attempted after this position in the log.
         backs_off: Skip what is not due yet.
+        only_relinks: Skip all other changes too, and only restore the links that a failed run has removed.
     """
 
     skip_after: int | None = None
     backs_off: bool = False
+    only_relinks: bool = False
 
     def skips(self, attempts: Attempts, now: datetime) -> bool:
         """Return whether a plan that is made at ``now`` must not try a write again."""

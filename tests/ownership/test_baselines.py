@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from ledger import Application, PlanOptions
+from ledger.app.sync.passes import SyncResult
 from ledger.core.exit_codes import ExitCode
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.lab import BY_NAME, NAME, Inventory, Lab, is_settled
@@ -46,7 +47,7 @@ def hosts(**fields: Any) -> Inventory:
     return {"Campus": {"ams": {}, "ber": {}}, "Tag": {"red": {}, "blue": {}}, "Host": {"h": fields}}
 
 
-async def sync_place(app: Application, example: Pipeline, place_kind: str, **options: Any) -> None:
+async def sync_place(app: Application, example: Pipeline, place_kind: str, **options: Any) -> SyncResult:
     links = [mapped(name, reference="LabPlace") for name in ("place", "serves")]
     mapping = [entry(f"Lab{name}", name, ["name"], mapped("name")) for name in ("Campus", "Room")]
     mapping.append(entry("LabHost", "Host", ["name"], mapped("name"), *links))
@@ -55,7 +56,7 @@ async def sync_place(app: Application, example: Pipeline, place_kind: str, **opt
     rows["Host"] = [{"id": 4, "name": "h", "place": {"id": 3}, "serves": [{"id": 1}, {"id": 3}]}]
     destination = {"name": "infrahub", "settings": {"url": example.sandbox.url, "branch": example.branch}}
     loaded = write_config(example.folder, rows, mapping, on_drift="keep", destination=destination)
-    await app.sync(loaded.path, PlanOptions(prune=True, **options))
+    return await app.sync(loaded.path, PlanOptions(prune=True, **options))
 
 
 def get_links(example: Pipeline) -> tuple[set[str], set[str]]:
@@ -64,7 +65,7 @@ def get_links(example: Pipeline) -> tuple[set[str], set[str]]:
 
 async def test_links_that_a_failed_run_removed_are_no_edits(app: Application, example: Pipeline) -> None:
     await sync_place(app, example, "Campus")
-    example.sandbox.faults.add(FaultRule(answer=DENIED, mutation="LabCampusDelete"))
+    example.sandbox.faults.add(FaultRule(answer=FaultAnswer.UNAUTHORISED_401, mutation="LabCampusDelete"))
     await sync_place(app, example, "Room")
     assert get_links(example) == (set(), {"c"})
     assert await Lab(example).list_drift() == []
@@ -72,11 +73,15 @@ async def test_links_that_a_failed_run_removed_are_no_edits(app: Application, ex
     assert get_links(example) == ({"p"}, {"c", "p"})
 
 
-async def test_links_are_restored_for_as_long_as_a_replacement_is_denied(app: Application, example: Pipeline) -> None:
+@pytest.mark.parametrize("continue_on_error", [False, True])
+async def test_links_are_restored_for_as_long_as_a_replacement_is_denied(
+    app: Application, example: Pipeline, continue_on_error: bool
+) -> None:
     await sync_place(app, example, "Campus")
     example.sandbox.faults.add(FaultRule(answer=DENIED, mutation="LabCampusDelete", count=None))
     for _ in range(2):
-        await sync_place(app, example, "Room", continue_on_error=True)
+        result = await sync_place(app, example, "Room", continue_on_error=continue_on_error)
+        assert result.exit_code is ExitCode.STOPPED_MAYBE_WRITTEN
         assert (get_links(example), example.count("LabRoom")) == (({"p"}, {"c", "p"}), 1)
     assert await Lab(example).list_drift() == []
     example.sandbox.faults.clear()

@@ -6,7 +6,8 @@ Suppose that a source has a new site, and has dropped a device whose delete need
 2. applies the safe plan;
 3. proposes a run that was approved earlier, if that had to wait for another proposal;
 4. returns to step 1 for another *round*, if a new plan can get further, such as past a refused write;
-5. requests a decision on the held plan, unless an earlier pass has already requested the same.
+5. requests a decision on the held plan, unless an earlier pass has already requested the same;
+6. restores the links that were removed for a replacement, if a run has failed halfway through one.
 
 The steps only note what has happened, in a :class:`_Round`. From the rounds, :class:`_Report` derives everything that
 the pass says about itself: its result, its exit code, and what it records as the status of the sync.
@@ -57,6 +58,7 @@ from ledger.lifecycle.held_changes import fingerprint_plan
 from ledger.lifecycle.retries import RetryPolicy
 from ledger.lifecycle.run import Run
 from ledger.plan import SavedPlan
+from ledger.plan.model import list_deletes
 from ledger.plan.read import load_plan_artifact
 from ledger.store.syncs import PassSummary
 from producers.errors import SyncBusyError
@@ -311,10 +313,10 @@ class Pass:
         return _Round(plan, held_run=await get_run(self.context, plan.held_part.duplicate_of))
 
     async def _run_rounds(self, watch: Watch | None) -> list[_Round]:
-        """Take the five steps. ``watch`` is for the shortcut, which can only save the first plan."""
+        """Take the six steps. ``watch`` is for the shortcut, which can only save the first plan."""
         earlier: list[_Round] = []
         while True:
-            plan = await self._plan(earlier, watch=None if earlier else watch)
+            plan = await self._plan(self._choose_retry_policy(earlier), watch=None if earlier else watch)
             current = await self._apply_safe_plan(plan)
             current = await self._propose_approved_run(current)
             if not self._should_plan_again(current, earlier):
@@ -325,11 +327,11 @@ class Pass:
             earlier.append(current)
         current = await self._request_decision(current)
         self._discard_unused_plans(current)
-        return [*earlier, current]
+        return [*earlier, *await self._restore_links(current)]
 
     # Step 1: planning
 
-    async def _plan(self, earlier: Sequence[_Round], watch: Watch | None) -> Plan:
+    async def _plan(self, retry_policy: RetryPolicy, watch: Watch | None) -> Plan:
         from ledger.app.planning.plans import (
             plan_source,  # The planner is slow to import, and the shortcut does without it.
         )
@@ -340,7 +342,7 @@ class Pass:
                 self.source,
                 self.options,
                 apply_here=True,
-                retry_policy=self._choose_retry_policy(earlier),
+                retry_policy=retry_policy,
                 watch=watch,
                 deliver=self.policy.deliver,
             )
@@ -390,12 +392,7 @@ class Pass:
             return current.plan.needs_second_pass
         if run.state is RunState.REFUSED:
             return self._is_unattended and run.exit_code is ExitCode.STALE
-        has_failed_write = (
-            run.state in (RunState.FAILED, RunState.INTERRUPTED)
-            and run.failure is not None
-            and run.failure.is_about_write
-        )
-        return has_failed_write and self.options.continue_on_error
+        return _has_failed_write(run) and self.options.continue_on_error
 
     def _choose_retry_policy(self, earlier: Sequence[_Round]) -> RetryPolicy:
         """Return which of the writes that have failed before the next plan skips."""
@@ -446,6 +443,30 @@ class Pass:
             confirm_lift=lambda _: False,  # Somebody may have rejected the run while the question was open.
         )
         return await wait_for_run(self.context, run.run_id, self.wait)
+
+    # Step 6: a failed replacement
+
+    async def _restore_links(self, current: _Round) -> list[_Round]:
+        """Return the last round and, if its failed run has left objects unlinked, one more that links them again."""
+        runs = (*current.runs, current.held_run) if current.held_run else current.runs
+        if not runs or not current.plan.is_repeatable or not await self._may_have_unlinked(runs[-1]):
+            return [current]
+        plan = await self._plan(RetryPolicy(skip_after=0, only_relinks=True), watch=None)
+        repair = await self._apply_safe_plan(plan) if plan.counts["update"] else _Round(plan)
+        self._discard_unused_plans(repair)
+        if not repair.runs:
+            return [current]
+        return [replace(current, runs=runs, held_run=None), repair]
+
+    async def _may_have_unlinked(self, run: Run) -> bool:
+        """Return whether a run has failed between two writes to one object, with a delete still to come."""
+        if run.is_pending or run.proposal is not None or not run.applied or not _has_failed_write(run):
+            return False
+        operations = (await review_plan(self.context, run.run_id)).plan.operations
+        failed_at = run.unsettled[-1].ordinal
+        written = {operation.target for operation in operations[:failed_at]}
+        remaining = operations[failed_at:]
+        return bool(list_deletes(remaining)) and any(operation.target in written for operation in remaining)
 
     # The status of the sync, and the run directories
 
@@ -590,3 +611,8 @@ async def _can_release(run: Run, shown: Plan) -> bool:
 
 async def _compute_fingerprint(plan: Plan) -> str:
     return await asyncio.to_thread(lambda: fingerprint_plan(load_plan_artifact(plan.run_dir)))
+
+
+def _has_failed_write(run: Run) -> bool:
+    has_failed = run.state in (RunState.FAILED, RunState.INTERRUPTED)
+    return has_failed and run.failure is not None and run.failure.is_about_write

@@ -123,11 +123,15 @@ def _judge_full_plan(
     attempted = content if selection is None else selection.narrow_changes(content)
     retries = find_retries(attempted, request)
     content = _skip_as_problems(content, retries.skipped)
+    if request.retry_policy.only_relinks:
+        content = skip_with_dependants(
+            content, dict.fromkeys(content.targets, "the pass has stopped at a failed write")
+        )
     content = restore_links(wanted, content, attempted, retries.skipped)
     content = order_retries_last(content, retries.due)
 
     holds = _find_holds(wanted, earlier, content)
-    if retries.skipped:  # Their writes are skipped, but their nodes still get the new ids of their rows.
+    if retries.skipped and not request.retry_policy.only_relinks:  # Their nodes still get the new ids of their rows.
         content = keep_new_row_ids(wanted.context, content, attempted, holds.keys())
     changes = [replace(change, holds=holds.get(change.target, ())) for change in content.changes]
     changes = [record_held_loss(wanted.context, change, wanted.losses) for change in changes]
