@@ -162,9 +162,6 @@ class OperationUnknown(Body):
     remedy: Remedy = Field(default=Remedy.RETRY, strict=False)
 
 
-MAY_HAVE_WRITTEN = "The destination may have written part or all of this operation."
-"""The last sentence in the message of an unknown outcome. Projections replace it with the answer of the check."""
-
 Effect = Literal["seen", "not_seen", "unclear"]
 """What a check has found: the planned result, the earlier state, or neither."""
 

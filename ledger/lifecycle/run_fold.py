@@ -11,7 +11,6 @@ from ledger.core.principal import ProofFields
 from ledger.core.text import format_count
 from ledger.events.catalog import (
     EVENT_KINDS,
-    MAY_HAVE_WRITTEN,
     ApprovalRequested,
     Body,
     BranchRemoved,
@@ -143,8 +142,8 @@ def _add_effect(run: Run, event: StoredEvent, body: WriteObserved) -> Changes:
         for attempt in operation.attempts
     ]
     changes: Changes = {"attempts": [*earlier, operation.model_copy(update={"attempts": attempts})]}
-    if run.failure is not None and run.failure.message is not None:
-        message = run.failure.message.replace(MAY_HAVE_WRITTEN, body.describe())
+    if run.failure is not None and event.attempt == attempts[-1].attempt:  # The failure is that of the last attempt.
+        message = f"{run.failure.message} {body.describe()}"
         changes["failure"] = run.failure.model_copy(update={"message": message})
     return changes
 

@@ -13,7 +13,6 @@ from pydantic import ValidationError
 from ledger.core.errors import TamperingError
 from ledger.database.connections import Session
 from ledger.events.catalog import (
-    MAY_HAVE_WRITTEN,
     OperationApplied,
     OperationFailed,
     OperationUnknown,
@@ -73,6 +72,8 @@ async def fold_runs(tx: Transaction, page: Page) -> None:
     for loaded in page:
         if isinstance(loaded.body, WriteObserved):
             await _save_observation(tx, loaded.event.position, loaded.body)
+        if (loaded.event.attempt or 0) > 1:
+            await tx.session.fetch_all("mark_repeats", tx.binding_id, loaded.event.run_id, loaded.event.ordinal)
 
 
 async def _save_observation(tx: Transaction, position: int, observation: WriteObserved) -> None:
@@ -84,7 +85,6 @@ async def _save_observation(tx: Transaction, position: int, observation: WriteOb
         observation.effect,
         OUTCOME_BY_EFFECT[observation.effect],
         observation.node_id,
-        MAY_HAVE_WRITTEN,
         observation.describe(),
     )
 

@@ -10,10 +10,16 @@ insert into ledger.run
 select * from jsonb_populate_recordset(null::ledger.run, $3) where (select count(*) from deleted) >= 0;
 
 -- name: save_observation
--- Add the check at position $3 to the unknown outcome at position $2. In its message, $8 replaces the sentence $7.
+-- Add the check at position $3 to the unknown outcome at position $2. Its message gains the sentence $7.
 update ledger.operation
-set observed_position = $3, effect = $4, outcome = $5, node_id = coalesce($6, node_id), message = replace(message, $7, $8)
+set observed_position = $3, effect = $4, outcome = $5, node_id = coalesce($6, node_id), message = message || ' ' || $7
 where (binding_id, position) = ($1, $2);
+
+-- name: mark_repeats
+-- Mark the attempts at operation $3 of run $2 that follow one whose effect was seen.
+update ledger.operation set is_repeat = true
+where (binding_id, run_id, ordinal) = ($1, $2, $3) and position > (
+    select min(position) from ledger.operation where (binding_id, run_id, ordinal) = ($1, $2, $3) and effect = 'seen');
 
 -- name: find_runs
 -- Up to $2 runs before the key ($3, $4, $5), newest first. $1 has the rows of the runs that have changed since the

@@ -303,6 +303,6 @@ def test_next_pass_checks_a_lost_create_although_it_has_nothing_to_write(cli: Co
 
     report = cli.expect(5, *apply)
     assert ": effect seen" in report
-    assert "may have written" not in report
+    assert ": may have written" not in report
     assert "effect seen" in cli.expect(0, "history", "lost", "--branch", cli.branch)
     assert cli.mutations() == 1

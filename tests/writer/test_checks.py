@@ -91,7 +91,7 @@ async def test_seen_write_counts_as_applied_once_and_keeps_the_summary(lab: Lab,
     run = await get_run(lab, run_id)
     assert (run.title, run.applied, run.not_attempted) == (f"cmdb: 1 {action}d", 1, 0)
     assert RunSummary.model_validate(run) == RunSummary.model_validate(unchecked)
-    assert "may have written" not in str(run.message)
+    assert str(run.message).startswith(f"{unchecked.message} Checked afterwards: effect seen")
     assert is_settled(await lab.plan("cmdb", AFTER[action], prune=True))
     assert {item.created_by for item in (await lab.read_ownership()).objects.values()} == {"cmdb"}
     assert await list_reverting_actions(lab, run_id) == [inverse]
@@ -99,6 +99,10 @@ async def test_seen_write_counts_as_applied_once_and_keeps_the_summary(lab: Lab,
     assert (await lab.pipeline.resume(run_id, POLICY)).ending == "run.applied"
     resumed = await get_run(lab, run_id)
     assert (resumed.title, resumed.applied) == (run.title, 1)
+    async with lab.pipeline.open_ledger() as ledger:
+        query = "select is_repeat from ledger.operation where binding_id = $1 and run_id = $2 order by position"
+        rows = await ledger._session.run(lambda sql: sql.fetch(query, resumed.binding_id, run_id), action="read")
+    assert [row["is_repeat"] for row in rows] == [False, True]
 
 
 @pytest.mark.rules("G5")
