@@ -46,6 +46,15 @@ class ServerQueries:
                 history = history.with_run()
         return history
 
+    async def is_server_in_doubt(self, url: str, deployment_id: str | None) -> bool:
+        """Return whether the logs of this name know a server, and none of them has accepted the one that answers."""
+        rows = await self._session.fetch_all("identifying_bindings", url)
+        for row in rows:
+            history = await self.read_server_history(row["id"])
+            if not history.with_server(deployment_id).is_in_doubt:
+                return False
+        return bool(rows)
+
     async def find_unrepaired_change(self, binding_id: int, source: str, history: ServerHistory) -> ServerChange | None:
         """Return the last change of the server, unless a source has applied its repair."""
         if not history.changes:

@@ -1,11 +1,16 @@
 -- Which server a log is about, and what would show that it was restored.
 
 -- name: server_events
--- The server.identified events, each with whether a run started before the next one.
+-- The server.identified events, each with whether a run started, or was requested and approved, before the next one.
 select position, recorded_at, body, exists (
     select from ledger.event run
     where run.binding_id = $1 and run.kind in ('run.started', 'run.resumed', 'delivery.started')
-      and run.position between e.position and e.next_position) as has_runs
+      and run.position between e.position and e.next_position
+) or exists (
+    select from ledger.event request join ledger.event approval using (binding_id, run_id)
+    where binding_id = $1 and request.kind = 'approval.requested' and approval.kind = 'plan.approved'
+      and request.position > e.position and approval.position < e.next_position
+) as has_runs
 from (
     select position, recorded_at, body,
            lead(position, 1, 9223372036854775807) over (order by position) as next_position
@@ -38,6 +43,12 @@ cross join lateral (
 ) e
 where e.body::json ->> $1::text = $2
 order by b.id limit 1;
+
+-- name: identifying_bindings
+-- The logs named $1 that have identified a server.
+select id from ledger.binding b
+where url = $1 and exists (select from ledger.event where binding_id = b.id and kind = 'server.identified')
+order by id;
 
 -- name: first_log_url
 -- Which of the URLs $1 names the oldest log. A log of branch $2 comes before those of other branches.

@@ -190,6 +190,39 @@ async def test_hold_ends_when_the_known_server_is_back(site: Installation, store
     assert (await site.app.get_run(held.plan.run_id)).state == "superseded"
 
 
+async def test_branch_and_proposal_outlast_a_wrong_server(site: Installation, store: SandboxStore) -> None:
+    empty = store.back_up()
+    await sync(site, "ab")
+    store.create_branch("work")
+    write(site, "x", source="other")
+    site.cli.expect(ExitCode.DONE, *SYNC, INFRAHUB_DEFAULT_BRANCH="work")
+    proposed = await sync(site, "ab", "new", deliver="proposed_change")
+    known, known_id = store.back_up(), store.deployment_id
+
+    store.restore(empty)
+    store.deployment_id = "another"
+    assert (await sync(site, "ab", "new", deliver="proposed_change")).exit_code is ExitCode.APPROVAL_MISSING
+    store.create_branch("work")
+    assert "correct the address" in site.cli.run(*SYNC, INFRAHUB_DEFAULT_BRANCH="work").stderr
+
+    store.restore(known)
+    store.deployment_id = known_id
+    assert (await sync(site, "ab", "new", deliver="proposed_change")).exit_code is ExitCode.DONE
+    assert (await site.app.get_run(proposed.plan.run_id)).status == "proposed"
+    assert len(await (await site.context.get_ledger()).list_open_lives(site.cli.sandbox.url)) == 2
+
+
+async def test_proposal_is_lost_once_the_other_server_is_approved(site: Installation, store: SandboxStore) -> None:
+    empty = store.back_up()
+    lost = await sync(site, "ab", deliver="proposed_change")
+    store.restore(empty)
+    store.deployment_id = "another"
+    again = await sync(site, "ab", deliver="proposed_change")
+    await repair(site, again)
+    states = [(await site.app.get_run(result.plan.run_id)).state for result in (lost, again)]
+    assert states == ["superseded", "proposed"]
+
+
 async def test_hold_ends_if_there_is_nothing_to_repair(site: Installation, store: SandboxStore) -> None:
     await sync(site, "ab")
     store.deployment_id = "another"

@@ -7,6 +7,8 @@ deleted. Likewise, ``proposal.ended`` follows when a Proposed Change of ours is 
 Infrahub does not tell us about these endings, so planners and writers call :func:`record_endings` before they rely on
 the ledger. If somebody has merged ``week1``, that call appends ``branch.closed`` to the log of ``main``. It takes the
 lease of ``main`` for a moment, or waits for the process that holds it.
+
+A server that is in doubt (``ledger.lifecycle.servers``) has never had our branches, so nothing ends for lack of them.
 """
 
 from __future__ import annotations
@@ -70,6 +72,7 @@ async def prepare_branch(session: WriterSession, branches: BranchClient, history
     await record_endings(ledger, branches, session.claim_branch, own_branch_id=branch.id)
     base_id = await ledger.register_binding(binding.with_branch(branch.base))
     if life is None:
+        await _require_no_open_life(session, branch)
         body = BranchOpened(branch_id=branch.id, base=branch.base, branched_from=branch.branched_from)
         await session.keeper.record(body, key=branch.id)
     return base_id
@@ -85,6 +88,20 @@ def require_writable(branch: Branch) -> None:
             expected="OPEN",
             found=branch.status,
             next_action=f"plan again for a new branch, or for '{branch.base}'",
+            remedy=Remedy.REPLAN,
+        )
+
+
+async def _require_no_open_life(session: WriterSession, branch: Branch) -> None:
+    """Refuse a branch whose namesake is still open, which it is only while the server is in doubt."""
+    lives = await session.ledger.list_open_lives(session.binding.url)
+    if any(life.binding_id == session.binding_id for life in lives):
+        raise RefusalError(
+            f"Another Infrahub answers at this address, and its branch '{branch.name}' is not the one in the ledger.",
+            checked="the server of the branch",
+            expected="the server on which it was opened",
+            found="another server",
+            next_action=f"correct the address or, to accept this server, first sync to '{branch.base}' or a new branch",
             remedy=Remedy.REPLAN,
         )
 
@@ -174,7 +191,15 @@ async def _find_next_ending(ledger: Ledger, branches: BranchClient, own_branch_i
     # proposal's state counts only if no branch turns out to have an unrecorded ending after that state was read.
     proposal_ending = await _find_proposal_ending(ledger, branches) if own_branch_id is None else None
     branch_ending = await _find_branch_ending(ledger, branches, own_branch_id)
-    return branch_ending or proposal_ending
+    ending = branch_ending or proposal_ending
+    if ending is None or await is_server_in_doubt(ledger, branches):
+        return None
+    return ending
+
+
+async def is_server_in_doubt(ledger: Ledger, branches: BranchClient) -> bool:
+    """Return whether another server answers than the one that the ledger knows, and nobody has accepted it yet."""
+    return await ledger.is_server_in_doubt(branches.binding.url, await branches.read_deployment_id())
 
 
 async def _try_recording(ending: _Ending, claim: BranchClaimer | None) -> bool:

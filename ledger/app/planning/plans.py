@@ -167,10 +167,11 @@ async def read_ledger_state(
             ownership=ownership,
             fingerprints=await _read_fingerprints(ledger, (row, base), source.name),
         )
-        known = await add_server(
+        if row is not None:
+            known = await _add_earlier_runs(known, ledger, row, source)
+        return await add_server(
             known, ledger, source.name, deployment_id, row=row, base=base, is_default_branch=branch.is_default
         )
-        return known if row is None else await _add_earlier_runs(known, ledger, row, source)
     except LedgerUnavailableError as error:
         context.reporter.warning(
             f"{error.message} Planning without ownership: conflicts and renames are not detected, and the writer will "
