@@ -65,6 +65,7 @@ class Proposal(View):
     run_id: str
     source: str
     server_url: str
+    address: str | None = Field(default=None, description="Where that server is now, which differs after a move.")
     branch: str
     base: str = Field(description="The name of the default branch.")
     state: Literal["preparing", "open", "closing", "merged", "rejected", "withdrawn"] = Field(
@@ -83,7 +84,7 @@ class Proposal(View):
     @property
     def url(self) -> str | None:
         """The page of the Proposed Change in Infrahub."""
-        return None if self.id is None else f"{self.server_url}/proposed-changes/{self.id}"
+        return None if self.id is None else f"{self.address or self.server_url}/proposed-changes/{self.id}"
 
     @property
     def is_open(self) -> bool:

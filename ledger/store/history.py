@@ -15,6 +15,7 @@ from ledger.core.principal import Proof
 from ledger.database.connections import Record, Session, build_record
 from ledger.events.catalog import Effect
 from ledger.plan.canonical import object_key
+from ledger.store.servers import ServerQueries
 
 END_OF_LOG = 2**62
 """A position after every event."""
@@ -70,6 +71,7 @@ class RecordedMerge(View):
     """The merge of a branch into the default branch."""
 
     url: str
+    address: str = Field(description="Where that server is now, which differs after a move.")
     position: Position = Field(description="The event that recorded it, in the log of the default branch.")
     branch: str
     branch_binding_id: int
@@ -82,7 +84,7 @@ class RecordedMerge(View):
     @property
     def proposal_url(self) -> str | None:
         """The page of the Proposed Change."""
-        return self.proposal_id and f"{self.url}/proposed-changes/{self.proposal_id}"
+        return self.proposal_id and f"{self.address}/proposed-changes/{self.proposal_id}"
 
 
 class BranchEnd(NamedTuple):
@@ -225,7 +227,7 @@ class Milestones(NamedTuple):
     deletion: Deletion | None = None
 
 
-class HistoryQueries:
+class HistoryQueries(ServerQueries):
     """The methods of ``Ledger`` behind search, history, blame, drift and revert."""
 
     _session: Session
@@ -311,7 +313,10 @@ class HistoryQueries:
     async def list_merges(self, binding_id: int, positions: Collection[int] | None = None) -> list[RecordedMerge]:
         """Return the merges into a binding, or those at some positions, oldest first."""
         rows = await self._session.fetch_all("merges", binding_id, None if positions is None else list(positions))
-        return [RecordedMerge(**row) for row in rows]
+        if not rows:
+            return []
+        address = await self.find_address(rows[0]["url"])
+        return [RecordedMerge(**row, address=address) for row in rows]
 
     async def list_outcomes_by_name(
         self, binding_id: int, object_keys: Sequence[bytes] | None = None

@@ -31,9 +31,9 @@ class Ledger(
     SyncQueries,
     ApprovalQueries,
     SourceQueries,
-    ServerQueries,
     HistoryQueries,
     OwnershipQueries,
+    ServerQueries,
     TokenQueries,
 ):
     """A pooled connection to the ledger. Use it as an async context manager, or call :meth:`close`.

@@ -10,6 +10,7 @@ from ledger.events.catalog import DeliveryStarted
 from ledger.events.commit import PlanCommit, Policy
 from ledger.events.loaded import parse_body
 from ledger.lifecycle.proposals import Proposal, advance_proposal, collect_claimed_nodes, get_branch_name
+from ledger.store.servers import ServerQueries
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,7 +22,7 @@ class RecordedDelivery:
     is_running: bool
 
 
-class ProposalQueries(PlanQueries):
+class ProposalQueries(PlanQueries, ServerQueries):
     """The proposal methods of ``Ledger``. ``binding_id`` is always that of a default branch."""
 
     async def list_proposals(self, binding_id: int, source: str | None = None) -> list[Proposal]:
@@ -32,7 +33,7 @@ class ProposalQueries(PlanQueries):
             proposal = advance_proposal(proposals.get(row["run_id"]), event, parse_body(event))
             if proposal is not None:
                 proposals[proposal.run_id] = proposal
-        return list(proposals.values())
+        return [await self.locate_proposal(item) if item.is_open else item for item in proposals.values()]
 
     async def get_open_proposal(self, binding_id: int, source: str) -> Proposal | None:
         """Return the open proposal of a source, or None. A source has at most one."""

@@ -35,6 +35,7 @@ from ledger.projections.page import PAGE_SIZE, read_page
 from ledger.projections.projector import Projector
 from ledger.projections.run_tables import advance_runs, decode_run, encode_runs
 from ledger.store.history import END_OF_LOG
+from ledger.store.servers import ServerQueries
 from ledger.store.workers import LiveWorker, WorkerQueries
 
 _WRITE_FIELDS = ("applied", "skipped", "created", "updated", "deleted", "attempts")
@@ -107,7 +108,7 @@ class OperationCount(NamedTuple):
     unknown: int
 
 
-class RunQueries(Projector, PlanQueries, WorkerQueries):
+class RunQueries(Projector, PlanQueries, WorkerQueries, ServerQueries):
     """The run methods of ``Ledger``. Any of them raises ``TamperingError`` if stored data was edited."""
 
     async def get_run(self, binding_id: int, run_id: str, *, with_operation_ids: bool = False) -> Run | None:
@@ -197,8 +198,11 @@ class RunQueries(Projector, PlanQueries, WorkerQueries):
         return [decode_run(row["run"]) for row in rows]
 
     async def _add_branch_writes(self, run: Run, binding_ids: Mapping[tuple[str, str], int]) -> Run:
-        """Complete a delivered run with what it has written on its own branch."""
-        binding_id = binding_ids.get((run.url, run.proposal.branch)) if run.proposal else None
+        """Complete a delivered run with the link to its proposal, and what it has written on its own branch."""
+        if run.proposal is None:
+            return run
+        binding_id = binding_ids.get((run.url, run.proposal.branch))
+        run = run.model_copy(update={"proposal": await self.locate_proposal(run.proposal)})
         if binding_id is None:
             return run
         copies = await self._find_runs(RunFilter(binding_id, run_ids=[run.run_id]), before=None, limit=1)

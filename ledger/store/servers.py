@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 
 from ledger.database.connections import Session
 from ledger.events.catalog import ServerIdentified
+from ledger.lifecycle.proposals import Proposal
 from ledger.lifecycle.servers import ServerChange, ServerHistory
 from ledger.ownership.rules import ObjectOwnership
 from ledger.projections.ownership_table import read_last_ownership
@@ -78,6 +79,14 @@ class ServerQueries:
         """Return the URL that names the logs whose writer has last contacted an address, or None."""
         url: str | None = await self._session.fetch_value("log_of_server", "url", address)
         return url
+
+    async def find_address(self, url: str) -> str:
+        """Return where the server of the logs named ``url`` was last reached. Links to Infrahub start with this."""
+        return str(await self._session.fetch_value("server_address", url))
+
+    async def locate_proposal(self, proposal: Proposal) -> Proposal:
+        """Return a proposal whose link leads to the present address of its server."""
+        return proposal.model_copy(update={"address": await self.find_address(proposal.server_url)})
 
     async def find_first_log(self, urls: Collection[str], branch: str) -> str | None:
         """Return which of a server's addresses names its logs, or None if it has no log yet."""

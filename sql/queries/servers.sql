@@ -50,6 +50,12 @@ select id from ledger.binding b
 where url = $1 and exists (select from ledger.event where binding_id = b.id and kind = 'server.identified')
 order by id;
 
+-- name: server_address
+-- The address that a writer of any log named $1 has recorded last, or else that name.
+select coalesce((
+    select e.body::json ->> 'url' from ledger.binding b join ledger.event e on e.binding_id = b.id
+    where b.url = $1 and e.kind = 'server.identified' order by e.recorded_at desc limit 1), $1);
+
 -- name: first_log_url
 -- Which of the URLs $1 names the oldest log. A log of branch $2 comes before those of other branches.
 select url from ledger.binding where url = any($1::text[]) order by branch <> $2, id limit 1;

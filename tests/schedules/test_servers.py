@@ -276,6 +276,16 @@ async def test_logs_continue_at_a_new_address(site: Installation, store: Sandbox
     cli.expect(ExitCode.DONE, "verify", "--url", cli.sandbox.url)
 
 
+async def test_links_lead_to_the_new_address(site: Installation, old_url: str) -> None:
+    cli = site.cli
+    cli.declare(f'aliases = ["{old_url}"]')
+    write(site, "ab", "new")
+    for _ in range(2):  # The second pass finds the proposal open.
+        output = cli.expect(ExitCode.DONE, *SYNC, "--propose", COLUMNS="400")
+        assert f"{cli.sandbox.url}/proposed-changes/" in output
+        assert f"{old_url}/proposed-changes/" not in output
+
+
 async def test_copy_that_is_declared_separate_gets_its_own_log(site: Installation, old_url: str) -> None:
     site.cli.declare("separate = true")
     site.cli.expect(ExitCode.DONE, *SYNC)

@@ -56,6 +56,7 @@ class PlanReview(View):
     run_id: str
     source: str
     destination: DestinationBinding | None
+    address: str | None = Field(description="Where that server is now, which differs after a move.")
     plan_checksum: str
     reverts: str | None
     run: Run | None = Field(default=None, description="The commit and approval. Null for a saved plan.")
@@ -89,6 +90,7 @@ class Reviews:
             run_id=run.run_id,
             source=run.source,
             destination=row.binding if row else None,
+            address=await self._ledger.find_address(run.url),
             plan_checksum=checksum,
             reverts=run.reverts,
             run=run,
@@ -117,6 +119,7 @@ class Reviews:
             run_id=run_id,
             source=source,
             destination=binding,
+            address=await self._ledger.find_address(binding.url) if binding else None,
             plan_checksum=checksum,
             reverts=manifest.reverts,
             holds=manifest.holds or (),

@@ -87,6 +87,7 @@ async def show_object(
         title=node.name,
         current="/objects",
         node=node,
+        address=await ledger.find_address(node.url),
         blame=await get_blame(ledger, node, at=position),
         history=await get_history(ledger, node, before=query.before, limit=ENTRIES_PER_PAGE),
         query=query,
