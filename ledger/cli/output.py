@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import json
+import os
 import sys
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, redirect_stdout
+from contextlib import ExitStack, contextmanager, redirect_stdout
 from contextvars import ContextVar
 from datetime import UTC, datetime
 from enum import StrEnum
@@ -59,13 +60,27 @@ class OutputFormat(StrEnum):
 
 @contextmanager
 def reserve_stdout() -> Iterator[None]:
-    """Send what other code prints to stderr, so that a source plug-in cannot corrupt the data."""
-    token = _reserved_stdout.set(get_stdout())
-    try:
-        with redirect_stdout(sys.stderr):
-            yield
-    finally:
-        _reserved_stdout.reset(token)
+    """Send what other code and its subprocesses print to stderr, so that a source plug-in cannot corrupt the data."""
+    with ExitStack() as stack:
+        stdout = get_stdout()
+        if stdout is sys.__stdout__ and sys.__stderr__ is not None:
+            stdout = stack.enter_context(_divert_descriptor(stdout, to=sys.__stderr__))
+        stack.callback(_reserved_stdout.reset, _reserved_stdout.set(stdout))
+        stack.enter_context(redirect_stdout(sys.stderr))
+        yield
+
+
+@contextmanager
+def _divert_descriptor(stream: TextIO, *, to: TextIO) -> Iterator[TextIO]:
+    """Point the file descriptor of a stream at another one, and yield a new stream for where it led before."""
+    stream.flush()
+    descriptor = stream.fileno()
+    with open(os.dup(descriptor), "w", encoding=stream.encoding, errors=stream.errors) as original:
+        os.dup2(to.fileno(), descriptor)
+        try:
+            yield original
+        finally:
+            os.dup2(original.fileno(), descriptor)
 
 
 def get_stdout() -> TextIO:

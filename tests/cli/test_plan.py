@@ -7,6 +7,7 @@ import re
 import shlex
 import shutil
 import subprocess
+import sys
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -185,6 +186,20 @@ def test_print_of_a_source_goes_to_stderr(
     result = cli.run(*command, "--output", "json")
     assert cli.summary(result, 0)
     assert "counting" in result.stderr
+
+
+@pytest.mark.slow
+def test_output_of_a_subprocess_goes_to_stderr() -> None:
+    code = """
+import os
+from ledger.cli.output import reserve_stdout, write_document
+with reserve_stdout():
+    os.system("echo counting")
+    write_document([])
+print("after")
+"""
+    result = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
+    assert (result.stdout, result.stderr) == ("[]\nafter\n", "counting\n")
 
 
 def test_shown_commands_name_a_server_that_the_environment_does_not(cli: CommandLine) -> None:
