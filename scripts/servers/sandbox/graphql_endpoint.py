@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import Any, Literal
 
 from graphql import GraphQLSyntaxError
-from starlette.requests import Request
+from starlette.requests import ClientDisconnect, Request
 from starlette.types import Receive, Scope, Send
 
 from scripts.servers.sandbox.admin import Authenticator, Credential
@@ -55,7 +55,10 @@ class GraphQLEndpoint:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Serve one request."""
-        response = await self._respond(Request(scope, receive))
+        try:
+            response = await self._respond(Request(scope, receive))
+        except ClientDisconnect:  # The client was killed before it had sent the body.
+            return
         await response(scope, receive, send)
 
     async def _respond(self, request: Request) -> HttpResponse:

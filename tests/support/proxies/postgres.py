@@ -65,11 +65,10 @@ class PostgresProxy:
             await asyncio.wait(directions, return_when=asyncio.FIRST_COMPLETED)
         for direction in directions:
             direction.cancel()
-        await asyncio.gather(*directions, return_exceptions=True)
-        for stream in (writer, server_writer):
-            stream.close()
-            with suppress(OSError):
-                await stream.wait_closed()
+        writer.close()
+        server_writer.close()
+        with suppress(asyncio.CancelledError):
+            await asyncio.gather(*directions, writer.wait_closed(), server_writer.wait_closed(), return_exceptions=True)
 
     async def end(self) -> None:
         """Close all current connections."""
