@@ -17,6 +17,8 @@ pytestmark = [pytest.mark.live, pytest.mark.timeout(1800)]
 _CREATE_TENANT = """mutation($name: String!, $tag: String!) {
   OrganizationTenantCreate(data: {name: {value: $name}, tags: [{id: $tag}]}) { object { id } }
 }"""
+_MERGE = "mutation($id: String!) { CoreProposedChangeMerge(data: {id: $id}, wait_until_completion: true) { ok } }"
+_TAGS = "query($name: String) { OrganizationTenant(name__value: $name) { edges { node { tags { count } } } } }"
 _STATE = "query($id: ID) { CoreProposedChange(ids: [$id]) { edges { node { state { value } } } } }"
 
 
@@ -51,3 +53,7 @@ def test_proposal_is_replaced_when_a_hand_made_object_blocks_its_delete(
         assert "cannot be deleted" in second["plan"]["findings"][0]["message"]
         assert (first["plan"]["deletes_count"], second["plan"]["deletes_count"]) == (1, 0)
         assert second["plan"]["counts"]["update"] == 1
+
+        live_infrahub.query(_MERGE, {"id": second["run"]["proposal"]["id"]})
+        [tenant] = live_infrahub.query(_TAGS, {"name": team.prefix})["OrganizationTenant"]["edges"]
+        assert (team.read_tags(), tenant["node"]["tags"]["count"]) == ({"ash": "new", "birch": "old"}, 1)
