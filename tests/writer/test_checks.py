@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from copy import deepcopy
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 from unittest import mock
 
+import asyncpg
 import pytest
 
 from consumers.writer.recovery.checks import check_leftover_writes
@@ -21,6 +24,7 @@ from scripts.servers.sandbox import FaultAnswer, FaultRule
 from tests.support.harness.lab import SCHEMA, Inventory, Lab, is_settled
 from tests.support.harness.pipeline import Pipeline, open_branch, operations
 from tests.support.plans.planning import build_request
+from tests.support.servers.postgres import get_shared_dsns
 from tests.support.servers.sandbox import RunningSandbox
 
 BEFORE: Inventory = {"Host": {"a": {"note": "old", "mtu": 1500}, "b": {"note": "old", "mtu": 1500}}}
@@ -71,6 +75,15 @@ async def get_run(lab: Lab, run_id: str) -> Run:
     return run
 
 
+async def list_repeats(run_id: str) -> list[bool]:
+    connection = await asyncpg.connect(get_shared_dsns()["writer"])
+    query = "select is_repeat from ledger.operation where run_id = $1 order by position"
+    try:
+        return [row["is_repeat"] for row in await connection.fetch(query, run_id)]
+    finally:
+        await connection.close()
+
+
 async def list_reverting_actions(lab: Lab, run_id: str) -> list[str]:
     async with lab.pipeline.open_ledger() as ledger, lab.pipeline.open_reader() as reader:
         row = await ledger.get_binding(lab.pipeline.binding)
@@ -99,10 +112,7 @@ async def test_seen_write_counts_as_applied_once_and_keeps_the_summary(lab: Lab,
     assert (await lab.pipeline.resume(run_id, POLICY)).ending == "run.applied"
     resumed = await get_run(lab, run_id)
     assert (resumed.title, resumed.applied) == (run.title, 1)
-    async with lab.pipeline.open_ledger() as ledger:
-        query = "select is_repeat from ledger.operation where binding_id = $1 and run_id = $2 order by position"
-        rows = await ledger._session.run(lambda sql: sql.fetch(query, resumed.binding_id, run_id), action="read")
-    assert [row["is_repeat"] for row in rows] == [False, True]
+    assert await list_repeats(run_id) == [False, True]
 
 
 @pytest.mark.rules("G5")
@@ -205,6 +215,18 @@ async def test_object_that_may_not_be_read_is_unclear(lab: Lab) -> None:
     await interrupt(lab, AFTER["update"], LOST_RESPONSE)
     lab.pipeline.sandbox.faults.add(FaultRule(answer=FaultAnswer.PERMISSION_DENIED, operation="query", kind="LabHost"))
     assert await check(lab) == ["unclear"]
+
+
+async def test_write_to_what_has_become_a_password_is_unclear(lab: Lab) -> None:
+    await interrupt(lab, AFTER["update"], LOST_RESPONSE)
+    schema: dict[str, Any] = deepcopy(SCHEMA)
+    [note] = [item for node in schema["nodes"] for item in node["attributes"] if item["name"] == "note"]
+    note["kind"] = "Password"
+    store = lab.pipeline.sandbox.store
+    store.model = replace(store.model, document=schema | {"main": "with a password"})
+
+    assert await check(lab) == ["unclear"]
+    assert "password" in lab.pipeline.body("write.observed")["reason"]
 
 
 async def test_later_run_of_a_version_without_checks_is_not_taken_for_the_effect(lab: Lab) -> None:

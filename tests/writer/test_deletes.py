@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from consumers.writer.recovery.checks import check_leftover_writes
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.infrahub.errors import StaleDestinationIdError
@@ -89,6 +90,15 @@ async def test_delete_needs_permission_and_is_one_operation(lab: Pipeline) -> No
     assert lab.operation_events() == ["operation.applied", "operation.applied", "operation.skipped"]
     assert lab.events("operation.applied")[-1]["node_id"] == node_id
     assert (lab.values("LabHost")["name"], lab.count("LabPort"), lab.count("LabTag")) == ("spare", 0, 2)
+
+
+async def test_delete_of_which_only_a_part_is_gone_is_unclear(lab: Pipeline) -> None:
+    lab.sandbox.faults.add(FaultRule(answer=FaultAnswer.DROP, write=False, branch=lab.branch))
+    assert (await lab.apply(lab.hand_made(remove(lab, "old", "eth0")), policy=ALLOW)).ending == "run.interrupted"
+    lab.sandbox.store.delete(get_id(lab, "eth0"), branch=lab.branch)
+    async with lab.open_ledger(), lab.writer().claim() as session:
+        await check_leftover_writes(session)
+    assert lab.body("write.observed")["effect"] == "unclear"
 
 
 async def test_max_deletes_counts_cascades_and_is_recorded(lab: Pipeline) -> None:
