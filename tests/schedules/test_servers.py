@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from ledger import PlanOptions
+from ledger import DocumentSource, PlanOptions
 from ledger.app.sync.passes import SyncResult
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Delivery, Policy
@@ -25,7 +26,8 @@ pytestmark = pytest.mark.slow
 @pytest.fixture
 def cli(tmp_path: Path, cli_database: Path) -> Iterator[CommandLine]:
     """Yield a command line for the default branch of a sandbox of its own."""
-    tag = kind("Tag", [attribute("name", optional=False, unique=True), attribute("description")], hfid=["name__value"])
+    attributes = [attribute("name", optional=False, unique=True), attribute("description"), attribute("data", "JSON")]
+    tag = kind("Tag", attributes, hfid=["name__value"])
     with RunningSandbox({"main": "servers", "nodes": [tag], "generics": []}, token=TOKEN) as sandbox:
         yield CommandLine(tmp_path, sandbox, "main", cli_database)
 
@@ -137,6 +139,15 @@ async def test_edits_reverts_and_branches_are_no_restore(site: Installation, sto
     assert (await sync(site, "ab", "new")).exit_code is ExitCode.DONE
 
 
+async def test_update_that_infrahub_takes_for_no_change_is_no_restore(site: Installation) -> None:
+    document = site.cli.folder / "tags.ndjson"
+    for enabled in (1, True, True):  # Infrahub compares these as Python does, and then keeps the old value and time.
+        value = {"a": {"name": "a", "data": {"enabled": enabled}}}
+        document.write_text(json.dumps({"@type": "upsert", "object": "LabTag", "matchOn": ["name"], "value": value}))
+        result = await site.app.sync(DocumentSource(document, "tags"))
+        assert not result.plan.holds
+
+
 async def test_proposal_that_a_restore_removed_is_made_again(site: Installation, store: SandboxStore) -> None:
     await sync(site, "ab")
     backup = store.back_up()
@@ -203,7 +214,7 @@ async def test_branch_and_proposal_outlast_a_wrong_server(site: Installation, st
     store.deployment_id = "another"
     assert (await sync(site, "ab", "new", deliver="proposed_change")).exit_code is ExitCode.APPROVAL_MISSING
     store.create_branch("work")
-    assert "correct the address" in site.cli.run(*SYNC, INFRAHUB_DEFAULT_BRANCH="work").stderr
+    assert "accept this server" in site.cli.expect(ExitCode.REFUSED, *SYNC, INFRAHUB_DEFAULT_BRANCH="work")
 
     store.restore(known)
     store.deployment_id = known_id
