@@ -73,7 +73,11 @@ class Team:
 
 def build_team(folder: Path, database: Path, server: LiveInfrahub, prefix: str = "") -> Team:
     """Return a team whose environment declares only the default branch."""
-    variables = {"APPLY_LEDGER_WRITER__SETTLE_SECONDS": "0"}
+    variables = {
+        "APPLY_LEDGER_WRITER__SETTLE_SECONDS": "0",
+        "APPLY_LEDGER_WRITER__REQUEST_TIMEOUT": "180",  # A busy Infrahub is slow to close a Proposed Change.
+        "APPLY_LEDGER_WRITER__LEASE_TTL": "300",
+    }
     return Team(LiveProgram(folder, database, LiveBranch(server, "main"), variables), prefix)
 
 
