@@ -97,6 +97,7 @@ class Intake:
                 next_action="declare the destination, or commit to its declared URL instead of an alias",
             )
         with span("intake", parent=commit.traceparent, attributes={"apply_ledger.run_id": commit.run_id}):
+            commit = await self._ledger.find_uploaded_commit(commit) or commit  # Only the upload proves who sent it.
             binding_id = await self._ledger.register_binding(commit.binding)
             await self._ledger.submit_commit(binding_id, commit)
 

@@ -13,11 +13,10 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import RefusalError, Remedy
 from ledger.events.commit import PlanCommit, Policy, commit_id, format_utc
 from ledger.plan.errors import REPLAN, DeletesNotAllowedError, InvalidPlanError, raise_for_findings
-from ledger.plan.files import SOURCE_SIDE, resolve_inside
+from ledger.plan.files import MAX_FILE_BYTES, PLAN_FILES, SOURCE_SIDE, read_regular, resolve_inside, unreadable_error
 from ledger.plan.manifest import PlanManifest, decode_manifest, parse_manifest
 from ledger.plan.model import collect_removed
 from ledger.plan.read import PlanArtifact, parse_artifact, read_raw_artifact, require_applicable
-from ledger.plan.remote import ObjectStore
 from ledger.plan.verify import check_canonical_manifest, check_checksum, check_run_id
 from producers.config_loader import load_configuration
 from producers.documents.reader import compute_digest, read_files
@@ -175,12 +174,12 @@ def _require_same_input(record: RunRecord, manifest: PlanManifest, path: Path | 
         )
 
 
-def store_run(store: ObjectStore, root: Path, commit: PlanCommit) -> bool:
-    """Upload a committed plan and its source snapshots from ``root``. Return False if they are already stored.
+def read_run_files(root: Path, commit: PlanCommit) -> dict[str, bytes]:
+    """Return the source snapshots and the plan of a commit by their path in its run directory, the manifest last.
 
     Raises:
-        InvalidPlanError: The local plan differs from the committed one.
-        ApplyLedgerError: The files are unreadable, or the store is unavailable or holds a different plan.
+        InvalidPlanError: The plan below ``root`` differs from the committed one.
+        PlanArtifactError: A file is unreadable.
     """
     run_dir = resolve_inside(root, commit.artifact)
     raw = read_raw_artifact(run_dir)
@@ -194,4 +193,12 @@ def store_run(store: ObjectStore, root: Path, commit: PlanCommit) -> bool:
         )
     manifest = parse_manifest(decode_manifest(raw.manifest_bytes))
     paths = [record.path for record in manifest.source_snapshot if record.path.startswith(f"{SOURCE_SIDE}/")]
-    return store.publish(commit.artifact, raw, {path: resolve_inside(run_dir, path) for path in paths})
+    snapshots = {path: _read_snapshot(resolve_inside(run_dir, path)) for path in paths}
+    return snapshots | {name: raw.files[name] for name in PLAN_FILES if name in raw.files}
+
+
+def _read_snapshot(path: Path) -> bytes:
+    data = read_regular(path, max_size=MAX_FILE_BYTES)
+    if data is None:
+        raise unreadable_error(path, "no such file")
+    return data

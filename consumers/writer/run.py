@@ -63,7 +63,8 @@ from ledger.infrahub.destination import OpenDestination
 from ledger.lifecycle.proposals import get_branch_name
 from ledger.lifecycle.run import Run
 from ledger.lifecycle.servers import ServerHistory
-from ledger.plan.read import PlanArtifact, RawPlanArtifact
+from ledger.plan.files import write_run_files
+from ledger.plan.read import PlanArtifact, RawPlanArtifact, read_raw_artifact
 from ledger.store.inbox import RunCommand
 
 
@@ -222,12 +223,15 @@ class _Run:
         if await self._ledger.is_remainder(self._approval_binding_id, self._run_id):
             # What is left of a partly rejected or withdrawn request exists only in the ledger.
             return (await self._ledger.read_plan(self._approval_binding_id, self._run_id)).raw
+        require_valid_location(self._commit)
+        if uploaded := await self._ledger.read_uploaded_files(self._commit):
+            run_dir = _make_download_folder(resources) / self._run_id
+            await asyncio.to_thread(write_run_files, run_dir, uploaded)
+            return await asyncio.to_thread(read_raw_artifact, run_dir)
         root = self._keeper.settings.artifact_root
         if isinstance(root, Path):
             return await asyncio.to_thread(read_committed_plan, root, self._commit)
-        require_valid_location(self._commit)
-        # The download must outlive this call, because admission reads the source snapshots from it.
-        downloads = Path(resources.enter_context(TemporaryDirectory(prefix="apply-ledger-run-")))
+        downloads = _make_download_folder(resources)
         await asyncio.to_thread(root.fetch, self._commit.artifact, downloads)
         return await asyncio.to_thread(read_committed_plan, downloads, self._commit)
 
@@ -420,3 +424,8 @@ class _Run:
         """Append the queued ending, and close the command together with any request to stop it."""
         stop = await self._ledger.get_pending_stop(self._session.binding_id, self._run_id)
         await self._log.finish([command.inbox_id for command in (self._command, stop) if command is not None])
+
+
+def _make_download_folder(resources: AsyncExitStack) -> Path:
+    # It must outlive the reading of the plan, because admission reads the source snapshots from it.
+    return Path(resources.enter_context(TemporaryDirectory(prefix="apply-ledger-run-")))

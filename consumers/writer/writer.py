@@ -198,6 +198,8 @@ async def _require_files(session: WriterSession, command: RunCommand) -> None:
         require_valid_location(commit)
     except RefusalError:
         return  # Every host refuses this command, and it must not block the queue (G10).
+    if await session.ledger.has_uploaded_files(commit):
+        return
     root = session.keeper.settings.artifact_root
     if isinstance(root, Path):
         has_files = (root / commit.artifact).is_dir()

@@ -11,6 +11,8 @@ from uuid import UUID
 
 from pydantic import SecretStr
 
+from ledger.app.apply import apply_plan, commit_plan, wait_for_run
+from ledger.app.backend import get_backend
 from ledger.app.context import Context, ProgressCallback, Reporter
 from ledger.app.destinations import Target
 from ledger.app.planning.inputs import ConfigSource, DocumentSource
@@ -22,8 +24,8 @@ from ledger.app.reports.conflicts import ConflictView, find_conflicts
 from ledger.app.reports.drift import DriftView, check_drift
 from ledger.app.reports.history import blame, history
 from ledger.app.runs.decisions import approve_plan, reject_plan
-from ledger.app.runs.execution import WaitOptions, apply_plan, get_run, list_runs, wait_for_run
-from ledger.app.runs.submit import Receipt, commit_plan, resume_run, stop_run
+from ledger.app.runs.execution import WaitOptions, list_runs
+from ledger.app.runs.submit import Receipt, resume_run, stop_run
 from ledger.app.settings import Settings, load_settings
 from ledger.app.sync.passes import Prompts, SyncResult, run_sync
 from ledger.audit.history import Blame, History
@@ -321,7 +323,7 @@ class Application:
             ConfigurationError: There is no ledger.
             NotFoundError: The run has not been committed.
         """
-        return await get_run(self._context, run)
+        return await get_backend(self._context).get_run(run)
 
     async def list_runs(self, *, limit: int | None = None) -> Sequence[Run]:
         """Return up to ``limit`` runs of all destinations, newest first, without the ids of their operations."""

@@ -147,6 +147,7 @@ class Context:
             dsn = self.settings.dsn.get_secret_value()
             admin = self.settings.admin_dsn.get_secret_value() if self.settings.admin_dsn else ""
             return Dsns(admin=admin, writer=dsn, reader=dsn)
+        _require_database_access(self.settings)
         server = get_embedded_server(self.settings)
         if self._database.embedded_dsns is None or server.status().pid is None:
             self._database.embedded_dsns = await server.ensure_running()
@@ -156,6 +157,7 @@ class Context:
         """Return the ledger, connecting on first use. This creates the embedded database if there is none."""
         async with self._database.lock:
             if self._database.ledger is None:
+                _refuse_private_ledger(self.settings)
                 dsns = await self.get_dsns()
                 self._database.ledger = await Ledger.open(dsns.writer)
             return self._database.ledger
@@ -188,13 +190,35 @@ def get_embedded_server(settings: Settings) -> EmbeddedPostgres:
 
 def ledger_exists(settings: Settings) -> bool:
     """Return whether the ledger can be opened without creating it."""
-    return settings.dsn is not None or get_embedded_server(settings).status().exists
+    if settings.dsn is not None:
+        return True
+    return settings.server is None and get_embedded_server(settings).status().exists
+
+
+def _require_database_access(settings: Settings) -> None:
+    if settings.server is not None and settings.dsn is None:
+        raise ConfigurationError(
+            f"This command needs the ledger's database, but only its server {settings.server} is configured.",
+            next_action="use the dashboard or the API of that server, or set APPLY_LEDGER_DSN",
+        )
+
+
+def _refuse_private_ledger(settings: Settings) -> None:
+    """Raise instead of creating a ledger whose plans would go to another one, which reads the brokers."""
+    if settings.kafka.is_configured and settings.server is None and not ledger_exists(settings):
+        raise ConfigurationError(
+            "Kafka is configured, but the ledger of the service that reads it is not.",
+            next_action="set APPLY_LEDGER_SERVER and APPLY_LEDGER_TOKEN or, if this host runs the service, "
+            "create its ledger with `apply-ledger migrate`",
+        )
 
 
 def require_ledger(settings: Settings) -> None:
     """Raise ``ConfigurationError`` if there is no ledger, so that a mistyped folder does not pass as an empty one."""
     if ledger_exists(settings):
         return
+    _require_database_access(settings)
+    _refuse_private_ledger(settings)
     folder = get_embedded_server(settings).status().folder
     if is_occupied(folder):
         raise ConfigurationError(
@@ -219,6 +243,8 @@ def is_occupied(folder: Path) -> bool:
 
 def describe_ledger(settings: Settings) -> str:
     """Return the ledger's folder or address, without secrets."""
+    if settings.server is not None:
+        return f"the ledger at {settings.server}"
     if settings.dsn is None:
         return f"the embedded ledger in {get_embedded_server(settings).status().folder}"
     return f"the ledger of {redact_dsn(settings.dsn.get_secret_value())}"

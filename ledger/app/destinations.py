@@ -190,7 +190,7 @@ async def open_infrahub_connector(destination: InfrahubSettings | None) -> Async
 
 def list_credentials(settings: Settings, config: SyncConfiguration) -> list[SecretStr]:
     """Return the credentials of all destinations and of the ledger, which a source's adapter must not receive."""
-    credentials = [settings.dsn, settings.admin_dsn, settings.approver_token]
+    credentials = [settings.token, settings.dsn, settings.admin_dsn, settings.approver_token]
     with suppress(ConfigurationError):
         credentials.append(resolve_file_token(config, environ=os.environ))
     for destination in settings.destination:

@@ -60,6 +60,8 @@ async def _find_covering_binding(context: Context, binding: DestinationBinding) 
 
 async def has_unrecorded_policy(context: Context, destination: DestinationSettings) -> bool:
     """Return whether this process would be the writer, and its policy differs from the recorded one."""
+    if context.settings.server is not None:
+        return False
     ledger = await context.get_ledger()
     row = await ledger.get_binding(destination.binding)
     if row is None or ledger.is_committer or await ledger.is_served(row):

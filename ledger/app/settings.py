@@ -43,7 +43,7 @@ from producers.run_directory import CACHE_VARIABLE, get_cache_root
 PREFIX = "APPLY_LEDGER_"
 FILE_NAME = "apply-ledger.toml"
 
-_SECRET_KEYS = ("dsn", "admin_dsn", "approver_token")
+_SECRET_KEYS = ("token", "dsn", "admin_dsn", "approver_token")
 _REPEATED_TABLES = ("destination", "sync", "notification")
 Subject = Literal["approval_needed", "proposal_opened", "run_failed", "new_conflict", "new_problem", "sync_failing"]
 _CRON_ALIASES = {"@hourly": "0 * * * *", "@daily": "0 0 * * *", "@weekly": "0 0 * * 0", "@monthly": "0 0 1 * *"}
@@ -221,6 +221,7 @@ class ApiSettings(BaseModel):
     session_hours: float = Field(default=8.0, gt=0, le=24 * 30, description="Lifetime of a dashboard session.")
     secure_cookies: bool = Field(default=False, description="Mark cookies as Secure. Use this behind a TLS proxy.")
     hsts_seconds: int = Field(default=0, ge=0, le=2 * 366 * 86_400, description="HSTS max-age; 0 disables HSTS.")
+    max_upload_bytes: int = Field(default=512 * 1024**2, gt=0, le=900 * 1024**2, description="Size limit of a plan.")
     host_names: tuple[str, ...] = Field(default=(), description="Accepted values of the Host header; any if empty.")
 
 
@@ -235,6 +236,8 @@ class Settings(BaseSettings):
         extra="forbid", frozen=True, env_prefix=PREFIX, env_nested_delimiter="__", env_ignore_empty=True
     )
 
+    server: str | None = None
+    token: SecretStr | None = None
     dsn: SecretStr | None = None
     admin_dsn: SecretStr | None = None
     approver_token: SecretStr | None = None
@@ -273,11 +276,11 @@ class Settings(BaseSettings):
         """Expand variables and ``~``, and reject a path that contains ``..``."""
         return get_cache_root({CACHE_VARIABLE: str(path)})
 
-    @field_validator("dashboard_url")
+    @field_validator("server", "dashboard_url")
     @classmethod
-    def _normalise_url(cls, url: str) -> str:
+    def _normalise_url(cls, url: str | None) -> str | None:
         try:
-            return normalise_url(url)
+            return None if url is None else normalise_url(url)
         except ConfigurationError:
             raise ValueError("expected an absolute http:// or https:// URL") from None
 

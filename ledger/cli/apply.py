@@ -11,14 +11,15 @@ from typing import Annotated, Literal
 
 import typer
 
+from ledger.app.apply import commit_plan, wait_for_run
+from ledger.app.apply import dry_run as check_plan
 from ledger.app.context import Context, describe_ledger
 from ledger.app.destinations import Target
 from ledger.app.lookup import find_run_directory, get_replan_command, read_plan_origin
 from ledger.app.runs.decisions import approve_plan, reject_plan
 from ledger.app.runs.dry_run import DryRunResult
-from ledger.app.runs.dry_run import dry_run as check_plan
-from ledger.app.runs.execution import WaitOptions, find_waitable_run, format_apply_command, wait_for_run
-from ledger.app.runs.submit import Receipt, commit_plan, resume_run, stop_run
+from ledger.app.runs.execution import WaitOptions, find_waitable_run, format_apply_command
+from ledger.app.runs.submit import Receipt, resume_run, stop_run
 from ledger.cli.invocation import call_app, create_stop_event, get_settings
 from ledger.cli.options import (
     ActorOption,

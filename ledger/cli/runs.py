@@ -9,11 +9,12 @@ from typing import Annotated, Any
 import typer
 from rich.text import Text
 
+from ledger.app.backend import get_backend
 from ledger.app.context import Context, describe_ledger
 from ledger.app.destinations import Target, get_default_address
 from ledger.app.lookup import get_replan_command
 from ledger.app.reports.bindings import BindingView, list_bindings
-from ledger.app.runs.execution import format_continue_command, format_run_arguments, get_run, list_runs
+from ledger.app.runs.execution import format_continue_command, format_run_arguments, list_runs
 from ledger.cli.invocation import call_app, get_settings
 from ledger.cli.options import MAX_LIMIT, OutputOption, RunArgument
 from ledger.cli.output import (
@@ -93,7 +94,7 @@ def show_runs(
 @runs.command("show", short_help="Show the result of a run.")
 def show_run(context: typer.Context, run: RunArgument, output: OutputOption = OutputFormat.TABLE) -> None:
     """Show a run with its outcome counts, timeline and errors."""
-    result = call_app(context, lambda app: get_run(app, run))
+    result = call_app(context, lambda app: get_backend(app).get_run(run))
     write_result(result.model_dump(mode="json"), output, stream="run-summary")
     if output is OutputFormat.TABLE:
         print_run(result)

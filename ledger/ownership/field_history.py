@@ -32,36 +32,38 @@ class _KindHistory:
     former_names: dict[str, str | None] = field(default_factory=dict)
 
 
+@dataclass(slots=True)
 class FieldHistory:
     """The ``schema.recorded`` events of one destination. A kind that was renamed is known by all of its names.
 
     Attributes:
         count: The number of events.
+        kind_ids: The id of each kind, by name.
+        kinds: The fields of each kind, by id.
     """
 
-    def __init__(self) -> None:
-        self.count = 0
-        self._kind_ids: dict[str, str] = {}  # By name.
-        self._kinds: dict[str, _KindHistory] = {}  # By id.
+    count: int = 0
+    kind_ids: dict[str, str] = field(default_factory=dict)
+    kinds: dict[str, _KindHistory] = field(default_factory=dict)
 
     def get_former_names(self, kind: str) -> Mapping[str, str | None]:
         """Return the names that no field of a kind has any more, each with the field's name now, or None if removed."""
-        return self._kinds[self._kind_ids[kind]].former_names if kind in self._kind_ids else {}
+        return self.kinds[self.kind_ids[kind]].former_names if kind in self.kind_ids else {}
 
     def list_kind_names(self, kind_id: str) -> list[str]:
         """Return every name under which a kind was recorded."""
-        return [name for name, other_id in self._kind_ids.items() if other_id == kind_id]
+        return [name for name, other_id in self.kind_ids.items() if other_id == kind_id]
 
     def find_changes(self, schema: DestinationSchema, new_kinds: Iterable[str] = ()) -> list[SchemaRecorded]:
         """Return the events that bring the recorded kinds up to date with a schema, and that add ``new_kinds``."""
         added = set(new_kinds)
         changes = []
         for name, kind in sorted(schema.kinds.items()):
-            is_tracked = name in added or kind.id in self._kinds
+            is_tracked = name in added or kind.id in self.kinds
             if kind.id is None or not is_tracked:
                 continue
-            recorded = self._kinds[kind.id].name_by_id if kind.id in self._kinds else {}
-            if recorded == kind.field_names and self._kind_ids.get(name) == kind.id:
+            recorded = self.kinds[kind.id].name_by_id if kind.id in self.kinds else {}
+            if recorded == kind.field_names and self.kind_ids.get(name) == kind.id:
                 continue
             renamed = {}
             for field_id, old_name in recorded.items():
@@ -74,8 +76,8 @@ class FieldHistory:
     def add(self, record: SchemaRecorded, *, is_from_branch: bool = False) -> None:
         """Take account of the next event."""
         self.count += 1
-        self._kind_ids[record.kind] = record.kind_id
-        kind = self._kinds.setdefault(record.kind_id, _KindHistory())
+        self.kind_ids[record.kind] = record.kind_id
+        kind = self.kinds.setdefault(record.kind_id, _KindHistory())
         recorded_names = dict(record.fields)  # By field id.
         # A branch only adds fields. Those that are known already keep their names.
         kind.name_by_id = recorded_names | kind.name_by_id if is_from_branch else recorded_names

@@ -8,7 +8,7 @@ import os
 import re
 import secrets
 import stat
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime
 from pathlib import Path, PurePosixPath
 from typing import IO, Self
@@ -33,6 +33,21 @@ MAX_FILE_BYTES = 256 * 1024**2
 
 _MAX_PATH_LENGTH = 1_024
 _RUN_ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,127}")
+_SNAPSHOT_PATH = re.compile(rf"{SOURCE_SIDE}/[A-Za-z0-9][A-Za-z0-9._=-]{{0,127}}")
+
+
+def is_run_file(relative: str) -> bool:
+    """Return whether a path in a run directory is one that a writer reads: a file of the plan, or a source snapshot."""
+    return relative in PLAN_FILES or _SNAPSHOT_PATH.fullmatch(relative) is not None
+
+
+def write_run_files(run_dir: Path, files: Mapping[str, bytes]) -> None:
+    """Make a temporary copy of a run from its files, which are given by relative path."""
+    for relative, data in files.items():
+        path = run_dir / require_inside(relative)
+        with translate_write_errors(path):
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.write_bytes(data)
 
 
 def generate_run_id(now: datetime) -> str:

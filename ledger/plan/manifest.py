@@ -154,6 +154,7 @@ class PlanHeader(StrictModel):
         source_snapshot: One record per source snapshot.
         delete_operations_computed: False if the destination was not read completely.
         source: The name of the sync. Plans from other tools have none.
+        ledger_id: The ledger that was consulted, if any. Plans of version 0.3.0 do not record it.
         source_revision: The source's revision before planning. None if the ledger was not consulted.
         server: None for a revert, or if the ledger was not consulted.
         partial_updates: An identity field of an update changes only if the coverage report says so.
@@ -175,6 +176,7 @@ class PlanHeader(StrictModel):
     delete_operations_computed: bool
     destination_binding: Annotated[DestinationBinding, AfterValidator(_require_no_credentials)] | None = None
     source: str | None = None
+    ledger_id: KeyText | None = None
     source_revision: SourceRevision | None = None
     server: ServerRecord | None = None
     lineage: Lineage | None = None

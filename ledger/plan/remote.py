@@ -21,18 +21,13 @@ from ledger.plan.errors import PlanArtifactError
 from ledger.plan.files import (
     MANIFEST_FILE,
     MAX_FILE_BYTES,
-    PLAN_FILES,
-    SOURCE_SIDE,
-    read_regular,
+    is_run_file,
     require_inside,
     require_size,
-    unreadable_error,
 )
-from ledger.plan.read import RawPlanArtifact
 
 _SEGMENT = r"[A-Za-z0-9][A-Za-z0-9._=-]{0,127}"
 _STORE_URL = re.compile(rf"s3://(?P<bucket>[a-z0-9][a-z0-9.-]{{1,61}}[a-z0-9])(?P<prefix>(/{_SEGMENT})*)/?")
-_SNAPSHOT_PATH = re.compile(rf"{SOURCE_SIDE}/{_SEGMENT}")
 _ENDPOINT_URL = re.compile(r"(?P<scheme>https?)://(?P<host>[^/@]+)/?")
 
 
@@ -85,29 +80,28 @@ class ObjectStore:
                 target.parent.mkdir(parents=True, exist_ok=True)
                 target.write_bytes(self._download(client, f"{artifact}/{name}"))
 
-    def publish(self, artifact: str, raw: RawPlanArtifact, snapshots: Mapping[str, Path]) -> bool:
-        """Upload a run, and return False if it was already stored. It is safe to retry.
-
-        Args:
-            artifact: The location of the run.
-            raw: The committed bytes of the plan.
-            snapshots: The source snapshots, by path relative to the run directory.
+    def publish(self, artifact: str, files: Mapping[str, bytes]) -> bool:
+        """Upload the files of a run in their order, and return False if they were already stored. It is safe to retry.
 
         Raises:
-            PlanArtifactError: A different plan is stored at this location, or a snapshot cannot be read.
+            PlanArtifactError: A different plan is stored at this location.
         """
-        files = {name: _read_snapshot(path) for name, path in snapshots.items()}
-        files |= {name: raw.files[name] for name in PLAN_FILES if name in raw.files}  # This puts the manifest last.
         with self._connect() as client:
             stored_sizes = self._list_files(client, artifact)
             if MANIFEST_FILE in stored_sizes:
-                self._require_same_manifest(client, artifact, raw.manifest_bytes)
+                self._require_same_manifest(client, artifact, files[MANIFEST_FILE])
             if all(stored_sizes.get(name) == len(data) for name, data in files.items()):
                 return False
             for name, data in files.items():
                 with client.open_output_stream(self._build_key(f"{artifact}/{name}"), compression=None) as stream:
                     stream.write(data)
         return True
+
+    def remove(self, artifact: str) -> None:
+        """Remove the files of a run. The manifest goes first, so that the rest does not look like a complete run."""
+        with self._connect() as client:
+            for name in sorted(self._list_files(client, artifact), key=lambda name: name != MANIFEST_FILE):
+                client.delete_file(self._build_key(f"{artifact}/{name}"))
 
     def _require_same_manifest(self, client: Any, artifact: str, manifest_bytes: bytes) -> None:
         if self._download(client, f"{artifact}/{MANIFEST_FILE}") != manifest_bytes:
@@ -130,7 +124,7 @@ class ObjectStore:
         sizes = {}
         for info in client.get_file_info(FileSelector(base, recursive=True, allow_not_found=True)):
             name = info.path.removeprefix(f"{base}/")
-            if info.is_file and (name in PLAN_FILES or _SNAPSHOT_PATH.fullmatch(name)):
+            if info.is_file and is_run_file(name):
                 sizes[name] = int(info.size)
         # A missing bucket is a fault of the setup, and must not look like a missing plan.
         if not sizes and client.get_file_info(self.bucket).type == FileType.NotFound:
@@ -151,13 +145,6 @@ class ObjectStore:
                 f"Cannot access the artifact store {self}: {_describe_error(exc)}",
                 next_action="check AWS_ENDPOINT_URL, the region, the credentials and their permissions",
             ) from exc
-
-
-def _read_snapshot(path: Path) -> bytes:
-    data = read_regular(path, max_size=MAX_FILE_BYTES)
-    if data is None:
-        raise unreadable_error(path, "no such file")
-    return data
 
 
 def _create_client() -> Any:

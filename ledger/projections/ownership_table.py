@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from typing import NamedTuple
+from typing import NamedTuple, Self
 
 from pydantic import ValidationError
 
@@ -30,6 +30,7 @@ class StoredOwnership(Mapping[str, ObjectOwnership]):
     They are kept as text and parsed on each access, because the objects would take more memory than the inventory.
 
     Attributes:
+        documents: The JSON text of each node.
         inherited: On a branch, the nodes whose rows are those of the default branch.
     """
 
@@ -37,11 +38,18 @@ class StoredOwnership(Mapping[str, ObjectOwnership]):
         self.inherited = {row["node_id"] for row in base_rows} - {row["node_id"] for row in rows}
         visible = [row for row in rows if not row["is_empty"]]
         visible += [row for row in base_rows if row["node_id"] in self.inherited]
-        self._documents: dict[str, str] = dict(sorted((row["node_id"], row["document"]) for row in visible))
+        self.documents: dict[str, str] = dict(sorted((row["node_id"], row["document"]) for row in visible))
+
+    @classmethod
+    def from_documents(cls, documents: dict[str, str]) -> Self:
+        """Return the rows that another process has read."""
+        stored = cls(())
+        stored.documents = documents
+        return stored
 
     def __getitem__(self, node_id: str) -> ObjectOwnership:
         try:
-            return ObjectOwnership.model_validate_json(self._documents[node_id])
+            return ObjectOwnership.model_validate_json(self.documents[node_id])
         except ValidationError:
             raise TamperingError(
                 f"The row of node {node_id} in ledger.ownership is malformed.",
@@ -49,13 +57,13 @@ class StoredOwnership(Mapping[str, ObjectOwnership]):
             ) from None  # The validation error would quote stored values.
 
     def __contains__(self, node_id: object) -> bool:
-        return node_id in self._documents
+        return node_id in self.documents
 
     def __iter__(self) -> Iterator[str]:
-        return iter(self._documents)
+        return iter(self.documents)
 
     def __len__(self) -> int:
-        return len(self._documents)
+        return len(self.documents)
 
 
 async def read_nodes(

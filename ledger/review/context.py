@@ -20,6 +20,7 @@ class ReviewContext:
 
     Attributes:
         stale: Findings about what has changed in the ledger since planning, for which the writer would refuse the plan.
+        position: The position of the destination's last event.
         committed: Whether the run has been committed.
         approval: The run's request for approval, if it has one.
         rejected: The targets of the changes whose rejection still holds.
@@ -31,6 +32,7 @@ class ReviewContext:
     approval: Approval | None = None
     rejected: Set[str] = frozenset()
     outdated: str | None = None
+    position: int | None = None
 
 
 NO_LEDGER = ReviewContext()

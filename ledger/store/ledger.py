@@ -15,6 +15,7 @@ from ledger.store.servers import ServerQueries
 from ledger.store.sources import SourceQueries
 from ledger.store.syncs import SyncQueries
 from ledger.store.tokens import TokenQueries
+from ledger.store.uploads import UploadQueries
 
 
 class Login(NamedTuple):
@@ -35,6 +36,7 @@ class Ledger(
     OwnershipQueries,
     ServerQueries,
     TokenQueries,
+    UploadQueries,
 ):
     """A pooled connection to the ledger. Use it as an async context manager, or call :meth:`close`.
 
@@ -102,6 +104,10 @@ class Ledger(
                 _, base_policy = await self.get_last_policy(base_id)
                 policy = base_policy.model_copy(update={"deliver": "direct"})
         return policy.model_copy(update={"approve_deletes": sorted(sources)})
+
+    async def read_id(self) -> str:
+        """Return the UUID that tells this ledger from all others."""
+        return str(await self._session.fetch_value("ledger_id"))
 
     async def read_login(self) -> Login:
         """Return the current login and what it may do."""

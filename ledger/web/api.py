@@ -40,6 +40,7 @@ from ledger.store.inbox import RefusedMessage, RunCommand
 from ledger.store.runs import Operation, OperationFilter, RunFilter
 from ledger.store.syncs import SyncStatus
 from ledger.store.workers import LiveWorker
+from ledger.web import producers
 from ledger.web.auth import CAN_AUDIT, CAN_DECIDE, CAN_OPERATE, CAN_READ, CAN_TRIGGER, CurrentCaller, authenticate_api
 from ledger.web.pagination import (
     Page,
@@ -612,6 +613,7 @@ _v1.include_router(_runs)
 _v1.include_router(_objects)
 _v1.include_router(_audit)
 _v1.include_router(_commands)
+_v1.include_router(producers.router)
 
 router = APIRouter()
 router.include_router(_v1)

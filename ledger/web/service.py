@@ -11,12 +11,13 @@ from typing import Annotated
 import structlog
 from fastapi import Depends, Request
 
+from ledger.app.apply import commit_plan
 from ledger.app.context import Context
 from ledger.app.destinations import Target, read_destination
 from ledger.app.planning.review_pages import Reviews
 from ledger.app.reports.audit import verify_on_server
 from ledger.app.reports.drift import DriftView, find_drift
-from ledger.app.runs.submit import Receipt, commit_plan, resume_run, stop_run
+from ledger.app.runs.submit import Receipt, resume_run, stop_run
 from ledger.app.settings import Settings
 from ledger.app.sync.schedules import list_syncs
 from ledger.app.tokens import Caller
@@ -43,6 +44,7 @@ class WebService:
         ledger: The ledger, with a login that only needs to read.
         projector: The ledger, with a login that updates the projections if it may.
         commands: The context in which commands are submitted, or None if the server is read-only.
+        upload_slots: Limits the number of uploads that are in memory.
     """
 
     settings: Settings
@@ -50,6 +52,7 @@ class WebService:
     projector: Ledger
     reviews: Reviews
     commands: Context | None
+    upload_slots: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(2), init=False)
     _drift_lock: asyncio.Lock = field(default_factory=asyncio.Lock, init=False)
 
     async def get_binding_row(self, binding_id: int) -> BindingRow:

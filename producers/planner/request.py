@@ -108,6 +108,7 @@ class LedgerState:
     Read it before the destination, so that a write during planning counts as newer than the plan.
 
     Attributes:
+        ledger_id: The ledger itself. Any other one refuses the plan.
         position: The position of the destination's last event.
         failed_writes: The operations that have ended a run of the source and were not applied since, oldest first.
         unstable_writes: The values that the source keeps writing, because they do not stay.
@@ -131,6 +132,7 @@ class LedgerState:
         max_deletes: The number of objects that the writer lets one plan delete.
     """
 
+    ledger_id: str | None = None
     position: int | None = None
     failed_writes: Sequence[FailedWrite] = ()
     unstable_writes: Sequence[UnstableWrite] = ()

@@ -187,6 +187,7 @@ class PlanningRun:
         self.warnings += decided.warnings
         plan_header = PlanHeader(
             source=self.name,
+            ledger_id=self.request.ledger.ledger_id,
             source_revision=self.request.ledger.revision,
             server=self.request.ledger.server,
             destination_binding=self.request.reader.binding,

@@ -9,3 +9,6 @@ select session_user::text as name,
 select pg_has_role('ledger_committer', 'usage') and not pg_has_role('ledger_writer', 'usage') as is_committer,
        has_table_privilege('ledger.projection_cursor', 'update')
            and current_setting('transaction_read_only') = 'off' as is_projector;
+
+-- name: ledger_id
+select ledger_id::text from ledger.installation;

@@ -30,6 +30,7 @@ def _use_kafka(cli: CommandLine, kafka: KafkaCluster) -> None:
 @pytest.mark.rules("G7", "G10")
 def test_commits_wait_on_the_topic_and_are_applied_once(cli: CommandLine, private_cli_database: Path) -> None:
     cli.data_dir = private_cli_database
+    cli.expect(0, "migrate")
     planned = cli.plan()
     for _ in range(2):
         assert cli.run("commit", planned["run"], "--expected-checksum", planned["plan_checksum"]).returncode == 0

@@ -37,7 +37,7 @@ def store(s3: S3Server, monkeypatch: pytest.MonkeyPatch) -> ObjectStore:
 
 
 def publish(store: ObjectStore, run_dir: Path) -> bool:
-    return store.publish(RUN, read_raw_artifact(run_dir), {SNAPSHOT: run_dir / SNAPSHOT})
+    return store.publish(RUN, {SNAPSHOT: (run_dir / SNAPSHOT).read_bytes(), **read_raw_artifact(run_dir).files})
 
 
 def get_key(store: ObjectStore, name: str, run: str = RUN) -> str:

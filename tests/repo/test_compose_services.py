@@ -17,7 +17,6 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
-import httpx
 import pytest
 
 from scripts.paths import ROOT
@@ -97,7 +96,7 @@ class Stack:
 
 @pytest.fixture
 def stack(cli: CommandLine, tmp_path: Path) -> Iterator[Stack]:
-    """Yield the stack with its two servers running, and the worker's mounts in the folder of ``cli``."""
+    """Yield the stack with its two servers running. It shares no files with ``cli``."""
     compose = resolve_compose_file(
         {
             "POSTGRES_PASSWORD": PASSWORD,
@@ -125,7 +124,7 @@ def stack(cli: CommandLine, tmp_path: Path) -> Iterator[Stack]:
             "@postgres:": f"@{quote(sockets, safe='')}:",
             "kafka:9092": kafka.bootstrap(),
             "/role.sql": str(home / "role.sql"),
-            "/runs": str(cli.folder / "runs"),
+            "/runs": str(home / "runs"),
             "9400": str(metrics_port),
             "8400": str(api_port),
             "0.0.0.0": "127.0.0.1",
@@ -135,21 +134,22 @@ def stack(cli: CommandLine, tmp_path: Path) -> Iterator[Stack]:
 
 
 @pytest.mark.rules("G12")
-def test_services_apply_a_commit_from_the_host_and_report_it(stack: Stack, cli: CommandLine) -> None:
+def test_services_apply_the_commit_of_a_producer_without_database_access(stack: Stack, cli: CommandLine) -> None:
     for name in ("migrate", "role", "topics") * 2:  # They run on every start.
         stack.run(name)
-    token = json.loads(stack.run("worker", "token", "create", "ada", "--role", "reader", "--output", "json"))["token"]
+    token = json.loads(stack.run("worker", "token", "create", "ada", "--role", "operator", "--output", "json"))["token"]
     cli.source(*make_tags("ab"))
-    planned = cli.plan()
+    cli.variables |= {
+        "APPLY_LEDGER_SERVER": f"http://127.0.0.1:{stack.replacements['8400']}",
+        "APPLY_LEDGER_TOKEN": token,
+        "APPLY_LEDGER_KAFKA__BROKERS": stack.replacements["kafka:9092"],
+    }
 
     with stack.up("worker"), stack.up("api"):
-        brokers = stack.replacements["kafka:9092"]
-        cli.expect(0, "commit", *reviewed(planned), APPLY_LEDGER_KAFKA__BROKERS=brokers)
-        url = f"http://127.0.0.1:{stack.replacements['8400']}/api/v1/bindings/1/runs/{planned['run_id']}"
-        with httpx.Client(headers={"Authorization": f"Bearer {token}"}, trust_env=False, timeout=60) as client:
-            while client.get(url).json().get("state", "open") == "open":
-                time.sleep(0.1)
-            assert client.get(url).json()["state"] == "applied"
+        planned = cli.plan()
+        assert cli.read(0, "commit", *reviewed(planned))["message"].startswith("plan-commits/")
+        commit = cli.read(0, "apply", *reviewed(planned))["commit"]
+        assert (commit["actor"], commit["proof"]) == ("ada", "token")
 
     assert cli.mutations() == 2
 

@@ -13,9 +13,10 @@ import pytest
 from pydantic import SecretStr
 
 from ledger import ApplyLedgerError, PlanOptions, Policy, WaitOptions
+from ledger.app.apply import commit_plan
 from ledger.app.context import Context
 from ledger.app.planning.review_pages import Reviews
-from ledger.app.runs.submit import Receipt, commit_plan
+from ledger.app.runs.submit import Receipt
 from ledger.app.settings import DestinationSettings
 from ledger.app.sync.retention import remove_expired_runs
 from ledger.app.sync.schedules import (

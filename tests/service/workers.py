@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -44,12 +44,12 @@ class Worker:
 
 
 @contextmanager
-def run_worker(cli: CommandLine) -> Iterator[Worker]:
+def run_worker(cli: CommandLine, command: Sequence[str] = ("work", "--metrics-port")) -> Iterator[Worker]:
     """Run a worker during the block, and check that SIGTERM ends it cleanly."""
     (port,) = free_ports(1)
     log = cli.folder / f"worker-{port}.log"
     with log.open("w") as stderr:
-        worker = Worker(cli.start("work", "--metrics-port", str(port), stderr=stderr), port, log)
+        worker = Worker(cli.start(*command, str(port), stderr=stderr), port, log)
     try:
         worker.wait_until(lambda: worker.get("/healthz").is_success)
         yield worker
@@ -59,3 +59,10 @@ def run_worker(cli: CommandLine) -> Iterator[Worker]:
     errors = log.read_text()
     assert worker.process.returncode == 0, errors
     assert "Traceback" not in errors, errors
+
+
+@contextmanager
+def run_service(cli: CommandLine) -> Iterator[str]:
+    """Run a worker with the API during the block, and yield the API's URL."""
+    with run_worker(cli, ("up", "--port")) as worker:
+        yield f"http://127.0.0.1:{worker.port}"

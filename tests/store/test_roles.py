@@ -23,6 +23,7 @@ pytestmark = pytest.mark.rules("G8")
 COMMITTER_FUNCTIONS = {"submit_checked", "decide_plan", "pause_source", "record_pass", "register_binding"}
 PROJECTION_TABLES = {"projection_cursor", "run", "operation", "node", "node_name", "field_write", "ownership"}
 UNPROTECTED_TABLES = {"schema_migration", "event_kind", "schedule", "last_pass", "receiver", "worker"}
+UNPROTECTED_TABLES |= {"installation", "upload", "upload_commit"}
 
 TABLE_WRITES = [
     "insert into {table} ({column}) select {column} from {table} where false",

@@ -16,7 +16,7 @@ from pathlib import Path
 from consumers.writer.admission.freshness.monitor import FreshnessMonitor
 from consumers.writer.admission.freshness.observations import lacks_observed_values
 from consumers.writer.admission.ownership import OwnershipResult, check_ownership
-from consumers.writer.admission.staleness import check_staleness
+from consumers.writer.admission.staleness import check_ledger_id, check_staleness
 from consumers.writer.history import RunHistory
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ErrorGroup, Finding, RefusalError, Remedy
@@ -132,6 +132,9 @@ class Admission:
         artifact, findings = await asyncio.to_thread(self._check_files, raw)
         if artifact is None:
             raise self._build_refusal(findings)
+
+        if foreign := await check_ledger_id(self.ledger, artifact.manifest):
+            raise self._build_refusal([*findings, *foreign])  # The other checks compare the plan with this ledger.
 
         ownership = OwnershipResult()
         if not findings:  # These checks interpret the operations, so they need valid ones.

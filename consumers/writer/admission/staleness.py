@@ -16,10 +16,28 @@ from datetime import datetime
 
 from consumers.writer.admission.freshness.observations import lacks_observed_values
 from ledger.core.binding import DestinationBinding
+from ledger.core.errors import Finding, RefusalError, Remedy
 from ledger.core.text import format_count
 from ledger.plan.errors import StalePlanError
 from ledger.plan.manifest import PlanManifest, SourceRevision
 from ledger.store.ledger import Ledger
+
+
+async def check_ledger_id(ledger: Ledger, manifest: PlanManifest) -> Sequence[Finding]:
+    """Refuse a plan that was made against another ledger. Its owners are wrong here, so no policy overrides this."""
+    if manifest.ledger_id is None:
+        return []
+    own_id = await ledger.read_id()
+    if manifest.ledger_id == own_id:
+        return []
+    return RefusalError(
+        "The plan was made against another ledger.",
+        checked="the plan's ledger",
+        expected=own_id,
+        found=manifest.ledger_id,
+        next_action="set APPLY_LEDGER_SERVER or APPLY_LEDGER_DSN to this ledger, and create a new plan",
+        remedy=Remedy.REPLAN,
+    ).findings
 
 
 async def check_staleness(

@@ -7,11 +7,14 @@ import os
 import re
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager, suppress
+from importlib import metadata
 from pathlib import Path
 from typing import Literal
+from urllib.parse import urlsplit
 
 from pydantic import BaseModel
 
+from ledger.app.backend.remote import RemoteBackend
 from ledger.app.context import Context, describe_ledger, get_embedded_server, is_occupied, ledger_exists
 from ledger.app.destinations import build_infrahub_settings, list_credentials, open_infrahub_connector
 from ledger.app.planning.inputs import ResolvedSource, Source, get_scheduled_source, resolve_source
@@ -90,7 +93,10 @@ def _list_subjects(context: Context, source: Source | None) -> list[tuple[str, R
             subjects.append((f"Sync {entry.name}", _check_sync(context, get_scheduled_source(entry))))
         for receiver in settings.notification:
             subjects.append((f"Receiver {receiver.name}", _check_receiver(receiver)))
-    subjects.append(("Ledger", _check_ledger(context)))
+    if settings.server is not None:
+        subjects.append(("Server", _check_ledger_server(context, source)))
+    if settings.server is None or settings.dsn is not None:
+        subjects.append(("Ledger", _check_ledger(context)))
     if settings.kafka.is_configured:
         subjects.append((f"Kafka at {settings.kafka.brokers}", _check_kafka(context)))
     if isinstance(settings.artifact_root, ObjectStore):
@@ -241,9 +247,30 @@ async def _check_receiver(receiver: NotificationSettings) -> Results:
     yield _ok("Its URL is valid. Nothing was sent.")
 
 
+async def _check_ledger_server(context: Context, source: Source | None) -> Results:
+    settings = context.settings
+    destinations = settings.destination
+    if source is not None:
+        with suppress(ApplyLedgerError):  # The check of the sync reports this.
+            destinations = (resolve_source(settings, source).destination,)
+    access = await RemoteBackend(context).read_access([destination.binding for destination in destinations])
+    yield _ok(f"Connected to {describe_ledger(settings)}.")
+    address = urlsplit(str(settings.server))
+    if address.scheme == "http" and address.hostname not in ("localhost", "127.0.0.1", "::1"):
+        yield _warn("The token and the plans are sent unencrypted.", "Use an https:// URL.")
+    if access.version != metadata.version("apply-ledger"):
+        yield _warn(f"The server has version {access.version}.", "Install the same version here.")
+    if access.may_commit:
+        yield _ok(f"The token of {access.name} can commit plans, which a worker must apply.")
+    else:
+        yield _warn(f"The token of {access.name} can only read and plan.", "To commit plans, use an operator's token.")
+    for binding in access.unserved:
+        yield _warn(f"No worker serves {binding}.", "Have `apply-ledger work` started for it.")
+
+
 async def _check_ledger(context: Context) -> Results:
     folder = get_embedded_server(context.settings).status().folder
-    if not ledger_exists(context.settings) and not is_occupied(folder):
+    if not ledger_exists(context.settings) and not is_occupied(folder) and not context.settings.kafka.is_configured:
         yield _ok(f"There is none yet. The first plan creates it in {folder}.")
         return
     ledger = await context.get_existing_ledger()  # Connecting checks the schema and the durability settings.
@@ -273,7 +300,7 @@ async def _check_ledger(context: Context) -> Results:
 async def _is_writer(context: Context) -> bool:
     """Return whether this process may become a writer. Otherwise, a token that only reads is enough."""
     if context.settings.dsn is None:
-        return True
+        return context.settings.server is None
     try:
         ledger = await context.get_ledger()
         return (await ledger.read_login()).is_writer

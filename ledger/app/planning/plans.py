@@ -6,14 +6,15 @@ The planner has no access to the ledger, so this module reads what it needs from
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
 from consumers.writer.delivery.branches import require_writable
-from consumers.writer.server import require_single_log
+from ledger.app.backend import get_backend
+from ledger.app.backend.interface import StateQuery
 from ledger.app.context import Context
 from ledger.app.destinations import (
     get_schema_cache,
@@ -25,26 +26,19 @@ from ledger.app.destinations import (
 )
 from ledger.app.lookup import require_kind
 from ledger.app.planning.inputs import ResolvedSource, Source, check_source, report_warnings, resolve_source
-from ledger.app.planning.ownership import find_renamed_sync, read_ownership, warn_about_misspelt_source
-from ledger.app.policy import predict_policy, warn_about_max_deletes
-from ledger.app.runs.branches import explaining_unknown_branch, notice_endings
-from ledger.app.runs.checks import check_unknown_outcomes
-from ledger.app.servers import add_server
+from ledger.app.planning.ownership import find_renamed_sync, warn_about_misspelt_source
+from ledger.app.policy import warn_about_max_deletes
+from ledger.app.runs.branches import explaining_unknown_branch
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
-from ledger.database.errors import LedgerUnavailableError
-from ledger.database.log import BindingRow
 from ledger.events.commit import Delivery
 from ledger.infrahub.branches import Branch
 from ledger.infrahub.errors import IncompleteExtractionError
 from ledger.infrahub.reader import InfrahubReader, open_reader
 from ledger.infrahub.revisions import Watch
 from ledger.lifecycle.approval_rules import validate_approval_kinds
-from ledger.lifecycle.approvals import Approval
 from ledger.lifecycle.retries import RetryPolicy
 from ledger.plan.files import write_durably
-from ledger.plan.manifest import SourceRevision
-from ledger.store.ledger import Ledger
 from producers.config.model import LoadedConfiguration
 from producers.documents.parser import parse_document
 from producers.documents.planning import make_document_plan
@@ -114,7 +108,7 @@ async def plan_source(
     is_new_sync = isinstance(source.content, LoadedConfiguration) and not state.fingerprints
     if is_new_sync and state.ownership is not None:
         bindings = [binding, binding.with_branch(branch.base or branch.name)]
-        if known := await find_renamed_sync(await context.get_ledger(), bindings, plan, state.ownership):
+        if known := await find_renamed_sync(get_backend(context), bindings, plan, state.ownership):
             advice = (
                 f"Sync '{source.name}' reads the same source as '{known}', which keeps its objects. If it was renamed, "
                 f"run `apply-ledger ownership transfer {known} {source.name} "
@@ -137,89 +131,15 @@ def _require_default_branch(branch: Branch) -> None:
 async def read_ledger_state(
     context: Context, source: ResolvedSource, reader: InfrahubReader, *, apply_here: bool = False
 ) -> LedgerState:
-    """Return what the ledger knows about a source. If it is unreachable, warn and return an empty state."""
-    binding = source.destination.binding
-    branch = await reader.read_branch()
-    deployment_id = await reader.branches.read_deployment_id()
-    policy = await predict_policy(context, binding)
-    state = LedgerState(
-        approval=policy.get_approval_policy(source.name),
-        max_deletes=policy.max_deletes,
-        deliver=policy.deliver,
-        requires_proposal=policy.deliver == "proposed_change",
+    """Return what the ledger knows about a source. If its database is unreachable, warn and return an empty state."""
+    query = StateQuery(
+        source=source.name, branch=await reader.read_branch(), deployment_id=await reader.branches.read_deployment_id()
     )
-    try:
-        ledger = await context.get_ledger()
-        if not source.destination.separate:
-            await require_single_log(ledger, binding.url, deployment_id)
-        await check_unknown_outcomes(context, source.destination)
-        await notice_endings(context, source.destination, source.build_infrahub_settings(context.settings))
-        row = await ledger.get_binding(binding)
-        base = None if branch.base is None else await ledger.get_binding(binding.with_branch(branch.base))
-        # This comes first, so that a write during any of the later reads makes the plan stale.
-        revision = await ledger.get_source_revision(row.id, source.name) if row else SourceRevision()
-        ownership = await read_ownership(context, binding, base=base, apply_here=apply_here)
-        warn_about_misspelt_source(context, source.name, ownership)
-        known = replace(
-            state,
-            position=0 if row is None else row.head_position,
-            revision=revision,
-            ownership=ownership,
-            fingerprints=await _read_fingerprints(ledger, (row, base), source.name),
-        )
-        if row is not None:
-            known = await _add_earlier_runs(known, ledger, row, source)
-        return await add_server(
-            known, ledger, source.name, deployment_id, row=row, base=base, is_default_branch=branch.is_default
-        )
-    except LedgerUnavailableError as error:
-        context.reporter.warning(
-            f"{error.message} Planning without ownership: conflicts and renames are not detected, and the writer will "
-            "refuse the plan if it changes what another source owns."
-        )
-        return state
-
-
-async def _read_fingerprints(ledger: Ledger, rows: Sequence[BindingRow | None], source: str) -> Mapping[str, str]:
-    """Return the fingerprints of the first binding that has a baseline. A new branch has the default branch's."""
-    for row in rows:
-        baseline = None if row is None else await ledger.get_baseline_manifest(row.id, source)
-        if baseline is not None:
-            return baseline.source_fingerprints or {}
-    return {}
-
-
-async def _add_earlier_runs(state: LedgerState, ledger: Ledger, row: BindingRow, source: ResolvedSource) -> LedgerState:
-    waiting = await ledger.list_waiting_changes(row.id, source.name)
-    waiting_claims = await ledger.list_waiting_claims(row.id, source.name)
-    proposal = await ledger.get_open_proposal(row.id, source.name)
-    proposed_run = await ledger.get_run(row.id, proposal.run_id) if proposal else None
-    return replace(
-        state,
-        proposal=proposal,
-        proposed=await ledger.list_proposed_changes(proposed_run) if proposed_run and not proposed_run.reverts else (),
-        proposed_claims=await ledger.find_proposed_claims(row.id, source.name),
-        outgoing_keys=await _find_outgoing_keys(ledger, row.id, source.name),
-        failed_writes=await ledger.list_failed_writes(row.id, source.name),
-        unstable_writes=await ledger.list_unstable_writes(row.id, source.sync_target),
-        # A revert waits under the name of the source, whose passes say nothing about it.
-        waiting=[change for change in waiting if change.approval.request.reverts is None],
-        waiting_claims=[claim for claim in waiting_claims if claim.approval.request.reverts is None],
-        rejected=await ledger.list_rejected_changes(row.id, source.name),
-        rejected_claims=await ledger.list_rejected_claims(row.id, source.name),
-    )
-
-
-async def _find_outgoing_keys(ledger: Ledger, binding_id: int, source: str) -> dict[str, Approval]:
-    """Return the nodes whose rename or delete by another source waits, is proposed or was rejected."""
-    changes = []
-    for approval in [*await ledger.list_rejections(binding_id), *await ledger.list_pending_approvals(binding_id)]:
-        if approval.request.source != source:
-            changes += await ledger.list_changes(binding_id, approval)
-    for proposal in await ledger.list_rival_proposals(binding_id, source):
-        if run := await ledger.get_run(binding_id, proposal.run_id):
-            changes += await ledger.list_proposed_changes(run)
-    return {change.target: change.approval for change in changes if change.gives_up_key}
+    infrahub = source.build_infrahub_settings(context.settings)
+    state = await get_backend(context).read_state(source.destination, query, infrahub, apply_here=apply_here)
+    if state.ownership is not None:
+        warn_about_misspelt_source(context, source.name, state.ownership)
+    return state
 
 
 async def run_planner(context: Context, source: ResolvedSource, request: PlanRequest) -> Plan:
@@ -284,21 +204,10 @@ async def _explain_incomplete_read(
     run_id = None
     if position is not None:
         with suppress(ApplyLedgerError):  # Do not hide the original error.
-            run_id = await _find_concurrent_run(context, binding, position)
+            run_id = await get_backend(context).find_concurrent_run(binding, position)
     if run_id is None:
         return error
     return IncompleteExtractionError(
         f"Run {run_id} changed the destination while it was being read. {error.message}",
         next_action=f"plan again when run {run_id} has ended (`apply-ledger runs show {run_id}`)",
     )
-
-
-async def _find_concurrent_run(context: Context, binding: DestinationBinding, position: int) -> str | None:
-    """Return the run in flight, or else the last one that wrote after ``position``."""
-    ledger = await context.get_ledger()
-    row = await ledger.get_binding(binding)
-    if row is None:
-        return None
-    if row.in_flight is not None and row.has_live_lease:
-        return row.in_flight.run_id
-    return await ledger.find_last_writing_run(row.id, position)

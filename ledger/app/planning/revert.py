@@ -139,7 +139,7 @@ async def save_revert_plan(
     await ledger.wait_for_ownership(written_to.id)
     around_run = await ledger.read_run_ownership(written_to.id, run_id, list(applied.values()))
     ownership = await OwnershipHistory.load(ledger, in_effect_on.id, artifact.source, around_run)
-    state = LedgerState(position=ownership.now.position, revision=revision)
+    state = LedgerState(ledger_id=await ledger.read_id(), position=ownership.now.position, revision=revision)
     request = replace(request, options=PlanOptions(continue_on_error=True), ledger=state)
     with open_run(artifact.source, request) as run:
         run.details.configuration = configuration

@@ -11,8 +11,8 @@ from typing import Any, Literal
 
 from pydantic import BaseModel, ConfigDict, Field
 
+from ledger.app.backend.local import find_rejected_targets, find_staleness
 from ledger.app.lookup import get_run_name, read_manifest, read_plan_origin
-from ledger.app.planning.review import find_rejected_targets, find_staleness
 from ledger.app.runs.decisions import describe_outdated_request
 from ledger.app.settings import Settings
 from ledger.core.binding import DestinationBinding

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections import defaultdict
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -16,7 +17,7 @@ from ledger.app.lookup import (
     parse_run_id,
 )
 from ledger.app.runs.branches import try_noticing_endings
-from ledger.app.runs.execution import WaitOptions, wait_for_run
+from ledger.app.runs.execution import write_or_follow
 from ledger.app.runs.submit import parse_checksum, select_run_binding, validate_reason
 from ledger.app.tokens import parse_token_id
 from ledger.core.errors import ConflictError, UnavailableError, UsageError
@@ -114,8 +115,9 @@ async def reject_plan(
     if targets and not ledger.is_committer:
         await narrow_rejected(ledger, row.id, run_id)
     elif targets and await ledger.is_served(row):
-        with suppress(UnavailableError):  # The worker is busy. The command stays queued.
-            await wait_for_run(context, run, WaitOptions(_NARROWING_TIMEOUT), Target(binding_id=row.id))
+        with suppress(TimeoutError, UnavailableError):  # The worker is busy. The command stays queued.
+            async with asyncio.timeout(_NARROWING_TIMEOUT):
+                await write_or_follow(context, row, run_id, target, asyncio.Event(), asyncio.Event(), may_write=False)
     return await _get_approval(ledger, row, run_id)
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 from pydantic import BaseModel
 
 from consumers.writer.admission.approval import check_approval
@@ -11,16 +13,16 @@ from consumers.writer.delivery.branch_delivery import check_delivery
 from consumers.writer.delivery.branches import require_writable
 from consumers.writer.history import read_history
 from ledger.app.context import Context
-from ledger.app.destinations import Target, build_infrahub_settings, get_schema_cache
+from ledger.app.destinations import build_infrahub_settings, get_schema_cache
 from ledger.app.policy import predict_policy
 from ledger.app.runs.branches import notice_endings
-from ledger.app.runs.submit import prepare_commit
+from ledger.app.settings import DestinationSettings
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ErrorGroup, Finding, RefusalError
 from ledger.core.exit_codes import ExitCode
 from ledger.database.log import UNREGISTERED_ID
 from ledger.events.catalog import ApprovalRequested, PlanSuperseded
-from ledger.events.commit import PlanCommit, Policy
+from ledger.events.commit import PlanCommit
 from ledger.infrahub.destination import InfrahubOpener
 from ledger.plan.errors import get_refusal_exit_code
 from ledger.store.ledger import Ledger
@@ -54,19 +56,11 @@ class _NoLease:
         pass
 
 
-async def dry_run(
-    context: Context,
-    run: str,
-    *,
-    policy: Policy,
-    expected_checksum: str | None = None,
-    target: Target = Target(),
+async def check_commit(
+    context: Context, commit: PlanCommit, destination: DestinationSettings, root: Path
 ) -> DryRunResult:
-    """Check a saved plan as the writer would, and neither commit nor apply it. The arguments are a commit's."""
+    """Check a commit as the writer would, without submitting it. Its run directory is below ``root``."""
     settings = context.settings
-    commit, destination = prepare_commit(
-        context, run, expected_checksum=expected_checksum, reason="", policy=policy, target=target
-    )
     await notice_endings(context, destination)
     enforced = await predict_policy(context, destination.binding)
     ledger = await context.get_ledger()
@@ -83,7 +77,7 @@ async def dry_run(
             bindings=(destination.binding, *destination.alias_bindings),
             destination=opened,
             commit=commit,
-            policy=policy,
+            policy=commit.policy,
             approved=await _find_approved_request(ledger, binding_id, commit),
             history=history,
             freshness=FreshnessMonitor(history),
@@ -92,7 +86,7 @@ async def dry_run(
         )
         try:
             require_writable(await opened.branches.read_own())
-            admitted = await admission.admit(read_committed_plan(settings.cache_dir, commit))
+            admitted = await admission.admit(read_committed_plan(root, commit))
             wait = await check_approval(admission, admitted.artifact)
             if isinstance(wait, ApprovalRequested):
                 reasons = [hold.reason for hold in wait.holds]

@@ -1,12 +1,10 @@
-"""Applying plans, waiting for their runs, and reading runs."""
+"""Reading runs from the database, and writing or following them until they end."""
 
 from __future__ import annotations
 
 import asyncio
 import shlex
-import time
 from collections.abc import Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -14,16 +12,12 @@ from consumers.writer.settings import WriterHooks
 from ledger.app.context import Context
 from ledger.app.destinations import Target, resolve_run_destination
 from ledger.app.lookup import find_run_binding, find_run_directory, parse_run_id, parse_url_option
-from ledger.app.runs.submit import Receipt, build_receipt, commit_plan, select_run_binding
-from ledger.core.errors import ApplyLedgerError, ConfigurationError, NotFoundError, RefusalError, UnavailableError
+from ledger.app.runs.submit import Receipt, build_receipt, select_run_binding
+from ledger.core.errors import ConfigurationError, NotFoundError
 from ledger.database.log import BindingRow
 from ledger.events.commit import Policy
 from ledger.events.run_state import RunState
 from ledger.lifecycle.run import Run
-from ledger.store.inbox import MessageLocation
-
-_INTAKE_NOTICE_DELAY = 3.0
-"""Seconds after which the user is told that a commit is still on Kafka."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,63 +37,6 @@ class WaitOptions:
     stop: asyncio.Event | None = None
     detach: asyncio.Event | None = None
     may_write: bool = True
-
-
-async def apply_plan(
-    context: Context,
-    run: str,
-    *,
-    expected_checksum: str | None,
-    reason: str = "",
-    policy: Policy = Policy(),
-    target: Target = Target(),
-    wait: WaitOptions = WaitOptions(),
-) -> Run:
-    """Commit a saved plan and wait for the result. See ``commit_plan`` and :func:`wait_for_run`."""
-    receipt = await commit_plan(
-        context, run, expected_checksum=expected_checksum, reason=reason, policy=policy, target=target
-    )
-    return await wait_for_run(context, receipt, wait, target)
-
-
-async def wait_for_run(
-    context: Context, run: Receipt | str, wait: WaitOptions = WaitOptions(), target: Target = Target()
-) -> Run:
-    """Wait for a run to end and return it. A failed or refused run raises no error: check its ``state``.
-
-    ``run`` is the receipt of a commit or resume command, or the name of a run that is already in the ledger. If no
-    other process serves the destination, this one writes the run, and first any runs queued before it.
-
-    Raises:
-        UnavailableError: The run is still open after the timeout, or no intake has consumed its commit.
-        RefusalError: The intake refused the commit.
-    """
-    stop, detach = wait.stop or asyncio.Event(), wait.detach or asyncio.Event()
-    loop = asyncio.get_running_loop()
-    timer = None if wait.timeout is None else loop.call_later(wait.timeout, detach.set)
-    try:
-        if isinstance(run, str):
-            run_id = parse_run_id(run)
-            row = await select_run_binding(context, run_id, target)
-        else:
-            run_id = run.run_id
-            row = await _wait_for_intake(context, run, stop, detach)
-        was_pending = await _write_or_follow(context, row, run_id, target, stop, detach, may_write=wait.may_write)
-    finally:
-        if timer is not None:
-            timer.cancel()
-    result = await _load_run(context, row, run_id)
-    await _update_files(context, result)
-    if result.is_pending and timer is not None and loop.time() >= timer.when():
-        advice = "leave it to `apply-ledger work`"
-        if command := format_continue_command(result, run_id, target):
-            advice = f"continue it with `{command}`, or {advice}"
-        raise UnavailableError(f"Run {run_id} did not end within {wait.timeout:g} s.", next_action=advice)
-    # A worker may finish a new command before the wait begins, so ``was_pending`` alone does not tell. ``first`` is
-    # None if it is unknown whether the command is a duplicate, as with Kafka, and such a command counts as new.
-    is_new_command = isinstance(run, Receipt) and run.first is not False
-    already_finished = not is_new_command and not was_pending
-    return result.model_copy(update={"already_finished": already_finished})
 
 
 async def find_waitable_run(context: Context, run: str, target: Target) -> Receipt | None:
@@ -137,7 +74,7 @@ async def get_run(context: Context, run: str) -> Run:
     """
     ledger = await context.get_existing_ledger()
     run_id = parse_run_id(run)
-    return await _load_run(context, await find_run_binding(ledger, run_id), run_id)
+    return await load_run(context, await find_run_binding(ledger, run_id), run_id)
 
 
 async def list_runs(context: Context, *, limit: int | None = None) -> Sequence[Run]:
@@ -179,40 +116,7 @@ def format_continue_command(run: Run, name: str, target: Target) -> str | None:
     return format_apply_command(name, run.plan_checksum, run.policy, target)
 
 
-async def _wait_for_intake(context: Context, receipt: Receipt, *cancel: asyncio.Event) -> BindingRow:
-    """Return the run's binding as soon as its commit is in the inbox."""
-    ledger = await context.get_ledger()
-    subject = f"the commit of run {receipt.run_id} (message {receipt.message})"
-    timeout = 4 * context.settings.kafka.timeout
-    started_at, notified = time.monotonic(), False
-    while True:
-        row = await ledger.get_binding(receipt.binding)
-        if row is not None and await ledger.get_run_commit(row.id, receipt.run_id) is not None:
-            return row
-        if receipt.message:  # The commit went to Kafka, where the intake may have refused it.
-            topic, partition, offset = receipt.message.split("/")
-            location = MessageLocation(topic, int(partition), int(offset))
-            if reason := await ledger.get_message_refusal(location, receipt.message_body):
-                raise RefusalError(
-                    f"The intake refused {subject}.",
-                    checked=subject,
-                    expected="a valid commit",
-                    found=reason,
-                    next_action="fix the cause and commit again; nothing was written",
-                )
-        elapsed = time.monotonic() - started_at
-        if elapsed > timeout or any(event.is_set() for event in cancel):
-            raise UnavailableError(
-                f"No intake consumed {subject} within {elapsed:.0f} s.",
-                next_action="start `apply-ledger work` with these brokers; it is safe to commit again",
-            )
-        if elapsed > _INTAKE_NOTICE_DELAY and not notified:
-            notified = True
-            context.reporter.info(f"Waiting for `apply-ledger work` to consume {subject}.")
-        await asyncio.sleep(0.1)
-
-
-async def _write_or_follow(
+async def write_or_follow(
     context: Context,
     row: BindingRow,
     run_id: str,
@@ -242,20 +146,8 @@ async def _write_or_follow(
     return was_pending
 
 
-async def _update_files(context: Context, run: Run) -> None:
-    """Write the result into the run's directory, if this host has it. The result is in the ledger regardless."""
-    from ledger.app.runs.local_writer import update_run_directory
-
-    if run.commit is None:
-        return
-    try:
-        with suppress(NotFoundError):
-            update_run_directory(find_run_directory(context.settings.cache_dir, run.commit.artifact), run)
-    except (ApplyLedgerError, OSError) as error:
-        context.reporter.warning(f"The files of run {run.run_id} could not be updated: {error}")
-
-
-async def _load_run(context: Context, row: BindingRow, run_id: str) -> Run:
+async def load_run(context: Context, row: BindingRow, run_id: str) -> Run:
+    """Return a run of one destination with the IDs of its operations, or raise ``NotFoundError``."""
     ledger = await context.get_ledger()
     run = await ledger.get_run(row.id, run_id, with_operation_ids=True)
     if run is None:

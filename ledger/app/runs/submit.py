@@ -6,7 +6,6 @@ to the database. Submitting the same command twice is safe (G7).
 
 from __future__ import annotations
 
-import asyncio
 import re
 from collections.abc import Mapping
 from dataclasses import replace
@@ -23,7 +22,6 @@ from ledger.app.lookup import find_run_bindings, find_run_directory, parse_run_i
 from ledger.app.servers import check_new_address
 from ledger.app.settings import DestinationSettings
 from ledger.app.tokens import TOKEN_PATTERN
-from ledger.core import telemetry
 from ledger.core.binding import DEFAULT_BRANCH, DestinationBinding
 from ledger.core.errors import ConfigurationError, ConflictError, NotFoundError, RefusalError, UsageError
 from ledger.core.models import View
@@ -32,7 +30,7 @@ from ledger.events.commit import PlanCommit, Policy, PolicyChanges
 from ledger.plan.errors import DeletesNotAllowedError
 from ledger.store import inbox
 from ledger.store.ledger import Ledger
-from producers.commit import build_commit, store_run
+from producers.commit import build_commit
 from producers.config.settings import BRANCH_VARIABLE
 
 _UNSTORABLE = re.compile("[\0\ud800-\udfff]")
@@ -59,50 +57,10 @@ class IdempotencyConflictError(ConflictError):
     """The idempotency key was already used for a different request."""
 
 
-async def commit_plan(
-    context: Context,
-    run: str,
-    *,
-    expected_checksum: str | None,
-    reason: str = "",
-    policy: Policy = Policy(),
-    target: Target = Target(),
-) -> Receipt:
-    """Queue a saved plan for the writer of its destination.
-
-    Args:
-        context: The installation and the caller.
-        run: ``<sync-name>/<run-id>``, or just the run ID.
-        expected_checksum: The checksum of the reviewed plan (G1). None accepts the plan as it is.
-        reason: Why the plan is applied.
-        policy: How the writer handles deletes, unknown outcomes, crashes and a stale plan.
-        target: Where to write. The address defaults to ``INFRAHUB_ADDRESS``, then to the plan's.
-
-    Raises:
-        RefusalError: The plan is altered, is not the reviewed one, or is for another destination.
-        ApplyLedgerError: The plan is missing, its destination is not declared, or the commit could not be sent.
-    """
-    validate_reason(context, reason)
-    with telemetry.span("commit", parent=context.traceparent) as span:
-        commit, destination = await asyncio.to_thread(
-            prepare_commit,
-            context,
-            run,
-            expected_checksum=expected_checksum,
-            reason=reason,
-            policy=policy,
-            target=target,
-        )
-        span.set_attribute("apply_ledger.run_id", commit.run_id)
-        commit = commit.model_copy(update={"traceparent": span.traceparent or context.traceparent})
-        await _upload(context, commit)
-        return await _send_commit(context, commit, destination)
-
-
 def prepare_commit(
     context: Context, run: str, *, expected_checksum: str | None, reason: str, policy: Policy, target: Target
 ) -> tuple[PlanCommit, DestinationSettings]:
-    """Return the commit that :func:`commit_plan` would send, and its declared destination."""
+    """Return the commit that ``commit_plan`` would send, and its declared destination."""
     commit = build_commit(
         _find_plan(context, run),
         actor=context.principal.name,
@@ -294,21 +252,12 @@ def _check_branch_variable(context: Context, planned: DestinationBinding, policy
     context.reporter.warning(f"{conflict} The plan's branch takes precedence.")
 
 
-async def _upload(context: Context, commit: PlanCommit) -> None:
-    """Copy the plan to the artifact store, if one is configured."""
-    store = context.settings.artifact_root
-    if isinstance(store, Path):
-        return
-    if await asyncio.to_thread(store_run, store, context.settings.cache_dir, commit):
-        context.reporter.info(f"Run {commit.run_id} is stored at {store}/{commit.artifact}")
-
-
-async def _send_commit(context: Context, commit: PlanCommit, destination: DestinationSettings) -> Receipt:
+async def send_commit(context: Context, commit: PlanCommit, destination: DestinationSettings) -> Receipt:
     """Publish a new commit if Kafka is configured. Submit any other directly to the inbox."""
     # Kafka cannot vouch for an actor, so an authenticated commit bypasses it.
     use_kafka = context.settings.kafka.is_configured and not commit.principal.is_proven
     if use_kafka and not ledger_exists(context.settings):  # This producer can reach only Kafka.
-        return await _publish(context, commit, row=None)
+        return await publish(context, commit, binding_id=None)
 
     ledger = await context.get_ledger()
     await require_single_binding(ledger, destination.binding, destination.alias_bindings)
@@ -321,7 +270,7 @@ async def _send_commit(context: Context, commit: PlanCommit, destination: Destin
             stored = await _repeat_or_resume(context, row, commit, earlier)
             return await build_receipt(ledger, row, commit.run_id, stored)
     if use_kafka:
-        return await _publish(context, commit, row)
+        return await publish(context, commit, row.id if row else None)
     row = row or await _register_binding(ledger, commit.binding)
     stored = await ledger.submit_commit(row.id, commit)
     return await build_receipt(ledger, row, commit.run_id, stored)
@@ -347,7 +296,8 @@ async def _repeat_or_resume(
     return stored
 
 
-async def _publish(context: Context, commit: PlanCommit, row: BindingRow | None) -> Receipt:
+async def publish(context: Context, commit: PlanCommit, binding_id: int | None) -> Receipt:
+    """Publish a commit to Kafka. ``binding_id`` is that of its destination, if that is known."""
     from producers.publish import publish_commit  # The Kafka client is slow to import.
 
     location = await publish_commit(context.settings.kafka, commit)
@@ -356,7 +306,7 @@ async def _publish(context: Context, commit: PlanCommit, row: BindingRow | None)
         commit_id=commit.commit_id,
         plan_checksum=commit.plan_checksum,
         binding=commit.binding,
-        binding_id=None if row is None else row.id,
+        binding_id=binding_id,
         command_id=None,
         first=None,
         position=None,

@@ -26,16 +26,17 @@ from typing import Literal
 
 from pydantic import BaseModel, ConfigDict
 
-from consumers.writer.history import read_history
 from consumers.writer.server import UnknownAddressError
+from ledger.app.apply import commit_plan, wait_for_run
+from ledger.app.backend import get_backend
+from ledger.app.backend.interface import Backend
 from ledger.app.context import Context, ledger_exists
 from ledger.app.destinations import Target
 from ledger.app.planning.inputs import ResolvedSource, Source, check_source, report_warnings, resolve_source
 from ledger.app.planning.review import Review, review_plan
 from ledger.app.policy import has_unrecorded_policy
-from ledger.app.runs.decisions import approve_plan
-from ledger.app.runs.execution import WaitOptions, get_run, wait_for_run
-from ledger.app.runs.submit import Receipt, commit_plan, resume_run, validate_reason
+from ledger.app.runs.execution import WaitOptions
+from ledger.app.runs.submit import Receipt, validate_reason
 from ledger.app.sync.retention import mark_disposable, remove_old_branches, remove_old_runs
 from ledger.app.sync.schedules import (
     describe_error,
@@ -46,6 +47,7 @@ from ledger.app.sync.schedules import (
     record_pass,
 )
 from ledger.app.sync.shortcut import PendingShortcut, Shortcut
+from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, UsageError
 from ledger.core.exit_codes import ExitCode
 from ledger.core.principal import SCHEDULER
@@ -295,7 +297,7 @@ class Pass:
             rounds = await self._run_rounds(watch=None if found is None else found.watch)
 
         proposal = rounds[-1].plan.backlog.proposal
-        proposed_run = None if proposal is None else await get_run(self.context, proposal.run_id)
+        proposed_run = None if proposal is None else await self._backend.get_run(proposal.run_id)
         report = _Report(rounds, proposed_run, is_shortcut=isinstance(found, Plan))
         await self._record(report)
         if report.ends_idle and not report.runs:
@@ -310,7 +312,7 @@ class Pass:
         report_warnings(self.context, self.source, plan.warnings)
         if plan.held_part is None or plan.held_part.duplicate_of is None:
             return _Round(plan)
-        return _Round(plan, held_run=await get_run(self.context, plan.held_part.duplicate_of))
+        return _Round(plan, held_run=await self._backend.get_run(plan.held_part.duplicate_of))
 
     async def _run_rounds(self, watch: Watch | None) -> list[_Round]:
         """Take the six steps. ``watch`` is for the shortcut, which can only save the first plan."""
@@ -374,7 +376,7 @@ class Pass:
             return replace(current, is_cut_short=True)
         reason = self.reason or "The earlier proposal has ended"
         async with self._recording_failure():
-            receipt = await resume_run(self._committer, backlog.approved_run, reason=reason, target=self._target)
+            receipt = await get_backend(self._committer).resume(self._binding, backlog.approved_run, reason)
         resumed = await self._record_and_wait(receipt, current.plan)
         return replace(current, runs=(*current.runs, resumed))
 
@@ -416,7 +418,7 @@ class Pass:
             return current
         review = await review_plan(self.context, held_plan.run)
         if held_plan.duplicate_of is not None:
-            run = await get_run(self.context, held_plan.duplicate_of)
+            run = await self._backend.get_run(held_plan.duplicate_of)
             if run.is_pending:  # It has been approved, and may need this process as its writer.
                 run = await wait_for_run(self.context, run.run_id, self.wait)
         elif await self._may_commit():
@@ -435,13 +437,7 @@ class Pass:
         if not self.prompts.release(review):
             return run
         reason = self.reason or "Confirmed during sync"
-        await approve_plan(
-            self._committer,
-            run.run_id,
-            reason=reason,
-            expected_checksum=run.plan_checksum,
-            confirm_lift=lambda _: False,  # Somebody may have rejected the run while the question was open.
-        )
+        await get_backend(self._committer).release(self._binding, run.run_id, run.plan_checksum, reason)
         return await wait_for_run(self.context, run.run_id, self.wait)
 
     # Step 6: a failed replacement
@@ -497,21 +493,18 @@ class Pass:
             raise  # These say nothing about the health of the sync.
         except ApplyLedgerError as error:
             is_misdirected = isinstance(error, UnknownBranchError | UnknownAddressError) and self.schedule is None
-            if ledger_exists(self.context.settings) and not self.options.only and not is_misdirected:
+            has_ledger = self.context.settings.server is not None or ledger_exists(self.context.settings)
+            if has_ledger and not self.options.only and not is_misdirected:
                 await record_failure(self.context, self.source.sync_target, describe_error(error))
             raise
 
     async def _report_other_requests(self, held_run: Run | None) -> None:
         """Mention the waiting changes that this pass did not ask for, such as the deletes of an earlier prune."""
-        ledger = await self.context.get_ledger()
-        row = await ledger.get_binding(self.source.destination.binding)
-        if row is None:
-            return
-        held_run_id = None if held_run is None else held_run.run_id
-        for approval in await ledger.list_pending_approvals(row.id, self.source.name):
-            if approval.state == "waiting" and approval.run_id != held_run_id:
+        status = await self._backend.read_source(self._binding, self.source.name)
+        for run_id in status.waiting_runs:
+            if held_run is None or run_id != held_run.run_id:
                 self.context.reporter.info(
-                    f"Changes of an earlier pass still wait for a decision. See `apply-ledger show {approval.run_id}`."
+                    f"Changes of an earlier pass still wait for a decision. See `apply-ledger show {run_id}`."
                 )
 
     # Asking and committing
@@ -544,9 +537,12 @@ class Pass:
         return self.context.on_behalf_of(SCHEDULER)
 
     @property
-    def _target(self) -> Target:
-        binding = self.source.destination.binding
-        return Target(binding.url, binding.branch)
+    def _backend(self) -> Backend:
+        return get_backend(self.context)
+
+    @property
+    def _binding(self) -> DestinationBinding:
+        return self.source.destination.binding
 
     async def _commit(self, plan: Plan) -> Run:
         """Commit a plan and wait until its run has ended or waits for a decision."""
@@ -559,7 +555,7 @@ class Pass:
                 expected_checksum=plan.plan_checksum,
                 reason=self.reason,
                 policy=self.policy.model_copy(update={"allow_deletes": allow_deletes}),
-                target=self._target,
+                target=Target(self._binding.url, self._binding.branch),
             )
         return await self._record_and_wait(receipt, plan)
 
@@ -579,26 +575,10 @@ async def _needs_commit(context: Context, source: ResolvedSource, plan: Plan, sa
     # Fingerprints and recorded deletes are left to the next full pass, or to the first after the merge.
     if saved.manifest.only or plan.backlog.proposal is not None:
         return False
-    return await _adds_to_baseline(context, source, saved)
-
-
-async def _adds_to_baseline(context: Context, source: ResolvedSource, saved: SavedPlan) -> bool:
-    """Return whether a plan without writes has other settings or recorded deletes than the last applied run."""
-    ledger = await context.get_ledger()
-    row = await ledger.get_binding(source.destination.binding)
-    policies = await ledger.read_drift_policies(row.id) if row else {}
-    if source.name in policies and policies[source.name] != (saved.manifest.on_drift or {}):
-        return True
-    previous = await ledger.get_baseline_manifest(row.id, source.name) if row else None
-    if row is None or previous is None:
-        return bool(saved.operations)
-    if saved.manifest.source_fingerprints != previous.source_fingerprints:  # The pass has confirmed new ones.
-        return True
-    if not saved.operations:
-        return False
-    # Recorded deletes are not executed, so every later plan repeats them under the same operation ids.
-    outcomes = await read_history(previous.run_id, ledger.iter_events(row.id, run_id=previous.run_id))
-    return not all(outcomes.has_success(operation.operation_id) for operation in saved.operations)
+    operation_ids = [operation.operation_id for operation in saved.operations]
+    return await get_backend(context).adds_to_baseline(
+        source.destination.binding, source.name, saved.manifest, operation_ids
+    )
 
 
 async def _can_release(run: Run, shown: Plan) -> bool:

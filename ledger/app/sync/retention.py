@@ -17,6 +17,7 @@ from pathlib import Path
 
 from consumers.writer.delivery.proposals import list_expired_proposals, remove_expired_branches
 from consumers.writer.settings import WriterHooks
+from ledger.app.backend import get_backend
 from ledger.app.context import Context
 from ledger.app.runs.local_writer import create_writer
 from ledger.app.settings import DestinationSettings
@@ -44,8 +45,7 @@ async def remove_old_runs(context: Context, source: str) -> None:
     """
     try:
         ages = await asyncio.to_thread(_list_run_ages, context.settings.cache_dir / source)
-        ledger = await context.get_ledger()
-        is_final = await ledger.find_final_runs([path.name for path in ages])
+        is_final = await get_backend(context).find_final_runs([path.name for path in ages])
         await asyncio.to_thread(_remove_runs, ages, is_final, context.settings.retention_days)
     except StoreError:
         return  # Only the ledger knows which runs are still needed. The next pass tries again.
@@ -69,6 +69,8 @@ async def remove_expired_runs(context: Context) -> None:
 
 async def remove_old_branches(context: Context, destination: DestinationSettings) -> None:
     """Remove the expired branches of proposals. A writer does so after each run, but an idle pass makes none."""
+    if context.settings.server is not None:
+        return
     with suppress(StoreError):  # The login may not be a writer's, or another writer may be at work.
         ledger = await context.get_ledger()
         row = await ledger.get_binding(destination.binding)

@@ -12,14 +12,16 @@ from collections.abc import Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 
+from ledger.app.backend import get_backend
+from ledger.app.backend.interface import PassRecord
 from ledger.app.context import Context
 from ledger.app.planning.inputs import ResolvedSource, get_scheduled_source, resolve_source
 from ledger.app.runs.submit import validate_reason
 from ledger.app.settings import SyncSettings
 from ledger.app.sync.retention import remove_old_runs
-from ledger.core.errors import ApplyLedgerError, ConflictError, NotFoundError, format_sentence
+from ledger.core.errors import ApplyLedgerError, ConflictError, ForbiddenError, NotFoundError, format_sentence
 from ledger.database.errors import StoreError
-from ledger.store.syncs import OpenProblem, PassSummary, SyncAction, SyncStatus, SyncTarget
+from ledger.store.syncs import PassSummary, SyncAction, SyncStatus, SyncTarget
 from producers.planner.result import Plan
 
 
@@ -131,37 +133,31 @@ async def record_commit(context: Context, target: SyncTarget, plan: Plan) -> Non
         needs_next_pass=bool(plan.findings or plan.held_part or plan.needs_second_pass),
         has_failed_write=True if plan.skips_failed_write else None,
     )
-    with suppress(StoreError):
-        ledger = await context.get_ledger()
-        await ledger.record_pass(target, warnings=plan.warnings, summary=summary)
+    await _record(context, target, PassRecord(warnings=plan.warnings, summary=summary))
 
 
 async def record_declined(context: Context, target: SyncTarget, plan: Plan) -> None:
     """Record that a sync is no longer in sync, because its plan was declined. Any other state says more, and stays."""
-    with suppress(StoreError):
-        ledger = await context.get_ledger()
-        for status in await ledger.list_syncs():
-            if SyncTarget(status.source, status.url, status.branch) == target and status.state == "in_sync":
-                summary = PassSummary(**dict(plan.omissions), needs_next_pass=True)
-                await ledger.record_pass(target, warnings=plan.warnings, summary=summary)
+    summary = PassSummary(**dict(plan.omissions), needs_next_pass=True)
+    await _record(context, target, PassRecord(warnings=plan.warnings, summary=summary, only_if_in_sync=True))
 
 
 async def record_pass(context: Context, target: SyncTarget, plan: Plan, summary: PassSummary, *, is_idle: bool) -> None:
     """Record a pass with the problems of its last plan. Unless it ends idle, its run decides whether it succeeded."""
-    with suppress(StoreError):
-        ledger = await context.get_ledger()
-        since = {problem.key: problem.since for problem in await ledger.list_open_problems(target)}
-        now = context.clock()
-        problems = [OpenProblem(**dict(problem), since=since.get(problem.key, now)) for problem in plan.findings]
-        await ledger.record_pass(target, is_idle=is_idle, problems=problems, warnings=plan.warnings, summary=summary)
+    record = PassRecord(is_idle=is_idle, problems=plan.findings, warnings=plan.warnings, summary=summary)
+    await _record(context, target, record)
 
 
 async def record_failure(context: Context, target: SyncTarget, message: str) -> None:
     """Record that a pass failed, and remove the directories that earlier failures have left."""
-    with suppress(StoreError):
-        ledger = await context.get_ledger()
-        await ledger.record_pass(target, error=message)
+    with suppress(ApplyLedgerError):  # Do not hide the error of the pass, which may well be the same.
+        await get_backend(context).record_pass(target, PassRecord(error=message))
         await remove_old_runs(context, target.source)
+
+
+async def _record(context: Context, target: SyncTarget, record: PassRecord) -> None:
+    with suppress(StoreError, ForbiddenError):
+        await get_backend(context).record_pass(target, record)
 
 
 async def record_sync_error(context: Context, name: str, message: str) -> None:

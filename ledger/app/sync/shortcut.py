@@ -150,6 +150,8 @@ class Shortcut:
         """
         if self.options.only or not self.options.use_cache:
             return None
+        if self.context.settings.server is not None:  # The revisions of the ledger are read from its database.
+            return None
         source_revision = await _read_source_revision(self.context, self.source)
         if source_revision is None:
             return None

@@ -14,15 +14,19 @@ from consumers.writer.worker import Worker
 from ledger.app.context import Context
 from ledger.app.runs.branches import watch_branches
 from ledger.app.runs.local_writer import create_writer
+from ledger.app.runs.uploads import remove_expired_uploads
 from ledger.app.servers import check_new_address
 from ledger.app.worker.monitoring import Component, Monitor, Task, run_components
 from ledger.app.worker.notifications import Notifier
 from ledger.app.worker.scheduler import Scheduler
 from ledger.audit.checkpoint import CheckpointScheduler
 from ledger.audit.keys import KeyFolder
+from ledger.core.cancellation import wait_unless_stopped
 from ledger.core.errors import ConfigurationError, UnavailableError
 from ledger.core.http_server import get_listener_url, open_listener, serve_until
 from ledger.store.ledger import Ledger
+
+_UPLOAD_SWEEP_SECONDS = 60.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,6 +58,8 @@ async def run_service(context: Context, options: ServiceOptions, stop: asyncio.E
     Raises:
         ApplyLedgerError: The settings are incomplete, or a component failed for a reason that a restart cannot fix.
     """
+    await context.get_dsns()  # Raises if only a server is configured.
+    context.settings = context.settings.model_copy(update={"server": None})  # Its passes use the database.
     await context.name_logs()  # A worker keeps its settings, so it must not start without these names.
     settings = context.settings
     if options.writers or options.intake:
@@ -105,11 +111,18 @@ async def _build_writers(context: Context) -> list[Component]:
     components = [
         Component("writers", run_worker, describe_problems),
         Component("branches", partial(watch_branches, context)),
+        Component("uploads", partial(_remove_uploads, context)),
     ]
     settings = context.settings
     if settings.checkpoint_events is not None or settings.checkpoint_seconds is not None:
         components.append(_build_checkpoints(context))
     return components
+
+
+async def _remove_uploads(context: Context, stop: asyncio.Event) -> None:
+    while not stop.is_set():
+        await remove_expired_uploads(context)
+        await wait_unless_stopped(stop, _UPLOAD_SWEEP_SECONDS)
 
 
 def _build_checkpoints(context: Context) -> Component:

@@ -276,7 +276,7 @@ def cli_sandbox() -> Iterator[RunningSandbox]:
 @pytest.fixture(scope="session")
 def cli_database() -> Iterator[Path]:
     """Yield the folder of the embedded database that all command-line tests share. Do not stop it."""
-    with _hold_database() as folder:
+    with hold_database() as folder:
         dsns = run_in_thread(EmbeddedPostgres(folder).ensure_running())
         keep_sessions([dsns.writer])
         yield folder
@@ -286,12 +286,13 @@ def cli_database() -> Iterator[Path]:
 @pytest.fixture
 def private_cli_database() -> Iterator[Path]:
     """Yield the folder of an embedded database for one test. A worker's metrics cover every sync in its ledger."""
-    with _hold_database() as folder:
+    with hold_database() as folder:
         yield folder
 
 
 @contextlib.contextmanager
-def _hold_database() -> Iterator[Path]:
+def hold_database() -> Iterator[Path]:
+    """Yield the folder for an embedded database, which is stopped and removed afterwards."""
     # The server's account must be able to enter every parent folder, which rules out tmp_path under root.
     folder = Path(tempfile.mkdtemp(prefix="apply-ledger-cli-"))
     os.chmod(folder, 0o755)

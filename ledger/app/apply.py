@@ -1,0 +1,165 @@
+"""Committing a saved plan and waiting for its run, through either backend."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from contextlib import suppress
+
+from ledger.app.backend import get_backend
+from ledger.app.context import Context
+from ledger.app.destinations import Target
+from ledger.app.lookup import find_run_directory, parse_run_id
+from ledger.app.runs.dry_run import DryRunResult
+from ledger.app.runs.execution import WaitOptions, format_continue_command
+from ledger.app.runs.local_writer import update_run_directory
+from ledger.app.runs.submit import Receipt, prepare_commit, validate_reason
+from ledger.core import telemetry
+from ledger.core.errors import ApplyLedgerError, NotFoundError, UnavailableError
+from ledger.events.commit import Policy
+from ledger.lifecycle.run import Run
+
+_INTAKE_NOTICE_DELAY = 3.0
+"""Seconds after which the user is told that a commit is still on Kafka."""
+
+
+async def commit_plan(
+    context: Context,
+    run: str,
+    *,
+    expected_checksum: str | None,
+    reason: str = "",
+    policy: Policy = Policy(),
+    target: Target = Target(),
+) -> Receipt:
+    """Queue a saved plan for the writer of its destination.
+
+    Args:
+        context: The installation and the caller.
+        run: ``<sync-name>/<run-id>``, or just the run ID.
+        expected_checksum: The checksum of the reviewed plan (G1). None accepts the plan as it is.
+        reason: Why the plan is applied.
+        policy: How the writer handles deletes, unknown outcomes, crashes and a stale plan.
+        target: Where to write. The address defaults to ``INFRAHUB_ADDRESS``, then to the plan's.
+
+    Raises:
+        RefusalError: The plan is altered, is not the reviewed one, or is for another destination.
+        ApplyLedgerError: The plan is missing, its destination is not declared, or the commit could not be sent.
+    """
+    validate_reason(context, reason)
+    with telemetry.span("commit", parent=context.traceparent) as span:
+        commit, destination = await asyncio.to_thread(
+            prepare_commit,
+            context,
+            run,
+            expected_checksum=expected_checksum,
+            reason=reason,
+            policy=policy,
+            target=target,
+        )
+        span.set_attribute("apply_ledger.run_id", commit.run_id)
+        commit = commit.model_copy(update={"traceparent": span.traceparent or context.traceparent})
+        return await get_backend(context).submit(commit, destination)
+
+
+async def dry_run(
+    context: Context,
+    run: str,
+    *,
+    policy: Policy,
+    expected_checksum: str | None = None,
+    target: Target = Target(),
+) -> DryRunResult:
+    """Check a saved plan as the writer would, and neither commit nor apply it. The arguments are a commit's."""
+    commit, destination = prepare_commit(
+        context, run, expected_checksum=expected_checksum, reason="", policy=policy, target=target
+    )
+    return await get_backend(context).check(commit, destination)
+
+
+async def apply_plan(
+    context: Context,
+    run: str,
+    *,
+    expected_checksum: str | None,
+    reason: str = "",
+    policy: Policy = Policy(),
+    target: Target = Target(),
+    wait: WaitOptions = WaitOptions(),
+) -> Run:
+    """Commit a saved plan and wait for the result. See ``commit_plan`` and :func:`wait_for_run`."""
+    receipt = await commit_plan(
+        context, run, expected_checksum=expected_checksum, reason=reason, policy=policy, target=target
+    )
+    return await wait_for_run(context, receipt, wait, target)
+
+
+async def wait_for_run(
+    context: Context, run: Receipt | str, wait: WaitOptions = WaitOptions(), target: Target = Target()
+) -> Run:
+    """Wait for a run to end and return it. A failed or refused run raises no error: check its ``state``.
+
+    ``run`` is the receipt of a commit or resume command, or the name of a run that is already in the ledger. If no
+    other process serves the destination, this one writes the run, and first any runs queued before it.
+
+    Raises:
+        UnavailableError: The run is still open after the timeout, or no intake has consumed its commit.
+        RefusalError: The intake refused the commit.
+    """
+    stop, detach = wait.stop or asyncio.Event(), wait.detach or asyncio.Event()
+    loop = asyncio.get_running_loop()
+    timer = None if wait.timeout is None else loop.call_later(wait.timeout, detach.set)
+    try:
+        if isinstance(run, str):
+            run_id, binding = parse_run_id(run), None
+        else:
+            run_id, binding = run.run_id, run.binding
+            await _wait_for_intake(context, run, stop, detach)
+        result = await get_backend(context).wait_for_run(
+            run_id, binding, target, stop, detach, may_write=wait.may_write
+        )
+    finally:
+        if timer is not None:
+            timer.cancel()
+    await _update_files(context, result)
+    if result.is_pending and timer is not None and loop.time() >= timer.when():
+        advice = "leave it to `apply-ledger work`"
+        if command := format_continue_command(result, run_id, target):
+            advice = f"continue it with `{command}`, or {advice}"
+        raise UnavailableError(f"Run {run_id} did not end within {wait.timeout:g} s.", next_action=advice)
+    # A worker may finish a new command before the wait begins, so the backend alone cannot tell. ``first`` is
+    # None if it is unknown whether the command is a duplicate, as with Kafka, and such a command counts as new.
+    is_new_command = isinstance(run, Receipt) and run.first is not False
+    already_finished = not is_new_command and result.already_finished
+    return result.model_copy(update={"already_finished": already_finished})
+
+
+async def _wait_for_intake(context: Context, receipt: Receipt, *cancel: asyncio.Event) -> None:
+    if receipt.message is None:  # It went straight to the inbox.
+        return
+    backend = get_backend(context)
+    subject = f"the commit of run {receipt.run_id} (message {receipt.message})"
+    timeout = 4 * context.settings.kafka.timeout
+    started_at, notified = time.monotonic(), False
+    while not await backend.is_consumed(receipt):
+        elapsed = time.monotonic() - started_at
+        if elapsed > timeout or any(event.is_set() for event in cancel):
+            raise UnavailableError(
+                f"No intake consumed {subject} within {elapsed:.0f} s.",
+                next_action="start `apply-ledger work` with these brokers; it is safe to commit again",
+            )
+        if elapsed > _INTAKE_NOTICE_DELAY and not notified:
+            notified = True
+            context.reporter.info(f"Waiting for `apply-ledger work` to consume {subject}.")
+        await asyncio.sleep(0.1)
+
+
+async def _update_files(context: Context, run: Run) -> None:
+    """Write the result into the run's directory, if this host has it. The result is in the ledger regardless."""
+    if run.commit is None:
+        return
+    try:
+        with suppress(NotFoundError):
+            update_run_directory(find_run_directory(context.settings.cache_dir, run.commit.artifact), run)
+    except (ApplyLedgerError, OSError) as error:
+        context.reporter.warning(f"The files of run {run.run_id} could not be updated: {error}")

@@ -1,0 +1,22 @@
+"""A producer's access to the ledger: through its database, or through its server (ADR 0050).
+
+``plan``, ``show``, ``commit``, ``apply``, ``sync`` and ``runs show`` are written against :class:`Backend`::
+
+    use case -> LocalBackend -> database
+    use case -> RemoteBackend -> HTTP -> ledger.web.producers -> LocalBackend -> database
+"""
+
+from __future__ import annotations
+
+from ledger.app.backend.interface import Backend
+from ledger.app.backend.local import LocalBackend
+from ledger.app.context import Context
+
+
+def get_backend(context: Context) -> Backend:
+    """Return the server in the settings, or else the database. A server never passes a request on to another."""
+    if context.settings.server is None or context.remote:
+        return LocalBackend(context)
+    from ledger.app.backend.remote import RemoteBackend  # Its message types are slow to build.
+
+    return RemoteBackend(context)

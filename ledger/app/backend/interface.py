@@ -1,0 +1,147 @@
+"""Everything that a producer asks of the ledger."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from typing import Protocol
+
+from pydantic import Field
+
+from ledger.app.destinations import Target
+from ledger.app.runs.dry_run import DryRunResult
+from ledger.app.runs.submit import Receipt
+from ledger.app.settings import DestinationSettings
+from ledger.core.binding import DestinationBinding
+from ledger.core.models import View
+from ledger.events.commit import PlanCommit, SourceName
+from ledger.infrahub.branches import Branch
+from ledger.infrahub.settings import InfrahubSettings
+from ledger.lifecycle.run import Run
+from ledger.ownership.rules import ObjectOwnership
+from ledger.plan.manifest import PlanManifest
+from ledger.plan.read import PlanArtifact
+from ledger.plan.report import Problem
+from ledger.review.context import ReviewContext
+from ledger.store.syncs import PassSummary, SyncTarget
+from producers.planner.request import LedgerState
+
+
+class StateQuery(View):
+    """The source that is about to be planned, and what the planner has found at its destination's address."""
+
+    source: SourceName
+    branch: Branch
+    deployment_id: str | None
+
+
+class SourceStatus(View):
+    """The fingerprints of a source's last applied plan, and its runs that wait for a decision."""
+
+    fingerprints: dict[str, str] = Field(default_factory=dict)
+    waiting_runs: tuple[str, ...] = ()
+
+
+class PassRecord(View):
+    """What a pass stores as the status of its sync. ``Ledger.record_pass`` describes the fields."""
+
+    is_idle: bool = False
+    error: str = ""
+    problems: tuple[Problem, ...] | None = None
+    warnings: tuple[str, ...] = ()
+    summary: PassSummary | None = None
+    only_if_in_sync: bool = Field(default=False, description="Leave a sync in any other state as it is.")
+
+
+class Backend(Protocol):
+    """The ledger, as a producer sees it.
+
+    Both implementations raise the same errors and send the same notices to the context's reporter. Any method can raise
+    ``LedgerUnavailableError``.
+    """
+
+    # Planning
+
+    async def read_state(
+        self,
+        destination: DestinationSettings,
+        query: StateQuery,
+        infrahub: InfrahubSettings | None,
+        *,
+        apply_here: bool,
+    ) -> LedgerState:
+        """Return what the ledger knows about a source, once pending checks and merges are recorded.
+
+        Args:
+            destination: Where the plan will go.
+            query: The source, and the branch and server that have answered.
+            infrahub: How this process can ask about merges. None leaves that to the workers.
+            apply_here: Whether this process will apply the plan if it can, and no worker serves the destination.
+        """
+
+    async def read_source(self, binding: DestinationBinding, source: str) -> SourceStatus:
+        """Return the status of any source, which is empty if the ledger does not know it."""
+
+    async def find_concurrent_run(self, binding: DestinationBinding, position: int) -> str | None:
+        """Return the run in flight, or else the last one that wrote after ``position``."""
+
+    # Reviewing
+
+    async def read_review_context(self, binding: DestinationBinding, manifest: PlanManifest) -> ReviewContext:
+        """Return whether a plan is stale, committed or decided."""
+
+    async def read_ownership(
+        self, binding: DestinationBinding, node_ids: Sequence[str]
+    ) -> Mapping[str, ObjectOwnership]:
+        """Return the present ownership of some nodes."""
+
+    async def read_plan(self, run_id: str) -> tuple[DestinationBinding, PlanArtifact]:
+        """Return a run's destination and the ledger's copy of its plan, or raise ``NotFoundError``."""
+
+    # Applying
+
+    async def check(self, commit: PlanCommit, destination: DestinationSettings) -> DryRunResult:
+        """Check the commit of a plan in ``cache_dir`` as the writer would, without submitting it."""
+
+    async def submit(self, commit: PlanCommit, destination: DestinationSettings) -> Receipt:
+        """Make a plan in ``cache_dir`` available to the writer, and send its commit. Repeating this is safe (G7)."""
+
+    async def is_consumed(self, receipt: Receipt) -> bool:
+        """Return whether a published commit is in the inbox. Raise ``RefusalError`` if the intake has refused it."""
+
+    async def wait_for_run(
+        self,
+        run_id: str,
+        binding: DestinationBinding | None,
+        target: Target,
+        stop: asyncio.Event,
+        detach: asyncio.Event,
+        *,
+        may_write: bool,
+    ) -> Run:
+        """Return a run once it has ended or one of the events is set, with ``already_finished`` if it had ended before.
+
+        Without ``binding``, ``target`` selects the destination. ``WaitOptions`` describes the other arguments.
+        """
+
+    async def get_run(self, run: str) -> Run:
+        """Return a committed run, or the latest one of a plan that has several. Raise ``NotFoundError`` if none."""
+
+    # The rest of a pass
+
+    async def adds_to_baseline(
+        self, binding: DestinationBinding, source: str, manifest: PlanManifest, operation_ids: Sequence[str]
+    ) -> bool:
+        """Return whether a plan without writes has other settings or recorded deletes than the last applied run."""
+
+    async def resume(self, binding: DestinationBinding, run_id: str, reason: str) -> Receipt:
+        """Queue a run again, with the policy of its commit."""
+
+    async def release(self, binding: DestinationBinding, run_id: str, checksum: str, reason: str) -> None:
+        """Release held changes that need no approver. This never lifts a rejection."""
+
+    async def record_pass(self, target: SyncTarget, record: PassRecord) -> None:
+        """Store the status of a sync."""
+
+    async def find_final_runs(self, run_ids: Sequence[str]) -> Mapping[str, bool]:
+        """Return whether each of these runs has ended for good. Those that were never committed are left out."""

@@ -1,0 +1,235 @@
+"""The backend of a process that has a database login. The server answers remote producers with it."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from consumers.writer.admission.staleness import check_ledger_id, check_staleness
+from consumers.writer.history import read_history
+from ledger.app.backend.interface import PassRecord, SourceStatus, StateQuery
+from ledger.app.backend.state import read_state
+from ledger.app.context import Context
+from ledger.app.destinations import Target
+from ledger.app.lookup import find_run_binding
+from ledger.app.runs.decisions import approve_plan, describe_outdated_request
+from ledger.app.runs.dry_run import DryRunResult, check_commit
+from ledger.app.runs.execution import get_run, load_run, write_or_follow
+from ledger.app.runs.submit import Receipt, resume_run, select_run_binding, send_commit
+from ledger.app.runs.uploads import share_plan
+from ledger.app.settings import DestinationSettings
+from ledger.core.binding import DestinationBinding
+from ledger.core.errors import Finding, NotFoundError, RefusalError
+from ledger.events.commit import PlanCommit
+from ledger.events.run_state import RunState
+from ledger.infrahub.settings import InfrahubSettings
+from ledger.lifecycle.approvals import Approval
+from ledger.lifecycle.run import Run
+from ledger.ownership.rules import ObjectOwnership
+from ledger.plan.manifest import PlanManifest
+from ledger.plan.read import PlanArtifact
+from ledger.review.context import ReviewContext
+from ledger.store.inbox import MessageLocation
+from ledger.store.ledger import Ledger
+from ledger.store.syncs import OpenProblem, SyncTarget
+from producers.planner.request import LedgerState
+
+
+@dataclass(frozen=True, slots=True)
+class LocalBackend:
+    """Implements ``Backend`` on the database."""
+
+    context: Context
+
+    async def read_state(
+        self,
+        destination: DestinationSettings,
+        query: StateQuery,
+        infrahub: InfrahubSettings | None,
+        *,
+        apply_here: bool,
+    ) -> LedgerState:
+        return await read_state(self.context, destination, query, infrahub, apply_here=apply_here)
+
+    async def read_source(self, binding: DestinationBinding, source: str) -> SourceStatus:
+        ledger = await self.context.get_ledger()
+        row = await ledger.get_binding(binding)
+        if row is None:
+            return SourceStatus()
+        baseline = await ledger.get_baseline_manifest(row.id, source)
+        approvals = await ledger.list_pending_approvals(row.id, source)
+        return SourceStatus(
+            fingerprints=(baseline.source_fingerprints if baseline else None) or {},
+            waiting_runs=tuple(approval.run_id for approval in approvals if approval.state == "waiting"),
+        )
+
+    async def find_concurrent_run(self, binding: DestinationBinding, position: int) -> str | None:
+        ledger = await self.context.get_ledger()
+        row = await ledger.get_binding(binding)
+        if row is None:
+            return None
+        if row.in_flight is not None and row.has_live_lease:
+            return row.in_flight.run_id
+        return await ledger.find_last_writing_run(row.id, position)
+
+    async def read_review_context(self, binding: DestinationBinding, manifest: PlanManifest) -> ReviewContext:
+        ledger = await self.context.get_ledger()
+        row = await ledger.get_binding(binding)
+        if row is None:
+            return ReviewContext(stale=await check_ledger_id(ledger, manifest))
+        committed = await ledger.get_run_commit(row.id, manifest.run_id) is not None
+        stale = await find_staleness(ledger, row.id, manifest)
+        review = ReviewContext(stale=stale, committed=committed, position=row.head_position)
+        approval = await ledger.get_approval(row.id, manifest.run_id) if committed else None
+        if approval is None:
+            return review
+        return replace(
+            review,
+            approval=approval,
+            rejected=frozenset(await find_rejected_targets(ledger, row.id, approval)),
+            outdated=await describe_outdated_request(ledger, row.id, approval),
+        )
+
+    async def read_ownership(
+        self, binding: DestinationBinding, node_ids: Sequence[str]
+    ) -> Mapping[str, ObjectOwnership]:
+        ledger = await self.context.get_ledger()
+        row = await ledger.get_binding(binding)
+        return {} if row is None else (await ledger.read_ownership(row.id, node_ids)).objects
+
+    async def read_plan(self, run_id: str) -> tuple[DestinationBinding, PlanArtifact]:
+        ledger = await self.context.get_existing_ledger()
+        row = await find_run_binding(ledger, run_id)
+        if await ledger.get_artifact(row.id, run_id) is None:
+            raise NotFoundError(f"No writer has verified run {run_id}.", next_action="show it where it was planned")
+        return row.binding, await ledger.read_plan(row.id, run_id)
+
+    async def check(self, commit: PlanCommit, destination: DestinationSettings) -> DryRunResult:
+        return await check_commit(self.context, commit, destination, self.context.settings.cache_dir)
+
+    async def submit(self, commit: PlanCommit, destination: DestinationSettings) -> Receipt:
+        await share_plan(self.context, commit)
+        return await send_commit(self.context, commit, destination)
+
+    async def is_consumed(self, receipt: Receipt) -> bool:
+        ledger = await self.context.get_ledger()
+        row = await ledger.get_binding(receipt.binding)
+        if row is not None and await ledger.get_run_commit(row.id, receipt.run_id) is not None:
+            return True
+        topic, partition, offset = str(receipt.message).split("/")
+        location = MessageLocation(topic, int(partition), int(offset))
+        if reason := await ledger.get_message_refusal(location, receipt.message_body):
+            subject = f"the commit of run {receipt.run_id} (message {location})"
+            raise RefusalError(
+                f"The intake refused {subject}.",
+                checked=subject,
+                expected="a valid commit",
+                found=reason,
+                next_action="fix the cause and commit again; nothing was written",
+            )
+        return False
+
+    async def wait_for_run(
+        self,
+        run_id: str,
+        binding: DestinationBinding | None,
+        target: Target,
+        stop: asyncio.Event,
+        detach: asyncio.Event,
+        *,
+        may_write: bool,
+    ) -> Run:
+        ledger = await self.context.get_ledger()
+        row = None if binding is None else await ledger.get_binding(binding)
+        row = row or await select_run_binding(self.context, run_id, target)
+        was_pending = await write_or_follow(self.context, row, run_id, target, stop, detach, may_write=may_write)
+        run = await load_run(self.context, row, run_id)
+        return run.model_copy(update={"already_finished": not was_pending})
+
+    async def get_run(self, run: str) -> Run:
+        return await get_run(self.context, run)
+
+    async def adds_to_baseline(
+        self, binding: DestinationBinding, source: str, manifest: PlanManifest, operation_ids: Sequence[str]
+    ) -> bool:
+        ledger = await self.context.get_ledger()
+        row = await ledger.get_binding(binding)
+        policies = await ledger.read_drift_policies(row.id) if row else {}
+        if source in policies and policies[source] != (manifest.on_drift or {}):
+            return True
+        previous = await ledger.get_baseline_manifest(row.id, source) if row else None
+        if row is None or previous is None:
+            return bool(operation_ids)
+        if manifest.source_fingerprints != previous.source_fingerprints:  # The pass has confirmed new ones.
+            return True
+        if not operation_ids:
+            return False
+        # Recorded deletes are not executed, so every later plan repeats them under the same operation ids.
+        outcomes = await read_history(previous.run_id, ledger.iter_events(row.id, run_id=previous.run_id))
+        return not all(outcomes.has_success(operation_id) for operation_id in operation_ids)
+
+    async def resume(self, binding: DestinationBinding, run_id: str, reason: str) -> Receipt:
+        return await resume_run(self.context, run_id, reason=reason, target=Target(binding.url, binding.branch))
+
+    async def release(self, binding: DestinationBinding, run_id: str, checksum: str, reason: str) -> None:
+        await approve_plan(
+            self.context,
+            run_id,
+            reason=reason,
+            expected_checksum=checksum,
+            target=Target(binding.url, binding.branch),
+            confirm_lift=lambda _: False,  # Somebody may have rejected the run while the question was open.
+        )
+
+    async def record_pass(self, target: SyncTarget, record: PassRecord) -> None:
+        ledger = await self.context.get_ledger()
+        if record.only_if_in_sync:
+            statuses = [status for status in await ledger.list_syncs() if status.state == "in_sync"]
+            if target not in [SyncTarget(status.source, status.url, status.branch) for status in statuses]:
+                return
+        problems = None
+        if record.problems is not None:
+            since = {problem.key: problem.since for problem in await ledger.list_open_problems(target)}
+            now = self.context.clock()
+            problems = [OpenProblem(**dict(problem), since=since.get(problem.key, now)) for problem in record.problems]
+        await ledger.record_pass(
+            target,
+            is_idle=record.is_idle,
+            error=record.error,
+            problems=problems,
+            warnings=record.warnings,
+            summary=record.summary,
+        )
+
+    async def find_final_runs(self, run_ids: Sequence[str]) -> Mapping[str, bool]:
+        ledger = await self.context.get_ledger()
+        return await ledger.find_final_runs(list(run_ids))
+
+
+async def find_rejected_targets(ledger: Ledger, binding_id: int, approval: Approval) -> set[str]:
+    """Return the changes of a run whose rejection still holds."""
+    if approval.state != "rejected":
+        return set()
+    return set(await ledger.find_rejected_targets(binding_id, approval))
+
+
+async def find_staleness(ledger: Ledger, binding_id: int, manifest: PlanManifest) -> list[Finding]:
+    """Return the findings with which the plan's own destination would refuse it as stale. An applied plan has none."""
+    if manifest.source is None or manifest.destination_binding is None:
+        return []
+    if foreign := await check_ledger_id(ledger, manifest):
+        return list(foreign)
+    has_waited = await ledger.get_approval(binding_id, manifest.run_id) is not None
+    error = await check_staleness(
+        ledger,
+        binding_id,
+        manifest,
+        source=manifest.source,
+        bindings=[manifest.destination_binding],
+        has_waited=has_waited,
+    )
+    if error is None:
+        return []
+    run = await ledger.get_run(binding_id, manifest.run_id)
+    return [] if run is not None and run.state is RunState.APPLIED else list(error.findings)

@@ -1,0 +1,213 @@
+"""The JSON that a server sends to a remote backend.
+
+Most results travel as they are. A ``LedgerState`` would be too large for that: 100,000 waiting changes all refer to the
+same approval, and parsed ownership takes more memory than the inventory. So its message has each shared value once, and
+keeps the ownership of each object as the text that the database has.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from itertools import groupby
+from typing import Any, Generic, Literal, NamedTuple, Self, TypeVar, get_type_hints
+
+from pydantic import ConfigDict, Field, TypeAdapter, create_model
+
+from ledger.app.runs.submit import Receipt
+from ledger.core.binding import DestinationBinding
+from ledger.core.errors import SafeText
+from ledger.core.models import View
+from ledger.events.catalog import Precedence
+from ledger.events.commit import PlanCommit
+from ledger.lifecycle.approvals import Approval
+from ledger.lifecycle.held_changes import HeldChange, HeldClaim
+from ledger.lifecycle.proposals import Proposal
+from ledger.ownership.field_history import FieldHistory
+from ledger.ownership.rules import ObjectOwnership, Ownership
+from ledger.plan.changes import Change
+from ledger.plan.holds import Hold
+from ledger.plan.ids import TargetId
+from ledger.plan.manifest import DriftPolicies
+from ledger.projections.ownership_table import StoredOwnership
+from producers.planner.request import LedgerState
+
+T = TypeVar("T")
+
+to_json = TypeAdapter(object).dump_json
+"""Encodes any mix of models, dataclasses and plain values."""
+
+
+class Notice(View):
+    """A message for the person who has made the request."""
+
+    level: Literal["info", "warning"]
+    text: SafeText
+
+
+class Answer(View, Generic[T]):
+    """The result of a request, and what the server has reported while it worked on it."""
+
+    result: T
+    notices: list[Notice]
+
+
+class UploadResult(View):
+    """The acknowledgement of an upload."""
+
+    commit: PlanCommit = Field(description="The commit to publish: as uploaded, but with any alias resolved.")
+    binding_id: int | None
+    receipt: Receipt | None = Field(description="null if the commit is still to be published.")
+
+
+class Access(View):
+    """What a server says about itself and about the caller's token."""
+
+    version: str
+    name: str
+    may_commit: bool
+    unserved: list[DestinationBinding] = Field(description="The caller's destinations that have no worker.")
+
+
+class RunProgress(View):
+    """A look at a run that a producer waits for. ``done`` counts operations."""
+
+    binding_id: int
+    is_pending: bool
+    done: int
+
+
+class StoredPlan(View):
+    """The ledger's copy of a plan, with its files by path."""
+
+    binding: DestinationBinding
+    files: dict[str, str]
+
+
+def encode_objects(objects: Mapping[str, ObjectOwnership]) -> dict[str, str]:
+    """Return the ownership of some nodes in the form that ``StoredOwnership.from_documents`` reads."""
+    if isinstance(objects, StoredOwnership):
+        return objects.documents
+    return {node_id: owned.model_dump_json() for node_id, owned in objects.items()}
+
+
+class _OwnershipMessage(View):
+    documents: dict[str, str]
+    precedence: Precedence
+    position: int
+    field_history: FieldHistory
+    inherited: set[str]
+    drift_policies: dict[str, DriftPolicies]
+
+    @classmethod
+    def encode(cls, ownership: Ownership) -> Self:
+        return cls(
+            documents=encode_objects(ownership.objects),
+            precedence=ownership.precedence,
+            position=ownership.position,
+            field_history=ownership.field_history,
+            inherited=set(ownership.inherited),
+            drift_policies=dict(ownership.drift_policies),
+        )
+
+    def decode(self) -> Ownership:
+        objects = StoredOwnership.from_documents(self.documents)
+        return Ownership(
+            objects, self.precedence, self.position, self.field_history, self.inherited, self.drift_policies
+        )
+
+
+class _HeldChanges(View):
+    """Consecutive changes of the same request."""
+
+    approval: Approval
+    forced: frozenset[tuple[TargetId, str]]
+    changes: list[tuple[Change, Hold | None]]
+
+
+def _group_changes(held: Iterable[HeldChange]) -> list[_HeldChanges]:
+    groups = []
+    for (approval, forced), items in groupby(held, key=lambda item: (item.approval, item.forced)):
+        changes = [(item.change, item.hold) for item in items]
+        groups.append(_HeldChanges(approval=approval, forced=frozenset(forced), changes=changes))
+    return groups
+
+
+def _list_changes(groups: Iterable[_HeldChanges]) -> list[HeldChange]:
+    return [
+        HeldChange(change, group.approval, hold, group.forced) for group in groups for change, hold in group.changes
+    ]
+
+
+def _group_claims(held: Iterable[HeldClaim]) -> list[tuple[Approval, list[Change]]]:
+    groups = groupby(held, key=lambda item: item.approval)
+    return [(approval, [item.change for item in items]) for approval, items in groups]
+
+
+def _list_claims(groups: Iterable[tuple[Approval, list[Change]]]) -> list[HeldClaim]:
+    return [HeldClaim(change, approval) for approval, changes in groups for change in changes]
+
+
+def _group_nodes(by_node: Mapping[str, T]) -> list[tuple[T, list[str]]]:
+    return [(value, list(node_ids)) for value, node_ids in groupby(by_node, key=by_node.__getitem__)]
+
+
+def _map_nodes(groups: Iterable[tuple[T, list[str]]]) -> dict[str, T]:
+    return {node_id: value for value, node_ids in groups for node_id in node_ids}
+
+
+class _Codec(NamedTuple):
+    """How a field of the state travels, unless it is None."""
+
+    message_type: Any
+    encode: Callable[[Any], Any]
+    decode: Callable[[Any], Any]
+
+
+_CHANGES = _Codec(list[_HeldChanges], _group_changes, _list_changes)
+_CLAIMS = _Codec(list[tuple[Approval, list[Change]]], _group_claims, _list_claims)
+_CODECS = {
+    "ownership": _Codec(_OwnershipMessage | None, _OwnershipMessage.encode, _OwnershipMessage.decode),
+    "waiting": _CHANGES,
+    "rejected": _CHANGES,
+    "proposed": _CHANGES,
+    "waiting_claims": _CLAIMS,
+    "rejected_claims": _CLAIMS,
+    "proposed_claims": _Codec(list[tuple[Proposal, list[str]]], _group_nodes, _map_nodes),
+    "outgoing_keys": _Codec(list[tuple[Approval, list[str]]], _group_nodes, _map_nodes),
+}
+
+# The fields are derived from the class, so that a new one cannot be left behind. A producer of another version fails on
+# a missing or unknown field, instead of planning without it.
+_FIELD_TYPES = get_type_hints(LedgerState) | {name: codec.message_type for name, codec in _CODECS.items()}
+del _FIELD_TYPES["past_writes"]  # It has functions, which become further requests.
+_StateFields = create_model("StateFields", __config__=ConfigDict(extra="forbid", defer_build=True), **_FIELD_TYPES)
+
+
+class StateMessage(View):
+    """A ``LedgerState``. The deleted nodes are those of its ``past_writes``, if it has any."""
+
+    state: _StateFields
+    deleted: set[str] | None
+    deleted_directly: set[str]
+
+    @classmethod
+    def encode(cls, state: LedgerState) -> Self:
+        """Return the message of a state."""
+        values = {name: getattr(state, name) for name in _FIELD_TYPES}
+        for name, codec in _CODECS.items():
+            if values[name] is not None:
+                values[name] = codec.encode(values[name])
+        past = state.past_writes
+        return cls(
+            state=_StateFields(**values),
+            deleted=set(past.deleted) if past else None,
+            deleted_directly=set(past.deleted_directly) if past else set(),
+        )
+
+    def decode(self) -> LedgerState:
+        """Return the state without its ``past_writes``."""
+        values: dict[str, Any] = dict(self.state)
+        for name, codec in _CODECS.items():
+            if values[name] is not None:
+                values[name] = codec.decode(values[name])
+        return LedgerState(**values)

@@ -1,0 +1,167 @@
+"""Reading from the database what the planner needs to know."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+
+from consumers.writer.server import require_single_log
+from ledger.app.backend.interface import StateQuery
+from ledger.app.context import Context
+from ledger.app.policy import predict_policy
+from ledger.app.runs.branches import notice_endings
+from ledger.app.runs.checks import check_unknown_outcomes
+from ledger.app.servers import add_server
+from ledger.app.settings import DestinationSettings
+from ledger.core.binding import DestinationBinding
+from ledger.database.errors import LedgerUnavailableError
+from ledger.database.log import BindingRow
+from ledger.events.catalog import Precedence
+from ledger.infrahub.settings import InfrahubSettings
+from ledger.lifecycle.approvals import Approval
+from ledger.ownership.rules import Ownership
+from ledger.plan.manifest import SourceRevision
+from ledger.store.ledger import Ledger
+from ledger.store.syncs import SyncTarget
+from producers.planner.request import LedgerState
+
+
+async def read_state(
+    context: Context,
+    destination: DestinationSettings,
+    query: StateQuery,
+    infrahub: InfrahubSettings | None,
+    *,
+    apply_here: bool,
+) -> LedgerState:
+    """Return what the ledger knows about a source, as ``Backend.read_state`` describes it."""
+    binding, source, branch, deployment_id = destination.binding, query.source, query.branch, query.deployment_id
+    policy = await predict_policy(context, binding)
+    state = LedgerState(
+        approval=policy.get_approval_policy(source),
+        max_deletes=policy.max_deletes,
+        deliver=policy.deliver,
+        requires_proposal=policy.deliver == "proposed_change",
+    )
+    try:
+        ledger = await context.get_ledger()
+        if not destination.separate:
+            await require_single_log(ledger, binding.url, deployment_id)
+        await check_unknown_outcomes(context, destination)
+        if infrahub is not None:
+            await notice_endings(context, destination, infrahub)
+        row = await ledger.get_binding(binding)
+        base = None if branch.base is None else await ledger.get_binding(binding.with_branch(branch.base))
+        # This comes first, so that a write during any of the later reads makes the plan stale.
+        revision = await ledger.get_source_revision(row.id, source) if row else SourceRevision()
+        ownership = await read_ownership(context, binding, base=base, apply_here=apply_here)
+        known = replace(
+            state,
+            ledger_id=await ledger.read_id(),
+            position=0 if row is None else row.head_position,
+            revision=revision,
+            ownership=ownership,
+            fingerprints=await _read_fingerprints(ledger, (row, base), source),
+        )
+        if row is not None:
+            known = await _add_earlier_runs(known, ledger, row, source)
+        return await add_server(
+            known, ledger, source, deployment_id, row=row, base=base, is_default_branch=branch.is_default
+        )
+    except LedgerUnavailableError as error:
+        if context.remote:  # The producer tries again.
+            raise
+        context.reporter.warning(
+            f"{error.message} Planning without ownership: conflicts and renames are not detected, and the writer will "
+            "refuse the plan if it changes what another source owns."
+        )
+        return state
+
+
+async def _read_fingerprints(ledger: Ledger, rows: Sequence[BindingRow | None], source: str) -> Mapping[str, str]:
+    """Return the fingerprints of the first binding that has a baseline. A new branch has the default branch's."""
+    for row in rows:
+        baseline = None if row is None else await ledger.get_baseline_manifest(row.id, source)
+        if baseline is not None:
+            return baseline.source_fingerprints or {}
+    return {}
+
+
+async def _add_earlier_runs(state: LedgerState, ledger: Ledger, row: BindingRow, source: str) -> LedgerState:
+    waiting = await ledger.list_waiting_changes(row.id, source)
+    waiting_claims = await ledger.list_waiting_claims(row.id, source)
+    proposal = await ledger.get_open_proposal(row.id, source)
+    proposed_run = await ledger.get_run(row.id, proposal.run_id) if proposal else None
+    return replace(
+        state,
+        proposal=proposal,
+        proposed=await ledger.list_proposed_changes(proposed_run) if proposed_run and not proposed_run.reverts else (),
+        proposed_claims=await ledger.find_proposed_claims(row.id, source),
+        outgoing_keys=await _find_outgoing_keys(ledger, row.id, source),
+        failed_writes=await ledger.list_failed_writes(row.id, source),
+        unstable_writes=await ledger.list_unstable_writes(row.id, SyncTarget(source, row.url, row.branch)),
+        # A revert waits under the name of the source, whose passes say nothing about it.
+        waiting=[change for change in waiting if change.approval.request.reverts is None],
+        waiting_claims=[claim for claim in waiting_claims if claim.approval.request.reverts is None],
+        rejected=await ledger.list_rejected_changes(row.id, source),
+        rejected_claims=await ledger.list_rejected_claims(row.id, source),
+    )
+
+
+async def _find_outgoing_keys(ledger: Ledger, binding_id: int, source: str) -> dict[str, Approval]:
+    """Return the nodes whose rename or delete by another source waits, is proposed or was rejected."""
+    changes = []
+    for approval in [*await ledger.list_rejections(binding_id), *await ledger.list_pending_approvals(binding_id)]:
+        if approval.request.source != source:
+            changes += await ledger.list_changes(binding_id, approval)
+    for proposal in await ledger.list_rival_proposals(binding_id, source):
+        if run := await ledger.get_run(binding_id, proposal.run_id):
+            changes += await ledger.list_proposed_changes(run)
+    return {change.target: change.approval for change in changes if change.gives_up_key}
+
+
+async def read_ownership(
+    context: Context, binding: DestinationBinding, *, base: BindingRow | None = None, apply_here: bool = False
+) -> Ownership:
+    """Return the current ownership of a destination's objects, with the precedence that its writer will use.
+
+    That is the precedence in the settings. If they have none, it is the recorded one, unless this process will be the
+    writer and remove it. The result then has no precedence, and the user is warned.
+
+    Args:
+        context: The installation.
+        binding: The destination.
+        base: The server's default branch, if ``binding`` is another branch.
+        apply_here: Whether this process will apply the plan, unless a worker serves the destination.
+    """
+    ledger = await context.get_ledger()
+    row = await ledger.get_binding(binding)
+    declared = context.settings.get_precedence(binding)
+    if base is not None and all(life.branch != binding.branch for life in await ledger.list_open_lives(base.url)):
+        # No run has been admitted to this branch yet, so it inherits everything.
+        await ledger.wait_for_ownership(base.id)
+        inherited = await ledger.read_ownership(base.id)
+        ownership = replace(inherited, position=row.head_position if row else 0, inherited=inherited.objects)
+    elif row is not None:
+        await ledger.wait_for_ownership(row.id)
+        ownership = await ledger.read_ownership(row.id)
+    else:
+        return Ownership({}, declared, 0)
+    if declared.source_names:
+        return replace(ownership, precedence=declared)
+    if ownership.precedence.source_names and apply_here and await _will_record_precedence(context, row):
+        context.reporter.warning(
+            "These settings have no precedence, so applying this plan removes the recorded one. "
+            "To keep it, use the apply-ledger.toml that has [destination.precedence]."
+        )
+        return replace(ownership, precedence=Precedence())
+    return ownership
+
+
+async def _will_record_precedence(context: Context, row: BindingRow | None) -> bool:
+    """Return whether applying a plan here replaces the recorded precedence by that of the settings, even by none."""
+    if not context.settings.restricts_destinations:  # There is no [[destination]], and only that sets a policy.
+        return False
+    ledger = await context.get_ledger()
+    has_other_writer = ledger.is_committer or (row is not None and await ledger.is_served(row))
+    return not has_other_writer

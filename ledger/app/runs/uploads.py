@@ -1,0 +1,142 @@
+"""Making the files of a committed plan available to every worker, and removing them afterwards (ADR 0050).
+
+They go to the object store if there is one, and otherwise into the database. An upload is as untrusted as any plan:
+the checks here only keep rubbish out of the store, and the writer verifies the files again (G1).
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager
+from functools import partial
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from ledger.app.context import Context
+from ledger.app.runs.dry_run import DryRunResult, check_commit
+from ledger.app.runs.submit import Receipt, send_commit, validate_reason
+from ledger.app.settings import DestinationSettings
+from ledger.core.errors import ApplyLedgerError, ConflictError, UsageError
+from ledger.events.commit import PlanCommit
+from ledger.kafka.messages import decode_commit, encode_commit
+from ledger.plan.describe import short_repr
+from ledger.plan.errors import raise_for_findings
+from ledger.plan.files import is_run_file, write_run_files
+from ledger.plan.manifest import decode_manifest
+from ledger.plan.read import RawPlanArtifact
+from ledger.plan.verify import verify_plan
+from producers.commit import read_run_files
+
+MAX_UNCOMMITTED_UPLOADS = 50
+"""The number of a token's uploads that may wait for their commit to be published."""
+
+
+async def share_plan(context: Context, commit: PlanCommit) -> None:
+    """Copy a plan from this host's ``cache_dir`` to where other hosts find it, if they may need to."""
+    settings, store = context.settings, context.settings.artifact_root
+    read_files = partial(asyncio.to_thread, read_run_files, settings.cache_dir, commit)
+    # The scheduler and the API commit for others. With the embedded database, all workers are on this host.
+    if context.remote and settings.dsn is not None and not (await context.get_ledger()).is_committer:
+        await _store(context, commit, await read_files(), sent=commit)
+    elif not isinstance(store, Path) and await asyncio.to_thread(store.publish, commit.artifact, await read_files()):
+        context.reporter.info(f"Run {commit.run_id} is stored at {store}/{commit.artifact}")
+
+
+async def accept_upload(
+    context: Context, sent: PlanCommit, files: Mapping[str, bytes], *, will_publish: bool
+) -> Receipt | None:
+    """Store a remote producer's plan, and submit its commit in the name of the context's caller.
+
+    Returns:
+        The receipt, or None if the commit is new and the producer ``will_publish`` it to Kafka.
+
+    Raises:
+        UsageError, RefusalError, ErrorGroup: The commit is invalid, or the files are not its plan.
+        ConflictError: The token has too many uploads whose commits have not arrived.
+    """
+    validate_reason(context, sent.reason)
+    commit, destination = _adopt_commit(context, sent)
+    ledger = await context.get_ledger()
+    if await ledger.count_uncommitted_uploads(commit) >= MAX_UNCOMMITTED_UPLOADS:
+        raise ConflictError(
+            f"This token has uploaded {MAX_UNCOMMITTED_UPLOADS} plans that were never committed.",
+            next_action="check that `apply-ledger work` reads the commit topic, or ask for a new token",
+        )
+    async with _unpack(commit, files) as root:
+        listed_files = await asyncio.to_thread(read_run_files, root, commit)
+    await _store(context, commit, listed_files, sent=sent)
+
+    row = await ledger.get_binding(commit.binding)
+    is_repeat = row is not None and await ledger.get_run_commit(row.id, commit.run_id) is not None
+    if will_publish and not is_repeat:  # Only the inbox can say at once what a repeat does.
+        return None
+    return await send_commit(context, commit, destination)
+
+
+async def check_upload(context: Context, sent: PlanCommit, files: Mapping[str, bytes]) -> DryRunResult:
+    """Check a remote producer's plan as the writer would, and keep nothing."""
+    commit, destination = _adopt_commit(context, sent)
+    async with _unpack(commit, files) as root:
+        return await check_commit(context, commit, destination, root)
+
+
+def _adopt_commit(context: Context, sent: PlanCommit) -> tuple[PlanCommit, DestinationSettings]:
+    """Return a commit with the caller's identity in place of the one that it claims, and its declared destination."""
+    decode_commit(encode_commit(sent))  # An uploaded commit must pass the same checks as a published one.
+    if sent.artifact != f"{sent.source}/{sent.run_id}":  # It could take the place of another source's plan.
+        raise UsageError(
+            "The commit's artifact is not its own source and run.", next_action=f"set it to {sent.source}/{sent.run_id}"
+        )
+    destination = context.settings.get_destination(sent.binding)
+    return sent.model_copy(update={"binding": destination.binding}).attribute_to(context.principal), destination
+
+
+@asynccontextmanager
+async def _unpack(commit: PlanCommit, files: Mapping[str, bytes]) -> AsyncIterator[Path]:
+    """Yield a temporary folder with the verified run directory of a commit."""
+    for name in files:
+        if not is_run_file(name):
+            raise UsageError(
+                f"The upload has a file {short_repr(name)}, which is no part of a plan.",
+                next_action="send only the files in plan/ and A/, each named by its path in the run directory",
+            )
+    with TemporaryDirectory(prefix="apply-ledger-upload-") as root:
+        run_dir = Path(root, commit.artifact)
+        await asyncio.to_thread(write_run_files, run_dir, files)
+        await asyncio.to_thread(_verify, commit, RawPlanArtifact(run_dir, files))
+        yield Path(root)
+
+
+def _verify(commit: PlanCommit, raw: RawPlanArtifact) -> None:
+    raise_for_findings(verify_plan(artifact=raw, run_id=commit.run_id, config_version=commit.config_version))
+    planned_source = decode_manifest(raw.manifest_bytes).get("source")
+    if planned_source not in (None, commit.source):
+        raise UsageError(
+            f"The plan is of source {short_repr(planned_source)}, but its commit names '{commit.source}'.",
+            next_action="copy the source from the plan's manifest",
+        )
+
+
+async def _store(context: Context, commit: PlanCommit, files: Mapping[str, bytes], *, sent: PlanCommit) -> None:
+    store = context.settings.artifact_root
+    if not isinstance(store, Path):
+        await asyncio.to_thread(store.publish, commit.artifact, files)
+        files = {}
+    ledger = await context.get_ledger()
+    await ledger.store_upload(commit, files, sent=sent)
+
+
+async def remove_expired_uploads(context: Context) -> None:
+    """Remove the uploads that no writer will read. After an error, warn and leave the rest to the next call."""
+    store = context.settings.artifact_root
+    try:
+        ledger = await context.get_ledger()
+        for upload in await ledger.list_expired_uploads(context.settings.retention_days):
+            if upload.is_in_object_store and await ledger.count_uploads_at(upload.artifact) == 1:
+                if isinstance(store, Path):
+                    continue  # This is left to a worker that has the object store.
+                await asyncio.to_thread(store.remove, upload.artifact)
+            await ledger.remove_upload(upload)
+    except ApplyLedgerError as error:
+        context.reporter.warning(f"Old uploads could not be removed. {error}")

@@ -1,0 +1,83 @@
+"""Uploads: the files of committed plans, kept until no writer needs them, and the commits that came with them."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import zlib
+from collections.abc import Mapping
+from datetime import datetime
+from typing import NamedTuple
+
+from ledger.core.principal import ProofFields
+from ledger.database.connections import Session
+from ledger.events.commit import PlanCommit
+from ledger.plan.canonical import canonical_json_bytes
+from ledger.store.inbox import parse_commit
+
+
+class ExpiredUpload(NamedTuple):
+    """An upload that can be removed. ``artifact`` is ``<sync name>/<run id>``."""
+
+    id: int
+    uploaded_at: datetime
+    artifact: str
+    is_in_object_store: bool
+
+
+class UploadQueries:
+    """The upload methods of ``Ledger``. Files are given by their path in the run directory."""
+
+    _session: Session
+
+    async def store_upload(self, commit: PlanCommit, files: Mapping[str, bytes], *, sent: PlanCommit) -> None:
+        """Store the files of a commit. Retrying is safe.
+
+        Args:
+            commit: The commit with its uploader's identity.
+            files: Empty if an object store has them.
+            sent: The commit as its uploader may publish it.
+        """
+        contents = await asyncio.to_thread(lambda: [zlib.compress(data, level=1) for data in files.values()])
+        body = commit.canonical_bytes().decode()
+        await self._session.fetch_value("store_upload", _hash_commit(sent), commit.via, body, list(files), contents)
+
+    async def has_uploaded_files(self, commit: PlanCommit) -> bool:
+        """Return whether the database has the files of a commit."""
+        return bool(await self._session.fetch_value("has_uploaded_files", bytes.fromhex(commit.artifact_digest)))
+
+    async def read_uploaded_files(self, commit: PlanCommit) -> dict[str, bytes]:
+        """Return the files of a commit, or none if the database does not have them."""
+        row = await self._session.fetch_optional("uploaded_files", bytes.fromhex(commit.artifact_digest))
+        if row is None:
+            return {}
+        contents = await asyncio.to_thread(lambda: [zlib.decompress(data) for data in row["contents"]])
+        return dict(zip(row["paths"], contents, strict=True))
+
+    async def find_uploaded_commit(self, published: PlanCommit) -> PlanCommit | None:
+        """Return a published commit with the identity of its uploader, or None if nobody has uploaded an equal one."""
+        body = await self._session.fetch_value("uploaded_commit", _hash_commit(published))
+        return None if body is None else parse_commit(body, published.run_id)
+
+    async def count_uncommitted_uploads(self, commit: PlanCommit) -> int:
+        """Return how many other uploads of a commit's token have no commit in the inbox."""
+        digest = bytes.fromhex(commit.artifact_digest)
+        return int(await self._session.fetch_value("count_uncommitted_uploads", commit.via, digest))
+
+    async def list_expired_uploads(self, retention_days: float) -> list[ExpiredUpload]:
+        """Return the uploads of finished runs, and the old ones that were abandoned or never committed."""
+        return [ExpiredUpload(**row) for row in await self._session.fetch_all("expired_uploads", retention_days)]
+
+    async def count_uploads_at(self, artifact: str) -> int:
+        """Return the number of uploads that share a location. A plan can be committed to several destinations."""
+        return int(await self._session.fetch_value("count_uploads_at", artifact))
+
+    async def remove_upload(self, upload: ExpiredUpload) -> None:
+        """Remove an upload from the database, unless it has been repeated since it was listed."""
+        await self._session.fetch_value("remove_upload", upload.id, upload.uploaded_at)
+
+
+def _hash_commit(commit: PlanCommit) -> bytes:
+    # The receiver of a commit sets these fields, whatever its sender has put there.
+    content = commit.model_dump(mode="json", exclude={"authenticated", *ProofFields.model_fields})
+    return hashlib.sha256(canonical_json_bytes(content)).digest()

@@ -1,0 +1,55 @@
+-- name: store_upload
+select ledger.store_upload($1, $2, $3, $4, $5);
+
+-- name: remove_upload
+select ledger.remove_upload($1, $2);
+
+-- name: uploaded_files
+-- The digest covers the manifest, and the manifest covers all other files. So any upload with this digest will do.
+select paths, contents from ledger.upload where artifact_digest = $1 and paths <> '{}' order by id limit 1;
+
+-- name: has_uploaded_files
+select exists (select from ledger.upload where artifact_digest = $1 and paths <> '{}');
+
+-- name: uploaded_commit
+-- Revoking a token also revokes the commits that it has uploaded and that are not published yet.
+select c.body
+from ledger.upload_commit c
+left join ledger.api_token t on t.token_id = c.token_id
+where c.digest = $1 and t.revoked_at is null;
+
+-- name: count_uncommitted_uploads
+-- The uploads of token $1, other than that with digest $2, for which no commit has arrived.
+select count(distinct u.id)
+from ledger.upload_commit c
+join ledger.upload u on u.id = c.upload_id
+where c.token_id = $1 and u.artifact_digest <> $2
+  and not exists (select from ledger.binding b
+                  join ledger.inbox i on i.binding_id = b.id and i.kind = 'commit' and i.run_id = u.run_id
+                  where (b.url, b.branch) = (u.url, u.branch) and i.artifact_digest = u.artifact_digest);
+
+-- name: expired_uploads
+-- The uploads that no writer will read. $1 is the retention in days. An upload gets at least an hour for its commit to
+-- arrive. A run that has ended early can be resumed, so it keeps its upload until its source has moved on.
+select u.id, u.uploaded_at, u.artifact, u.paths = '{}' as is_in_object_store
+from ledger.upload u
+left join ledger.binding b on (b.url, b.branch) = (u.url, u.branch)
+left join ledger.inbox i
+    on i.binding_id = b.id and i.kind = 'commit' and i.run_id = u.run_id and i.artifact_digest = u.artifact_digest
+left join ledger.run r on r.binding_id = i.binding_id and r.run_id = i.run_id
+cross join lateral (
+    select extract(epoch from clock_timestamp() - u.uploaded_at) > greatest($1::float8 * 86400, 3600) as is_old) age
+where case
+    when i.run_id is null then age.is_old
+    when exists (select from ledger.inbox o where o.binding_id = b.id and o.run_id = u.run_id and o.state = 'open')
+        then false
+    when r.state in ('applied', 'proposed', 'rejected', 'superseded') then true
+    else age.is_old and r.state in ('refused', 'failed', 'interrupted', 'stopped')
+         and (r.state <> 'refused' or r.approved_at is null)  -- An approved run may be waiting for its turn.
+         and exists (select from ledger.inbox later
+                     where later.binding_id = b.id and later.source = i.source and later.inbox_id > i.inbox_id)
+    end
+order by u.id;
+
+-- name: count_uploads_at
+select count(*) from ledger.upload where artifact = $1;

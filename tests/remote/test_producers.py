@@ -1,0 +1,213 @@
+"""A producer with a URL and a token gets the same results as one with the database."""
+
+from __future__ import annotations
+
+import shutil
+import uuid
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from ledger.app.tokens import Role
+from ledger.core.exit_codes import ExitCode
+from ledger.plan.manifest import PlanHeader
+from scripts.servers.kafka_broker import free_ports
+from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
+from tests.service.workers import run_service
+from tests.support.harness.cli import (
+    PLAN,
+    SCHEMA,
+    SYNC,
+    TOKEN,
+    CommandLine,
+    hold_database,
+    make_tags,
+    reviewed,
+    run_main,
+)
+from tests.support.servers.postgres import run_in_thread
+from tests.support.servers.sandbox import RunningSandbox
+from tests.support.web.api import make_tokens
+
+pytestmark = pytest.mark.slow
+
+
+@dataclass(frozen=True)
+class Service:
+    """A worker and its API. ``cli`` runs commands on their host."""
+
+    cli: CommandLine
+    url: str
+    tokens: dict[Role, str]
+
+
+@pytest.fixture(scope="module")
+def service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Service]:
+    with RunningSandbox(SCHEMA, token=TOKEN) as sandbox, hold_database() as database:
+        host = CommandLine(tmp_path_factory.mktemp("service"), sandbox, "main", database)
+        tokens = run_in_thread(make_tokens({"admin": host.get_dsns().admin}))
+        with run_service(host) as url:
+            yield Service(host, url, tokens)
+
+
+@pytest.fixture
+def remote(service: Service, tmp_path: Path) -> Iterator[CommandLine]:
+    """Yield a producer with its own branch, and check that it never gets a database."""
+    branch = f"test-{uuid.uuid4().hex[:12]}"
+    service.cli.sandbox.store.create_branch(branch)
+    variables = {
+        "APPLY_LEDGER_SERVER": service.url,
+        "APPLY_LEDGER_TOKEN": service.tokens[Role.OPERATOR],
+        "XDG_CACHE_HOME": str(service.cli.folder / "cache"),  # Parsing the schema costs more than a command.
+    }
+    producer = CommandLine(tmp_path, service.cli.sandbox, branch, tmp_path / "private", variables)
+    producer.source(*make_tags("abc"))
+    yield producer
+    assert not producer.data_dir.exists()
+
+
+@pytest.fixture(params=["cli", "remote"], ids=["local", "remote"])
+def producer(request: pytest.FixtureRequest) -> CommandLine:
+    chosen: CommandLine = request.getfixturevalue(request.param)
+    chosen.source(*make_tags("abc"))
+    return chosen
+
+
+# Both backends
+
+
+def test_passes_create_rename_and_then_have_nothing_to_do(producer: CommandLine) -> None:
+    configuration, rows = producer.folder / "config.yml", producer.folder / "data/tags.jsonl"
+    configuration.write_text(configuration.read_text() + "track_renames: true")
+    assert producer.sync()["run"]["created"] == 3
+    rows.write_text(rows.read_text().replace('"c"', '"x"'))
+    renamed = producer.sync()["run"]
+    assert (renamed["created"], renamed["updated"]) == (0, 1)
+    assert "Nothing to apply: 3 unchanged." in producer.expect(0, *SYNC)
+    assert producer.mutations() == 4
+
+
+@pytest.mark.rules("G7")
+def test_plan_is_checked_committed_and_applied_once(producer: CommandLine) -> None:
+    planned = producer.plan()
+    assert "passes the writer's checks" in producer.expect(0, "apply", planned["run"], "--dry-run")
+    assert producer.read(0, "commit", *reviewed(planned))["first"] is True
+    applied = producer.read(0, "apply", *reviewed(planned))
+    assert len(applied["applied_operations"]) == 3
+    assert "already applied" in producer.expect(0, "apply", *reviewed(planned))
+    assert producer.read(0, "runs", "show", planned["run"])["timeline"] == applied["timeline"]
+    assert producer.mutations() == 3
+
+
+def test_overtaken_plan_is_shown_and_refused_as_stale(producer: CommandLine) -> None:
+    older = producer.plan()
+    producer.source(*make_tags("d"))
+    producer.sync()
+    assert "apply-ledger plan" in producer.run("show", older["run"]).stderr
+    assert producer.read(ExitCode.STALE, "apply", *reviewed(older))["state"] == "refused"
+
+
+def test_second_source_sees_what_the_first_owns(producer: CommandLine) -> None:
+    producer.sync()
+    producer.source(*make_tags("a", "other"), name="rival")
+    planned = producer.plan()
+    assert planned["conflicts"]["open"] == 1
+    assert "reads the same source as 'tags'" in planned["warnings"][0]
+
+
+def test_dropped_row_is_recorded_once_and_then_pruned(producer: CommandLine) -> None:
+    producer.sync()
+    producer.source(*make_tags("ab"))
+    assert [producer.sync()["outcome"] for _ in range(2)] == ["committed", "unchanged"]
+    assert producer.sync("--prune")["run"]["deleted"] == 1
+
+
+def test_held_changes_wait_once_and_are_released_at_a_terminal(producer: CommandLine) -> None:
+    producer.source(*make_tags("abcdefghijkl"))
+    producer.sync()
+    producer.source(*make_tags("a"))
+    held = producer.sync("--prune", code=7)["held_run"]
+    again = producer.sync("--prune", code=7)
+    assert (again["outcome"], again["held_run"]["run_id"]) == ("duplicate", held["run_id"])
+
+    arguments = ["sync", "--config-file", "config.yml", "--prune"]
+    released = run_main(arguments, cwd=producer.folder, env=producer.environment, stdin="y\n", terminal=True)
+    assert released.returncode == 0, released.stderr
+    assert producer.read(0, "runs", "show", held["run_id"])["deleted"] == 11
+
+
+def test_write_without_an_answer_is_checked_before_the_next_plan(producer: CommandLine) -> None:
+    producer.sandbox.faults.add(FaultRule(branch=producer.branch, answer=FaultAnswer.DROP, write=True))
+    assert producer.sync(code=5)["run"]["state"] == "interrupted"
+    assert producer.plan()["claims_count"] == 2
+
+
+def test_applied_plan_is_shown_without_its_files(producer: CommandLine) -> None:
+    run_id = producer.sync()["run"]["run_id"]
+    shutil.rmtree(producer.folder / "runs")
+    assert len(producer.read(0, "show", run_id)["resources"]) == 3
+
+
+def test_mistakes_have_the_same_messages_and_exit_codes(producer: CommandLine) -> None:
+    assert "has not been committed" in producer.expect(1, "runs", "show", "nothing")
+    assert "no saved plan" in producer.expect(1, "show", "nothing")
+    planned = producer.plan()
+    (Path(planned["run_dir"]) / "plan/claims.jsonl").write_text("")
+    assert "claims.jsonl" in producer.expect(3, "apply", *reviewed(planned))
+    assert producer.mutations() == 0
+
+
+def test_plan_of_another_ledger_is_refused(producer: CommandLine, monkeypatch: pytest.MonkeyPatch) -> None:
+    with monkeypatch.context() as elsewhere:
+        elsewhere.setattr(
+            "producers.planner.run.PlanHeader", lambda **header: PlanHeader(**header | {"ledger_id": "another"})
+        )
+        planned = producer.plan()
+    assert "another ledger" in producer.expect(0, "show", planned["run"])
+    assert "another ledger" in producer.expect(3, "apply", *reviewed(planned), "--allow-stale")
+    assert producer.mutations() == 0
+
+
+# Only the remote backend
+
+
+def test_service_has_the_same_run_and_the_status_of_the_pass(remote: CommandLine, service: Service) -> None:
+    remote.source(*make_tags("a"), {"name": None}, name="faulty")
+    run = remote.sync("--continue-on-error", "--actor", "somebody else")["run"]
+    assert (run["commit"]["actor"], run["commit"]["proof"]) == ("the operator", "token")
+    assert remote.run("runs", "show", run["run_id"]).stdout == service.cli.run("runs", "show", run["run_id"]).stdout
+    [status] = [status for status in service.cli.read(0, "syncs") if status["source"] == "faulty"]
+    assert len(status["problems"]) == 1
+    assert not (service.cli.folder / "runs").exists()
+
+
+def test_open_proposal_is_not_repeated(remote: CommandLine) -> None:
+    remote.branch = "main"
+    remote.source(*make_tags("p"), name="proposing")
+    assert remote.sync("--propose")["run"]["state"] == "proposed"
+    assert remote.sync("--propose")["outcome"] == "duplicate"
+
+
+def test_auditor_plans_but_cannot_commit(remote: CommandLine, service: Service) -> None:
+    remote.variables["APPLY_LEDGER_TOKEN"] = service.tokens[Role.AUDITOR]
+    assert "needs the role operator" in remote.expect(1, "apply", *reviewed(remote.plan()))
+    assert "can only read and plan" in remote.expect(0, "doctor")
+
+
+@pytest.mark.parametrize("command", ["runs", "verify", "syncs", "migrate", "work", "stop x", "token list"])
+def test_other_commands_say_that_they_need_the_database(remote: CommandLine, command: str) -> None:
+    assert "needs the ledger's database" in remote.expect(1, *command.split())
+
+
+@pytest.mark.rules("G12")
+def test_nothing_is_planned_without_the_service(remote: CommandLine, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("ledger.app.backend.remote.RETRY_SECONDS", 0)
+    assert "Cannot reach" in remote.expect(8, *SYNC, APPLY_LEDGER_SERVER=f"http://127.0.0.1:{free_ports(1)[0]}")
+    assert "missing, invalid" in remote.expect(1, *PLAN, APPLY_LEDGER_TOKEN="")
+    assert "not a token of apply-ledger" in remote.expect(1, *PLAN, APPLY_LEDGER_TOKEN=TOKEN)
+    only_brokers = {"APPLY_LEDGER_SERVER": "", "APPLY_LEDGER_KAFKA__BROKERS": "127.0.0.1:1"}
+    for command in (PLAN, SYNC):
+        assert "APPLY_LEDGER_SERVER" in remote.expect(1, *command, **only_brokers)
+    assert not list(remote.folder.glob("runs/*/*/plan"))
