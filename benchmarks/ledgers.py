@@ -2,7 +2,7 @@
 
 Appending and folding a million outcomes would take most of an hour. The runs that create the objects are real, except
 that their outcomes are hashed here and loaded with COPY. Later runs are copies of their rows, made with SQL, so the
-result has realistic tables and indexes but does not pass ``verify``.
+result has realistic tables and indexes, but passes ``verify`` only without them.
 """
 
 from __future__ import annotations

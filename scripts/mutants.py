@@ -864,7 +864,7 @@ MUTANTS = (
     Mutant(
         "G8 verify compares checkpoints",
         "ledger/audit/verify.py",
-        "return self._hashes.get(checkpoint.position) == bytes.fromhex(checkpoint.head_hash)",
+        "return self._get_hash(checkpoint.position) == bytes.fromhex(checkpoint.head_hash)",
         "return True",
         "tests/audit/test_verify.py::test_older_checkpoint_shows_which_part_is_genuine",
     ),

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from benchmarks.cases import apply, million, passes, plan_rows, storage
+from benchmarks.cases import apply, million, passes, plan_rows, storage, verify
 from benchmarks.model import Case
 
 CASES: tuple[Case, ...] = (
@@ -11,4 +11,5 @@ CASES: tuple[Case, ...] = (
     passes.CASE,
     plan_rows.CASE,
     storage.CASE,
+    verify.CASE,
 )

@@ -435,14 +435,16 @@ class Application:
         branch: str | None = None,
         checkpoints: Sequence[Path] = (),
         keys: Sequence[str] = (),
+        log_only: bool = False,
     ) -> Verification:
-        """Verify the hash chain, plans, outcomes and approvals. A failed check is reported in the result, not raised.
+        """Verify the log, and the tables that follow from it. A failed check is reported in the result, not raised.
 
         Args:
             url: Verify only the destinations on this server.
             branch: Verify only the destinations with this branch.
             checkpoints: Checkpoint files that the log must extend.
             keys: The trusted public keys, or paths of key files. Defaults to the installation's keys.
+            log_only: Do not compare the tables, which takes most of the time and needs a temporary database.
 
         Raises:
             NotFoundError: The ledger is empty.
@@ -450,7 +452,9 @@ class Application:
             UsageError: ``url`` or ``branch`` leaves out the destination of a checkpoint.
             TamperingError: The destination of a checkpoint is missing, or the address of a destination was edited.
         """
-        return await verify(self._context, url=url, branch=branch, checkpoints=checkpoints, keys=_as_list(keys))
+        return await verify(
+            self._context, url=url, branch=branch, checkpoints=checkpoints, keys=_as_list(keys), log_only=log_only
+        )
 
     async def conflicts(
         self, *, url: str | None = None, branch: str | None = None, resolved: bool = False

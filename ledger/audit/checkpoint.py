@@ -45,6 +45,19 @@ def sign_checkpoint(checkpoint: Checkpoint, keys: KeyFolder) -> Checkpoint:
     return checkpoint.model_copy(update={"signatures": signatures})
 
 
+def sign_head(row: BindingRow, keys: KeyFolder) -> Checkpoint:
+    """Return a checkpoint of a binding's head. Raise ``ConfigurationError`` if there is no usable key."""
+    unsigned = Checkpoint(
+        url=row.url,
+        branch=row.branch,
+        position=row.head_position,
+        head_hash=row.head_hash.hex(),
+        signed_at=format_utc(datetime.now(UTC)),
+        signatures={},
+    )
+    return sign_checkpoint(unsigned, keys)
+
+
 def find_signers(checkpoint: Checkpoint, keys: Sequence[PublicKey]) -> list[PublicKey]:
     """Return those of ``keys`` that have a valid signature on the checkpoint."""
     message = _encode_signed_fields(checkpoint)
@@ -142,6 +155,13 @@ async def publish_checkpoint(ledger: Ledger, row: BindingRow, keys: KeyFolder, f
     return await _save(await _record_checkpoint(ledger, row, keys), subfolder, is_new=True)
 
 
+async def require_last_saved(ledger: Ledger, row: BindingRow, folder: Path) -> None:
+    """Raise ``TamperingError`` unless the log extends its last checkpoint in ``folder``, if there is one."""
+    checkpoint = await asyncio.to_thread(_read_last_saved, folder / _format_folder_name(row))
+    if checkpoint is not None:
+        await _require_extended(ledger, row, checkpoint)
+
+
 def _parse_trusted_checkpoint(event: StoredEvent | None, keys: KeyFolder) -> Checkpoint | None:
     """Return a recorded checkpoint if one of the keys signed it. Anyone who can rewrite the log could forge others."""
     if event is None:
@@ -192,15 +212,7 @@ async def _require_unbroken_chain(ledger: Ledger, row: BindingRow, start: Checkp
 
 
 async def _record_checkpoint(ledger: Ledger, row: BindingRow, keys: KeyFolder) -> Checkpoint:
-    unsigned = Checkpoint(
-        url=row.url,
-        branch=row.branch,
-        position=row.head_position,
-        head_hash=row.head_hash.hex(),
-        signed_at=format_utc(datetime.now(UTC)),
-        signatures={},
-    )
-    checkpoint = sign_checkpoint(unsigned, keys)
+    checkpoint = sign_head(row, keys)
     # Two processes can sign the same head. The time gives each event its own id.
     discriminator = f"{checkpoint.position} {checkpoint.signed_at}"
     event = new_event(checkpoint, url=row.url, branch=row.branch, key=discriminator)

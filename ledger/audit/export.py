@@ -6,8 +6,8 @@
     events.ndjson      every event, as ``replay`` prints it
     plans/RUN/         the stored files of each run's plan
     branches/NAME/     the events and plans of each merged branch, up to its last merge
-    checkpoint.json    the latest checkpoint, if there is one
-    *.parquet          tables for analysts, which are derived from the files above and are not verified
+    checkpoint.json    a signature of the head, or else the latest checkpoint, if there is one
+    *.parquet          tables for analysts, which are derived from the files above
 """
 
 from __future__ import annotations
@@ -15,20 +15,24 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import asynccontextmanager
 from datetime import UTC, datetime
+from functools import partial
 from importlib.metadata import version
 from itertools import chain
 from pathlib import Path
-from typing import Literal
+from typing import TYPE_CHECKING, Literal
 from urllib.parse import quote
 
 from pydantic import TypeAdapter, ValidationError
 
 from ledger.audit import Progress
-from ledger.audit.checkpoint import parse_checkpoint_event, read_checkpoint, write_checkpoint
-from ledger.audit.keys import PublicKey
+from ledger.audit.checkpoint import parse_checkpoint_event, read_checkpoint, sign_head, write_checkpoint
+from ledger.audit.keys import KeyFolder, PublicKey
+from ledger.audit.projections import load_logs
 from ledger.audit.records import event_to_dict, parse_commit
 from ledger.audit.verify import (
+    Check,
     LogHead,
     PlanFiles,
     PlanLoader,
@@ -39,17 +43,26 @@ from ledger.audit.verify import (
     verify_log,
 )
 from ledger.core.errors import ApplyLedgerError, ConflictError, TamperingError
+from ledger.core.text import shorten_text
 from ledger.database.log import BindingRow
 from ledger.events.catalog import BranchClosed, Checkpoint, EventKind, StoredEvent
 from ledger.events.commit import format_utc
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.files import translate_write_errors
 from ledger.store.ledger import Ledger
+from ledger.store.temporary import open_temporary_ledger
+
+if TYPE_CHECKING:
+    from ledger.audit.tables import Table
 
 MANIFEST_FILE = "manifest.json"
 EVENTS_FILE = "events.ndjson"
 CHECKPOINT_FILE = "checkpoint.json"
 _MAX_FILE_NAME_BYTES = 255
+_MAX_RECORD_BYTES = 8 * 1024**2
+"""More than a manifest, a checkpoint or the line of an event can take, even with every character escaped."""
+_MAX_PLAN_FILE_BYTES = 1024**3
+"""PostgreSQL could not have stored more."""
 _PROGRESS_INTERVAL = 1000
 _EVENT_ADAPTER = TypeAdapter(StoredEvent)
 
@@ -78,13 +91,13 @@ async def export_binding(
         _make_empty_folder(folder)
         log_folders = [folder]
         for branch in find_merged_heads(row.url, await _write_log(ledger, head, folder, progress)):
-            branch_folder = _get_branch_folder(folder, branch)
+            branch_folder = _get_log_folder(folder, branch)
             _make_empty_folder(branch_folder)
             await _write_log(ledger, branch, branch_folder, progress)
             log_folders.append(branch_folder)
         plan_folders = [plan for log in log_folders for plan in sorted(log.glob("plans/*"))]
         checkpoint = await _export_checkpoint(ledger, row, folder)
-        await asyncio.to_thread(_write_tables, log_folders, plan_folders)
+        await asyncio.to_thread(_write_tables, log_folders)
 
         manifest = ExportManifest(
             **head.model_dump(),
@@ -93,7 +106,33 @@ async def export_binding(
             plans=len(plan_folders),
             signed_position=None if checkpoint is None else checkpoint.position,
         )
-        (folder / MANIFEST_FILE).write_text(f"{manifest.model_dump_json(indent=2)}\n", encoding="utf-8")
+        _write_manifest(folder, manifest)
+    return manifest
+
+
+async def sign_export(
+    folder: Path, row: BindingRow, keys: KeyFolder, *, progress: Progress | None = None
+) -> ExportManifest:
+    """Verify the log that was just exported from ``row``, and replace its checkpoint with a signature of its head.
+
+    The caller must have checked that this head extends the earlier checkpoints.
+
+    Raises:
+        TamperingError: The log fails verification. The export is left as it is.
+        ConfigurationError: There is no usable signing key.
+    """
+    report = await verify_export(folder, keys=keys.list_keys(), log_only=True, progress=progress)
+    if not report.is_intact:
+        raise TamperingError(
+            f"The log of {row.binding} was not signed, because it fails verification.",
+            next_action="list the problems with `apply-ledger verify`",
+        )
+    checkpoint = sign_head(row, keys)
+    manifest = _read_manifest(folder).model_copy(update={"signed_position": checkpoint.position})
+    with translate_write_errors(folder):
+        (folder / CHECKPOINT_FILE).unlink(missing_ok=True)
+        write_checkpoint(folder / CHECKPOINT_FILE, checkpoint)
+        _write_manifest(folder, manifest)
     return manifest
 
 
@@ -102,9 +141,10 @@ async def verify_export(
     *,
     checkpoints: Sequence[Checkpoint] = (),
     keys: Sequence[PublicKey] = (),
+    log_only: bool = False,
     progress: Progress | None = None,
 ) -> VerifyReport:
-    """Verify an export, as :func:`ledger.audit.verify.verify_log` describes.
+    """Verify an export, as :func:`ledger.audit.verify.verify_log` describes, and its tables unless ``log_only``.
 
     The export's own checkpoint is checked only if it is among ``checkpoints``. See :func:`read_export_checkpoint`.
 
@@ -112,20 +152,49 @@ async def verify_export(
         ApplyLedgerError: The folder is not a complete export.
     """
     manifest = _read_manifest(folder)
+    log_folders = []
 
     async def read_log(head: LogHead) -> tuple[AsyncIterator[StoredEvent], PlanLoader]:
-        return _open_log(folder if head is manifest else _get_branch_folder(folder, head))
+        log_folders.append(_get_log_folder(folder, head))
+        return await _open_log(folder, head)
 
-    return await verify_log(manifest, read_log, checkpoints=checkpoints, keys=keys, progress=progress)
+    report = await verify_log(manifest, read_log, checkpoints=checkpoints, keys=keys, progress=progress)
+    if report.is_intact and not log_only:
+        await asyncio.to_thread(_check_plan_folders, log_folders, report)
+        await asyncio.to_thread(_check_tables, log_folders, report)
+    return report
+
+
+@asynccontextmanager
+async def open_export(folder: Path) -> AsyncIterator[Ledger]:
+    """Load an export, which must have been verified, into a temporary ledger with current projections.
+
+    The exported binding is the first, and its merged branches follow.
+
+    Raises:
+        TamperingError: A log has something that apply-ledger would not have recorded.
+        StoreError: The temporary database cannot be started, or is full.
+    """
+    manifest = _read_manifest(folder)
+    merges = filter(None, map(_parse_merge, _read_events(folder)))
+    branches = await asyncio.to_thread(find_merged_heads, manifest.url, merges)
+    heads = dict(enumerate([manifest, *branches], start=1))
+    positions = {binding_id: head.head_position for binding_id, head in heads.items()}
+    async with open_temporary_ledger() as ledger:
+        await load_logs(ledger, partial(_open_log, folder), heads, positions, progress=None)
+        yield ledger
 
 
 def read_export_checkpoint(folder: Path) -> Checkpoint | None:
     """Return the checkpoint of an export, if it has one. Raise ``ApplyLedgerError`` if the file is not a checkpoint."""
+    _read_manifest(folder)  # It checks that the files are safe to read.
     path = folder / CHECKPOINT_FILE
     return read_checkpoint(path) if path.is_file() else None
 
 
-def _open_log(folder: Path) -> tuple[AsyncIterator[StoredEvent], PlanLoader]:
+async def _open_log(export: Path, head: LogHead) -> tuple[AsyncIterator[StoredEvent], PlanLoader]:
+    folder = _get_log_folder(export, head)
+
     async def iter_events() -> AsyncIterator[StoredEvent]:
         for event in _read_events(folder):
             yield event
@@ -136,7 +205,9 @@ def _open_log(folder: Path) -> tuple[AsyncIterator[StoredEvent], PlanLoader]:
     return iter_events(), load_plan
 
 
-def _get_branch_folder(folder: Path, head: LogHead) -> Path:
+def _get_log_folder(folder: Path, head: LogHead) -> Path:
+    if isinstance(head, ExportManifest):
+        return folder
     # A name can be long or have slashes. The hash keeps shortened names apart.
     name = f"{head.branch[:50]}-{head.head_hash[:8]}"
     while len(quote(name, safe="")) > _MAX_FILE_NAME_BYTES:  # Quoting turns one character into up to twelve.
@@ -163,13 +234,16 @@ async def _write_log(ledger: Ledger, head: LogHead, folder: Path, progress: Prog
             if commit := parse_commit(event):
                 if files := await load_plan(commit.run_id):
                     _write_plan(folder, commit.run_id, files)
-            elif event.kind == EventKind.BRANCH_CLOSED:
-                body = parse_valid_body(event)
-                if isinstance(body, BranchClosed) and body.merged:
-                    merges.append(body)
+            elif merge := _parse_merge(event):
+                merges.append(merge)
             if progress and event.position % _PROGRESS_INTERVAL == 0:
                 progress(event.position, head.head_position)
     return merges
+
+
+def _parse_merge(event: StoredEvent) -> BranchClosed | None:
+    body = parse_valid_body(event) if event.kind == EventKind.BRANCH_CLOSED else None
+    return body if isinstance(body, BranchClosed) and body.merged else None
 
 
 def _write_plan(folder: Path, run_id: str, files: PlanFiles) -> None:
@@ -193,19 +267,68 @@ async def _export_checkpoint(ledger: Ledger, row: BindingRow, folder: Path) -> C
     return checkpoint
 
 
-def _write_tables(log_folders: Sequence[Path], plan_folders: Sequence[Path]) -> None:
-    """Write the tables of all logs into the folder of the first."""
-    from ledger.audit import tables  # pyarrow is slow to import, and verification does not need it.
+def _derive_tables(log_folders: Sequence[Path]) -> list[Table]:
+    from ledger.audit import tables  # pyarrow is slow to import, and most commands do not need it.
 
-    folder = log_folders[0]
+    plan_folders = [plan for log in log_folders for plan in sorted(log.glob("plans/*"))]
     plans = filter(None, map(_read_plan, plan_folders))
-    tables.write_events(folder / "events.parquet", chain.from_iterable(map(_read_events, log_folders)))
-    tables.write_runs(folder / "runs.parquet", chain.from_iterable(map(_read_events, log_folders)))
-    tables.write_operations(folder / "operations.parquet", plans)
+    return tables.derive_tables(lambda: chain.from_iterable(map(_read_events, log_folders)), plans)
+
+
+def _write_tables(log_folders: Sequence[Path]) -> None:
+    """Write the tables of all logs into the folder of the first."""
+    from ledger.audit import tables
+
+    for table in _derive_tables(log_folders):
+        tables.write_table(log_folders[0], table)
+
+
+def _check_tables(log_folders: Sequence[Path], report: VerifyReport) -> None:
+    from ledger.audit import tables
+
+    for table in _derive_tables(log_folders):
+        for message in tables.compare_table(log_folders[0], table):
+            report.add_problem(Check.TABLES, None, message)
+    report.tables_position = report.head_position
+
+
+def _check_plan_folders(log_folders: Sequence[Path], report: VerifyReport) -> None:
+    """Report each plan and branch that was not verified, because no event names it or it is incomplete."""
+    export = log_folders[0]
+    unverified = set(export.glob("branches/*/")) - set(log_folders)
+    for log in log_folders:
+        run_ids = {commit.run_id for commit in map(parse_commit, _read_events(log)) if commit}
+        unverified.update(plan for plan in log.glob("plans/*/") if plan.name not in run_ids or not _read_plan(plan))
+    for path in sorted(unverified):
+        name = shorten_text(str(path.relative_to(export)))
+        report.add_problem(Check.PLANS, None, f"The folder {name} is incomplete, or the log does not name it.")
+
+
+def _require_plain_files(folder: Path) -> None:
+    """Refuse what would make a reader leave the folder, wait for ever or load more than an export can have."""
+    for path in folder.rglob("*"):
+        limit = _MAX_RECORD_BYTES if path.parent == folder else _MAX_PLAN_FILE_BYTES
+        is_read_whole = path.name in (MANIFEST_FILE, CHECKPOINT_FILE) or path.parent.parent.name == "plans"
+        if path.is_symlink() or not (path.is_dir() or path.is_file()):
+            fault = "is a link or a special file"
+        elif is_read_whole and path.stat().st_size > limit:
+            fault = "is too large"
+        else:
+            continue
+        raise TamperingError(
+            f"{shorten_text(str(path))} {fault}, so `apply-ledger export` did not write it.",
+            next_action="ask for a new copy of the export",
+        )
+
+
+def _write_manifest(folder: Path, manifest: ExportManifest) -> None:
+    (folder / MANIFEST_FILE).write_text(f"{manifest.model_dump_json(indent=2)}\n", encoding="utf-8")
 
 
 def _read_manifest(folder: Path) -> ExportManifest:
     try:
+        if (folder / MANIFEST_FILE).exists():  # Otherwise this could be any folder, of any size.
+            _require_plain_files(folder)
         return ExportManifest.model_validate_json((folder / MANIFEST_FILE).read_bytes())
     except (OSError, ValidationError) as exc:
         raise ApplyLedgerError(
@@ -230,7 +353,7 @@ def _read_events(folder: Path) -> Iterator[StoredEvent]:
     """Yield the exported events. Raise ``TamperingError`` at the first one that cannot be read."""
     try:
         with (folder / EVENTS_FILE).open("rb") as file:
-            for line in file:
+            while line := file.readline(_MAX_RECORD_BYTES):
                 yield _decode_event_line(line)
     except (OSError, ValueError, LookupError, TypeError, AttributeError, OverflowError, RecursionError) as exc:
         raise TamperingError(

@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
-from itertools import islice
+from collections.abc import Callable, Iterable, Iterator
+from itertools import islice, starmap, zip_longest
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import pyarrow as pa
 import pyarrow.parquet as pq
 
 from ledger.audit.records import get_text, parse_commit, try_parse_json
-from ledger.audit.verify import PlanFiles
+from ledger.audit.verify import PlanFiles, describe_row
 from ledger.core.principal import Principal
 from ledger.events.catalog import StoredEvent
 from ledger.events.commit import PlanCommit
@@ -21,6 +21,7 @@ from ledger.plan.canonical import canonical_json_text
 from ledger.plan.records import encode_old_and_new, join_coverage
 
 _ROW_GROUP_SIZE = 50_000
+_READ_BATCH_SIZE = 256
 _TEXT = pa.string()
 _INTEGER = pa.int64()
 _TIME = pa.timestamp("us", tz="UTC")
@@ -66,6 +67,21 @@ _RUN_COLUMNS = {
     "rejecter_proof": _TEXT,
     "rejecter_via": _TEXT,
 }
+_FORMER_RUN_COLUMNS = {
+    "run_id": _TEXT,
+    "source": _TEXT,
+    "actor": _TEXT,
+    "reason": _TEXT,
+    "committed_at": _TIME,
+    "branch": _TEXT,
+    "committed_position": _INTEGER,
+    "plan_checksum": _TEXT,
+    "approval": _TEXT,
+    "approver": _TEXT,
+    "approval_reason": _TEXT,
+    "decided_at": _TIME,
+}
+"""The columns in an export of version 0.3.0."""
 _OPERATION_COLUMNS = {
     "plan_checksum": _TEXT,
     "ordinal": _INTEGER,
@@ -79,14 +95,82 @@ _OPERATION_COLUMNS = {
 }
 
 
-def write_events(path: Path, events: Iterable[StoredEvent]) -> None:
-    """Write one row per event. ``body`` is JSON."""
-    rows = (event._asdict() | {"event_id": str(event.event_id), "body": event.body.decode()} for event in events)
-    _write_table(path, _EVENT_COLUMNS, rows)
+class Table(NamedTuple):
+    """A Parquet file as it follows from the logs.
+
+    Attributes:
+        key: The columns that name a row.
+        former: The table as an earlier version wrote it, with other columns. Its exports must still verify.
+    """
+
+    file: str
+    columns: dict[str, pa.DataType]
+    key: tuple[str, ...]
+    rows: Iterator[dict[str, Any]]
+    former: Table | None = None
 
 
-def write_runs(path: Path, events: Iterable[StoredEvent]) -> None:
-    """Write one row per committed run, with the state of its approval."""
+def derive_tables(read_events: Callable[[], Iterable[StoredEvent]], plans: Iterable[PlanFiles]) -> list[Table]:
+    """Return the tables of events, committed runs and planned operations. Their rows are computed on demand."""
+    former_rows = starmap(_build_former_run_row, _iter_runs(read_events()))
+    former_runs = Table("runs.parquet", _FORMER_RUN_COLUMNS, ("run_id",), former_rows)
+    return [
+        Table("events.parquet", _EVENT_COLUMNS, ("branch", "position"), map(_build_event_row, read_events())),
+        Table(
+            "runs.parquet", _RUN_COLUMNS, ("run_id",), starmap(_build_run_row, _iter_runs(read_events())), former_runs
+        ),
+        Table("operations.parquet", _OPERATION_COLUMNS, ("plan_checksum", "ordinal"), _iter_operation_rows(plans)),
+    ]
+
+
+def write_table(folder: Path, table: Table) -> None:
+    """Write the file of a table."""
+    schema = pa.schema(table.columns)
+    with pq.ParquetWriter(folder / table.file, schema, compression="zstd") as writer:
+        while batch := list(islice(table.rows, _ROW_GROUP_SIZE)):
+            writer.write_table(pa.Table.from_pylist(batch, schema=schema))
+
+
+def compare_table(folder: Path, table: Table) -> Iterator[str]:
+    """Yield a sentence about each row that differs in a table's file, up to the first that is missing or added."""
+    try:
+        with pq.ParquetFile(folder / table.file) as file:
+            while file.schema_arrow != pa.schema(table.columns):
+                if table.former is None:
+                    yield f"The columns of {table.file} were changed."
+                    return
+                table = table.former
+            yield from _compare_rows(table, _read_rows(file))
+    except (OSError, pa.ArrowException, ValueError, OverflowError):
+        yield f"{table.file} is missing or malformed."
+
+
+def _read_rows(file: pq.ParquetFile) -> Iterator[dict[str, Any]]:
+    for group in range(file.num_row_groups):
+        for batch in file.iter_batches(_READ_BATCH_SIZE, row_groups=[group]):
+            yield from batch.to_pylist()
+
+
+def _compare_rows(table: Table, found_rows: Iterator[dict[str, Any]]) -> Iterator[str]:
+    def describe(row: dict[str, Any]) -> str:
+        return describe_row(table.file, {column: row[column] for column in table.key})
+
+    for expected, found in zip_longest(table.rows, found_rows):
+        if expected is None:
+            yield f"{describe(found)} does not follow from the log."
+            return
+        if found is None or any(found[column] != expected[column] for column in table.key):
+            yield f"{describe(expected)} is missing, or another row has its place."
+            return
+        if columns := [column for column in table.columns if found[column] != expected.get(column)]:
+            yield f"{describe(expected)} differs from the log in {', '.join(columns)}."
+
+
+def _build_event_row(event: StoredEvent) -> dict[str, Any]:
+    return event._asdict() | {"event_id": str(event.event_id), "body": event.body.decode()}
+
+
+def _iter_runs(events: Iterable[StoredEvent]) -> Iterator[tuple[StoredEvent, PlanCommit, Approval | None]]:
     commits: dict[str, tuple[StoredEvent, PlanCommit]] = {}
     approval_events: dict[str | None, list[StoredEvent]] = defaultdict(list)
     for event in events:
@@ -94,13 +178,8 @@ def write_runs(path: Path, events: Iterable[StoredEvent]) -> None:
             commits.setdefault(commit.run_id, (event, commit))  # A proposed run is committed again on its branch.
         elif event.kind in APPROVAL_KINDS:
             approval_events[event.run_id].append(event)
-    rows = (_build_run_row(*commits[run_id], fold_approval(approval_events[run_id])) for run_id in commits)
-    _write_table(path, _RUN_COLUMNS, rows)
-
-
-def write_operations(path: Path, plans: Iterable[PlanFiles]) -> None:
-    """Write one row per planned operation. ``identity``, ``old_value`` and ``new_value`` are JSON."""
-    _write_table(path, _OPERATION_COLUMNS, _iter_operation_rows(plans))
+    for run_id, (event, commit) in commits.items():
+        yield event, commit, fold_approval(approval_events[run_id])
 
 
 def _build_run_row(event: StoredEvent, commit: PlanCommit, approval: Approval | None) -> dict[str, Any]:
@@ -126,6 +205,14 @@ def _build_run_row(event: StoredEvent, commit: PlanCommit, approval: Approval | 
     return row
 
 
+def _build_former_run_row(event: StoredEvent, commit: PlanCommit, approval: Approval | None) -> dict[str, Any]:
+    """Return a row of version 0.3.0, which had names as they were recorded, and called every decider an approver."""
+    row = _build_run_row(event, commit, approval) | {"actor": commit.actor}
+    if approval is not None:
+        row |= {"approval": approval.state, "approver": approval.decision.actor if approval.decision else None}
+    return row
+
+
 def _iter_operation_rows(plans: Iterable[PlanFiles]) -> Iterator[dict[str, Any]]:
     written: set[str | None] = set()
     for plan in plans:
@@ -146,10 +233,3 @@ def _iter_operation_rows(plans: Iterable[PlanFiles]) -> Iterator[dict[str, Any]]
                 "old_value": old_value or None,
                 "new_value": new_value or None,
             }
-
-
-def _write_table(path: Path, columns: dict[str, pa.DataType], rows: Iterator[dict[str, Any]]) -> None:
-    schema = pa.schema(columns)
-    with pq.ParquetWriter(path, schema, compression="zstd") as writer:
-        while batch := list(islice(rows, _ROW_GROUP_SIZE)):
-            writer.write_table(pa.Table.from_pylist(batch, schema=schema))

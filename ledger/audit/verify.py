@@ -11,8 +11,9 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from datetime import UTC, datetime
 from enum import StrEnum
 from functools import partial
 from typing import NamedTuple
@@ -25,6 +26,7 @@ from ledger.audit.keys import PublicKey
 from ledger.audit.records import is_canonical
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import NotFoundError, SafeText, TamperingError
+from ledger.core.text import format_count, shorten_text
 from ledger.database.errors import UnreadableValueError
 from ledger.database.log import UNREGISTERED_ID
 from ledger.events.catalog import (
@@ -62,6 +64,9 @@ from ledger.store.ledger import Ledger
 
 MAX_LISTED_PROBLEMS = 200
 _PROGRESS_INTERVAL = 1000
+_HASH_BYTES = 32
+_KINDS_WITHOUT_EFFECT = (EventKind.CHECKPOINT_PUBLISHED, EventKind.WRITER_OPENED)
+"""The events that need no signature, because they say nothing about what was written or allowed."""
 
 
 class _RunState(StrEnum):
@@ -138,14 +143,19 @@ class Check(StrEnum):
     plan bypassed a required Proposed Change."""
     MERGES = "merges"
     """The log of each merged branch passes these checks, and has the events that the merge names."""
+    TABLES = "tables"
+    """The database's projections and views, or an export's Parquet tables, have the rows that follow from the log."""
 
 
 class AuditProblem(BaseModel):
     """A failed check."""
 
     check: Check
-    position: int = Field(description="The event at which the check failed.")
+    position: int | None = Field(description="The event at which the check failed, or null for a table or a file.")
     message: SafeText
+
+    def __str__(self) -> str:
+        return self.message if self.position is None else f"Event {self.position:,} ({self.check}): {self.message}"
 
 
 class LogHead(BaseModel):
@@ -161,9 +171,19 @@ class VerifyReport(LogHead):
     """The result of verifying one binding."""
 
     runs: int = Field(default=0, description="The number of runs checked.")
+    head_recorded_at: datetime | None = Field(default=None, description="The time of the last event.")
     signed_position: int | None = Field(
         default=None,
         description="The last event that a given checkpoint covers. A rewrite of later events cannot be detected.",
+    )
+    signed_at: str | None = Field(default=None, description="When that checkpoint was signed.")
+    signed_by: list[str] = Field(default=[], description="The trusted public keys that signed it.")
+    unsigned_events: int = Field(
+        default=0, description="The number of later events, without those that record a checkpoint or a new writer."
+    )
+    unsigned_runs: int = Field(default=0, description="The number of runs that those events belong to.")
+    tables_position: int | None = Field(
+        default=None, description="The last event that the tables include, or null if they were not compared."
     )
     problem_count: int = 0
     problems: list[AuditProblem] = Field(default=[], description=f"The first {MAX_LISTED_PROBLEMS} problems found.")
@@ -174,11 +194,54 @@ class VerifyReport(LogHead):
         """Whether every check passed."""
         return self.problem_count == 0
 
-    def add_problem(self, check: Check, position: int, message: str) -> None:
+    def add_problem(self, check: Check, position: int | None, message: str) -> None:
         """Record a failed check."""
         self.problem_count += 1
         if len(self.problems) < MAX_LISTED_PROBLEMS:
             self.problems.append(AuditProblem(check=check, position=position, message=message))
+
+    def describe_proof(self) -> list[str]:
+        """Return sentences that say what an intact report has proven."""
+        time = f", recorded at {self.head_recorded_at:%Y-%m-%d %H:%M:%S} UTC" if self.head_recorded_at else ""
+        sentences = [f"The log is consistent with itself and its plans up to event {self.head_position:,}{time}."]
+        if self.tables_position:
+            sentences.append(f"The tables match the log up to event {self.tables_position:,}.")
+        if self.signed_position is not None:
+            sentences.append(
+                f"Events 1 to {self.signed_position:,} are unchanged since {self._format_signed_at()}, "
+                f"when they were signed by {' and '.join(self.signed_by)}."
+            )
+        return sentences
+
+    def describe_limits(self) -> list[str]:
+        """Return sentences that say what an intact report has not proven."""
+        sentences = []
+        if self.tables_position is None:
+            sentences.append("The tables were not compared with the log.")
+        elif lag := self.head_position - self.tables_position:
+            sentences.append(f"The tables lack the last {format_count(lag, 'event')}, and so does what reads them.")
+        if self.signed_position is None:
+            sentences.append("No checkpoint was checked, so a complete rewrite of the log would not be detected.")
+        elif self.unsigned_events:
+            sentences.append(self.describe_unsigned())
+        return sentences
+
+    def describe_unsigned(self) -> str:
+        """Return a sentence about the events after the last signature."""
+        runs = f" of {format_count(self.unsigned_runs, 'run')}" if self.unsigned_runs else ""
+        return (
+            f"The last signature, of {self._format_signed_at()}, is followed by "
+            f"{format_count(self.unsigned_events, 'unsigned event')}{runs}, which could have been rewritten."
+        )
+
+    def _format_signed_at(self) -> str:
+        return f"{datetime.fromisoformat(str(self.signed_at)).astimezone(UTC):%Y-%m-%d %H:%M:%S} UTC"
+
+
+def describe_row(table: str, key: Mapping[str, object]) -> str:
+    """Return the subject of a sentence about a row, such as "The row of ledger.run with run_id a1"."""
+    values = ", ".join(f"{column} {shorten_text(str(value), 130)}" for column, value in key.items())
+    return f"The row of {table} with {values}"
 
 
 class PlanFiles(NamedTuple):
@@ -301,12 +364,13 @@ async def verify_log(
     await verifier.check_log(events, progress)
     for checkpoint in checkpoints:
         verifier.check_external_checkpoint(checkpoint)
+    verifier.count_unsigned()
     for branch_head in find_merged_heads(head.url, verifier.merges.values()):
         events, load_plan = await read_log(branch_head)
         branch = _LogVerifier(branch_head, load_plan, verifier.has_delivered, keys)
         await branch.check_log(events, progress)
         verifier.check_merges(branch)
-    verifier.report.problems.sort(key=lambda problem: problem.position)
+    verifier.report.problems.sort(key=lambda problem: problem.position or 0)
     return verifier.report
 
 
@@ -334,7 +398,9 @@ class _LogVerifier:
         self._load_plan = load_plan
         self._is_delivered = is_delivered
         self._keys = keys
-        self._hashes: dict[int, bytes] = {}  # The stored hash of each event, by position.
+        self._hashes = bytearray()  # The stored hashes in order. A dict would take five times the memory.
+        self._positions_without_effect: list[int] = []
+        self._last_positions: dict[str, int] = {}  # By run id.
         self._epoch = 0
         self._policy = PolicyChanged(precedence=Precedence())
         self._open_runs: dict[str, _RunEvents] = {}
@@ -358,7 +424,7 @@ class _LogVerifier:
         name = branch.report.branch
         merges = {position: merge for position, merge in self.merges.items() if merge.branch == name}
         for position, merge in merges.items():
-            head_hash = branch._hashes.get(merge.head_position, b"").hex()
+            head_hash = branch._get_hash(merge.head_position).hex()
             if (branch._opened_branches.get(merge.opened_position), head_hash) != (merge.branch_id, merge.head_hash):
                 message = f"The log of branch '{name}' does not have the events that were merged here."
                 self.report.add_problem(Check.MERGES, position, message)
@@ -371,7 +437,7 @@ class _LogVerifier:
     async def _check_event(self, event: StoredEvent) -> None:
         for chain_break in self._chain.feed(event):
             self.report.add_problem(Check.CHAIN, event.position, chain_break.value)
-        self._hashes[event.position] = event.hash
+        self._index_event(event)
         self._check_epoch(event)
 
         body = parse_valid_body(event)
@@ -390,6 +456,15 @@ class _LogVerifier:
         if event.run_id is not None:
             await self._add_to_run(event.run_id, event, body)
 
+    def _index_event(self, event: StoredEvent) -> None:
+        """Keep what the comparison with checkpoints needs."""
+        self._hashes += event.hash[:_HASH_BYTES].ljust(_HASH_BYTES)
+        self.report.head_recorded_at = event.recorded_at
+        if event.run_id is not None:
+            self._last_positions[event.run_id] = event.position
+        elif event.kind in _KINDS_WITHOUT_EFFECT:
+            self._positions_without_effect.append(event.position)
+
     async def _finish(self) -> None:
         report = self.report
         if (self._chain.position, self._chain.head.hex()) != (report.head_position, report.head_hash):
@@ -405,8 +480,18 @@ class _LogVerifier:
         elif not self._matches(checkpoint):
             message = f"The log up to here is not the one that was signed at {checkpoint.signed_at}."
             report.add_problem(Check.CHECKPOINTS, checkpoint.position, message)
-        else:
-            report.signed_position = max(report.signed_position or 0, checkpoint.position)
+        elif checkpoint.position > (report.signed_position or 0):
+            report.signed_position, report.signed_at = checkpoint.position, checkpoint.signed_at
+            report.signed_by = [str(key) for key in find_signers(checkpoint, self._keys)]
+
+    def count_unsigned(self) -> None:
+        signed = self.report.signed_position or 0
+        without_effect = sum(position > signed for position in self._positions_without_effect)
+        self.report.unsigned_events = self._chain.position - signed - without_effect
+        self.report.unsigned_runs = sum(position > signed for position in self._last_positions.values())
+
+    def _get_hash(self, position: int) -> bytes:
+        return bytes(self._hashes[(position - 1) * _HASH_BYTES : position * _HASH_BYTES]) if position > 0 else b""
 
     def _check_recorded_checkpoint(self, event: StoredEvent, checkpoint: Checkpoint) -> None:
         """Check a checkpoint in the log. It can reveal a rewrite, but not rule one out: a forger would omit it."""
@@ -419,7 +504,7 @@ class _LogVerifier:
 
     def _matches(self, checkpoint: Checkpoint) -> bool:
         # Each hash covers the binding, so a checkpoint of another binding never matches.
-        return self._hashes.get(checkpoint.position) == bytes.fromhex(checkpoint.head_hash)
+        return self._get_hash(checkpoint.position) == bytes.fromhex(checkpoint.head_hash)
 
     def _check_epoch(self, event: StoredEvent) -> None:
         """Check that each lease claim raises the epoch by one, and that only its holder appends (G2)."""

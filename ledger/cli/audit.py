@@ -5,6 +5,7 @@ from __future__ import annotations
 import shlex
 from dataclasses import asdict
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -12,9 +13,9 @@ import typer
 
 from ledger.app.reports import audit
 from ledger.audit.keys import KeyFolder, PublicKey
-from ledger.audit.verify import VerifyReport
+from ledger.audit.verify import Check, VerifyReport
 from ledger.cli.invocation import call_app, get_settings
-from ledger.cli.options import MAX_LIMIT, BranchOption, OutputOption, UrlOption, allow_only
+from ledger.cli.options import MAX_LIMIT, BranchOption, OutputOption, UrlOption, allow_only, require_with
 from ledger.cli.output import OutputFormat, print_line, print_next, print_warning, shorten_timestamp, stderr, write_rows
 from ledger.core.exit_codes import ExitCode
 from ledger.core.text import format_count
@@ -38,17 +39,20 @@ def verify(
         list[str] | None, typer.Option("--key", help="A trusted public key or key file. Default: the local keys.")
     ] = None,
     folder: Annotated[Path | None, typer.Option("--export", help="Verify this export, without the database.")] = None,
+    log_only: Annotated[bool, typer.Option("--log-only", help="Do not compare the tables with the log.")] = False,
+    accept_unsigned: Annotated[
+        bool, typer.Option("--accept-unsigned", help="Pass an export that has events after its last signature.")
+    ] = False,
     output: OutputOption = OutputFormat.TABLE,
 ) -> int:
-    """Check the hash chain, plans, outcomes and approvals. Exit with code 9 if anything was altered."""
-    allow_only(context, "--export", "--key", "--checkpoint")
-    checkpoints, keys = checkpoint or [], key or []
+    """Check the log, and the tables that commands and pages read. Exit with code 9 if anything was altered."""
+    allow_only(context, "--export", "--key", "--checkpoint", "--log-only", "--accept-unsigned")
+    require_with(context, "--accept-unsigned", "--export")
     if folder is None:
-        result = call_app(
-            context, lambda app: audit.verify(app, url=url, branch=branch, checkpoints=checkpoints, keys=keys)
-        )
+        check = partial(audit.verify, url=url, branch=branch)
     else:
-        result = call_app(context, lambda app: audit.verify_exported(app, folder, checkpoints=checkpoints, keys=keys))
+        check = partial(audit.verify_exported, folder=folder, accept_unsigned=accept_unsigned)
+    result = call_app(context, lambda app: check(app, checkpoints=checkpoint or [], keys=key or [], log_only=log_only))
 
     if output is OutputFormat.TABLE:
         for report in result.reports:
@@ -59,7 +63,13 @@ def verify(
         write_rows(documents, output, stream="verify")
     if result.is_intact:
         return ExitCode.DONE
-    print_warning("Verification failed. Keep the data as it is, stop the writers, and compare with a backup or export.")
+    if folder is not None:
+        advice = "Keep this export as it is, and ask for a new one."
+    elif all(problem.check is Check.TABLES for report in result.reports for problem in report.problems):
+        advice = "Make a backup as evidence. `apply-ledger rebuild` then restores the projections, but no other table."
+    else:
+        advice = "Keep the data as it is, stop the writers, and compare with a backup or export."
+    print_warning(f"Verification failed. {advice}")
     return ExitCode.TAMPERED
 
 
@@ -69,17 +79,18 @@ def _print_report(report: VerifyReport) -> None:
     if not report.is_intact:
         print_line(f"Verification FAILED: {summary}", "bold red")
         for problem in report.problems:
-            print_line(f"  Event {problem.position:,} ({problem.check}): {problem.message}", "red")
+            print_line(f"  {problem}", "red")
         if omitted := report.problem_count - len(report.problems):
             print_line(f"  and {omitted:,} more", "red")
         return
     print_line(f"Verification passed: {summary}", "bold green")
-    print_line(f"  The head hash is {report.head_hash}.", "dim")
+    for sentence in report.describe_proof():
+        print_line(f"  {sentence}")
+    for sentence in report.describe_limits():
+        print_line(f"  {sentence}", "yellow")
     if report.signed_position is None:
-        print_line("  No checkpoint was checked, so a complete rewrite of the log would not be detected.", "yellow")
         print_line("  Pass a checkpoint that you keep elsewhere with --checkpoint FILE.", "yellow")
-    else:
-        print_line(f"  A trusted checkpoint covers the log up to event {report.signed_position:,}.")
+    print_line(f"  The head hash is {report.head_hash}.", "dim")
 
 
 def export(
@@ -89,7 +100,7 @@ def export(
     branch: BranchOption = None,
     output: OutputOption = OutputFormat.TABLE,
 ) -> None:
-    """Export the events, plans and latest checkpoint of one binding.
+    """Export the events and plans of one binding. With a signing key, verify them and sign the export.
 
     `verify --export DIR` checks the files offline. DuckDB and other Parquet tools can query them.
     """

@@ -42,11 +42,14 @@ class Projector:
     is_projector: bool
     """Whether this login may change the tables."""
 
-    async def update_projections(self, binding_id: int, *, wait: bool = True, page_size: int = PAGE_SIZE) -> int:
+    async def update_projections(
+        self, binding_id: int, *, until: int | None = None, wait: bool = True, page_size: int = PAGE_SIZE
+    ) -> int:
         """Fold a binding's events up to its present head, and return the position that the tables have reached.
 
         Args:
             binding_id: The binding.
+            until: Stop at this position, if the head is beyond it.
             wait: Wait for another projector or a rebuild. Otherwise, return as soon as one is in the way.
             page_size: The number of events per transaction.
 
@@ -55,6 +58,8 @@ class Projector:
             TamperingError: The log does not continue from the cursor, or stored data was edited.
         """
         head, position = await self._read_progress(binding_id)
+        if until is not None:
+            head = min(head, until)
         while position < head:
             try:
                 position = await self._run_locked(binding_id, partial(_advance, head=head, page_size=page_size))
@@ -135,7 +140,10 @@ class Projector:
             try:
                 return await self._session.run(run, action="update the projections")
             except BaseBehindError as behind:
-                if await self.update_projections(behind.binding_id, wait=False) < behind.position:
+                if (
+                    await self.update_projections(behind.binding_id, until=behind.position, wait=False)
+                    < behind.position
+                ):
                     raise _BusyError from behind
 
 

@@ -12,6 +12,7 @@ from ledger.store.history import HistoryQueries
 from ledger.store.inbox import InboxQueries
 from ledger.store.ownership import OwnershipQueries
 from ledger.store.servers import ServerQueries
+from ledger.store.snapshots import SnapshotQueries
 from ledger.store.sources import SourceQueries
 from ledger.store.syncs import SyncQueries
 from ledger.store.tokens import TokenQueries
@@ -32,6 +33,7 @@ class Ledger(
     SyncQueries,
     ApprovalQueries,
     SourceQueries,
+    SnapshotQueries,
     HistoryQueries,
     OwnershipQueries,
     ServerQueries,

@@ -415,9 +415,13 @@ async def list_refused_messages(service: Service, query: Annotated[Pagination, Q
 
 
 @_audit.post("/bindings/{binding_id}/verify")
-async def verify_binding(service: Service, binding_id: BindingId) -> VerifyReport:
+async def verify_binding(
+    service: Service,
+    binding_id: BindingId,
+    log_only: Annotated[bool, Query(description="Do not compare the tables with the log.")] = False,
+) -> VerifyReport:
     """Return the report of `apply-ledger verify`. The status is 200 even if the report has problems."""
-    return await service.verify(binding_id)
+    return await service.verify(binding_id, log_only=log_only)
 
 
 async def _respond_with_events(

@@ -54,6 +54,7 @@ class WebService:
     commands: Context | None
     upload_slots: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(2), init=False)
     _drift_lock: asyncio.Lock = field(default_factory=asyncio.Lock, init=False)
+    _verify_lock: asyncio.Lock = field(default_factory=asyncio.Lock, init=False)
 
     async def get_binding_row(self, binding_id: int) -> BindingRow:
         """Return a binding, or raise ``NotFoundError``."""
@@ -148,10 +149,11 @@ class WebService:
             context, run_id, reason=body.reason, policy=body.policy, target=target, command_id=command_id
         )
 
-    async def verify(self, binding_id: int) -> VerifyReport:
-        """Verify the whole log of a binding, and the signatures of this installation's keys."""
+    async def verify(self, binding_id: int, *, log_only: bool = False) -> VerifyReport:
+        """Verify a binding with this installation's keys. Checks take turns, because each can start a database."""
         row = await self.get_binding_row(binding_id)
-        return await verify_on_server(self.settings, self.ledger, row)
+        async with self._verify_lock:
+            return await verify_on_server(self.settings, self.ledger, row, log_only=log_only)
 
 
 def get_service(request: Request) -> WebService:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 from typing import Any
 from unittest.mock import AsyncMock
 
@@ -68,13 +69,13 @@ def test_history_blame_and_replay_show_who_changed_what(cli: CommandLine) -> Non
 def test_auditor_verifies_a_checkpoint_and_an_export(cli: CommandLine) -> None:
     apply_source(cli, "warm", "summer")
     branch = ("--branch", cli.branch)
-    assert "No checkpoint was checked" in cli.run("verify", *branch).stdout
+    assert "No checkpoint was checked" in cli.run("verify", "--log-only", *branch).stdout
     assert "no signing key" in cli.run("checkpoint", "publish", *branch).stderr
 
     [key] = run_json(cli, "checkpoint", "key", "new", "audit")
     [published] = run_json(cli, "checkpoint", "publish", *branch)
     [listed] = run_json(cli, "checkpoint", "list", *branch)
-    [report] = run_json(cli, "verify", "--checkpoint", published["file"], *branch)
+    [report] = run_json(cli, "verify", "--log-only", "--checkpoint", published["file"], *branch)
     assert report["is_intact"]
     assert report["signed_position"] == listed["position"] == published["position"]
 
@@ -87,9 +88,9 @@ def test_auditor_verifies_a_checkpoint_and_an_export(cli: CommandLine) -> None:
     (cli.folder / "evidence/checkpoint.json").rename(cli.folder / "removed.json")
     assert "has no checkpoint" in cli.expect(1, "verify", "--export", "evidence", "--key", key["key"], **offline)
     (cli.folder / "removed.json").rename(cli.folder / "evidence/checkpoint.json")
-    assert (passed.returncode, "A trusted checkpoint covers" in passed.stdout) == (0, True)
+    assert (passed.returncode, "they were signed by audit:" in passed.stdout) == (0, True)
 
-    assert "A trusted checkpoint covers" in cli.run("verify", "--export", "evidence").stdout
+    assert "they were signed by audit:" in cli.run("verify", "--export", "evidence").stdout
     elsewhere = offline | {"APPLY_LEDGER_CHECKPOINT_KEYS": str(cli.folder / "other-keys")}
     assert cli.run("checkpoint", "key", "new", "audit", **elsewhere).returncode == 0
     foreign = cli.run("verify", "--export", "evidence", **elsewhere)
@@ -106,6 +107,50 @@ def test_auditor_verifies_a_checkpoint_and_an_export(cli: CommandLine) -> None:
     events.write_text(events.read_text().replace("summer", "winter"))
     failed = cli.run("verify", "--export", "evidence", "--key", key["key"], **offline)
     assert (failed.returncode, "(chain): Its content does not match its hash." in failed.stdout) == (9, True)
+
+
+@pytest.mark.slow
+@pytest.mark.rules("G8")
+def test_unsigned_runs_fail_an_export_but_not_a_live_ledger(cli: CommandLine) -> None:
+    branch = ("--branch", cli.branch)
+    [key] = run_json(cli, "checkpoint", "key", "new", "audit")
+    apply_source(cli, "warm", "signed")
+    [old] = run_json(cli, "checkpoint", "publish", *branch)
+    apply_source(cli, "hot", "unsigned")
+    verify_export = ("verify", "--export", "evidence", "--key", key["key"])
+
+    [exported] = run_json(cli, "export", "evidence", *branch)
+    [report] = run_json(cli, *verify_export)
+    assert (report["signed_position"], report["signed_by"]) == (exported["head_position"], [key["key"]])
+
+    [live] = run_json(cli, "verify", "--log-only", "--key", key["key"], *branch)
+    assert (live["signed_position"], live["unsigned_runs"]) == (old["position"], 1)
+    assert live["head_position"] == exported["head_position"]  # The export has recorded nothing.
+
+    shutil.copy(cli.folder / old["file"], cli.folder / "evidence/checkpoint.json")
+    assert "--accept-unsigned" in cli.expect(9, *verify_export)
+    assert f"The last signature, of {old['signed_at'][:10]}" in cli.expect(0, *verify_export, "--accept-unsigned")
+
+
+TRUNCATION = """delete from ledger.event where position > 7;
+                update ledger.binding set head_position = 7, head_hash = hash from ledger.event where position = 7"""
+
+
+@pytest.mark.rules("G8")
+@pytest.mark.parametrize("statement", [TRUNCATION, "update ledger.plan set claims = 'x'"], ids=["truncated", "edited"])
+async def test_altered_log_is_exported_but_not_signed(
+    cli: CommandLine, copy_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch, statement: str
+) -> None:
+    monkeypatch.setattr("ledger.database.connections.check_server", AsyncMock())  # The test server runs without fsync.
+    cli.variables["APPLY_LEDGER_DSN"] = copy_dsns["admin"]
+    run_json(cli, "checkpoint", "key", "new", "audit")
+    run_json(cli, "checkpoint", "publish")
+    await edit(copy_dsns, statement)
+
+    assert "as evidence" in cli.expect(9, "export", "evidence")
+
+    manifest = json.loads((cli.folder / "evidence/manifest.json").read_text())
+    assert manifest["signed_position"] != manifest["head_position"]
 
 
 def test_keys_are_rotated(cli: CommandLine) -> None:
@@ -130,6 +175,8 @@ async def test_edits_of_the_database_are_reported(
     [published] = run_json(cli, "checkpoint", "publish")
 
     await edit(copy_dsns, "update ledger.run set applied = 99")
+    assert "run_id run-create differs from the log in applied" in cli.expect(9, "verify")
+    assert "The tables were not compared" in cli.expect(0, "verify", "--log-only")
     assert [item["changed_tables"] for item in run_json(cli, "rebuild", code=1)] == [["run"]]
 
     await edit(copy_dsns, "update ledger.binding set branch = 'other'")
@@ -155,4 +202,9 @@ def test_worker_publishes_checkpoints_if_it_has_a_key(cli: CommandLine) -> None:
         worker.terminate()
         worker.communicate()
 
-    assert cli.run("verify", "--checkpoint", json.loads(published)["file"], "--branch", cli.branch).returncode == 0
+    assert (
+        cli.run(
+            "verify", "--log-only", "--checkpoint", json.loads(published)["file"], "--branch", cli.branch
+        ).returncode
+        == 0
+    )

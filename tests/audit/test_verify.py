@@ -303,7 +303,7 @@ def test_exactly_the_recorded_deletes_are_skipped(log: Log) -> None:
     log.change(skipped, kind="operation.applied", body=bodies[0])
 
     problems = log.rechain().verify().problems
-    assert [(item.check, item.position - 1) for item in problems] == [
+    assert [(item.check, (item.position or 0) - 1) for item in problems] == [
         (Check.OUTCOMES, applied),
         (Check.OUTCOMES, skipped),
     ]

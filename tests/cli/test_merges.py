@@ -202,7 +202,7 @@ def test_blame_on_a_branch_shows_what_it_inherits(cli: CommandLine, store: Sandb
 def test_verify_leaves_out_the_empty_log_of_the_default_branch(cli: CommandLine, store: SandboxStore) -> None:
     store.create_branch("work")
     sync(cli, "work", make_tags("a"))
-    assert [report["branch"] for report in query(cli, "verify")] == ["work"]
+    assert [report["branch"] for report in query(cli, "verify", "--log-only")] == ["work"]
 
 
 def test_branch_creates_an_object_that_the_default_branch_has_lost_too(cli: CommandLine, store: SandboxStore) -> None:
@@ -314,7 +314,7 @@ def test_plan_that_waits_on_a_branch_ends_with_it(cli: CommandLine, store: Sandb
         store.delete_branch("week")
 
     assert [cli.read(0, "runs", "show", run_id)["state"] for run_id in run_ids] == ["rejected", "waiting"]
-    cli.expect(0, "verify", "--url", cli.sandbox.url)
+    cli.expect(0, "verify", "--log-only", "--url", cli.sandbox.url)
 
 
 @pytest.mark.parametrize("command", [SYNC, PLAN, ("sync", "--yes", "--document", "document.json", "--name", "tags")])

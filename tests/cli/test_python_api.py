@@ -46,7 +46,7 @@ async def test_application_syncs_approves_audits_and_reverts(cli: CommandLine) -
         await app.approve(result.plan.run, reason="CHG-1", token=SecretStr(token))
         assert (await app.wait(result.plan.run)).applied == 2
         assert len(await app.history("BuiltinTag", {"name": "a"}, branch=cli.branch)) == 1
-        assert (await app.verify(branch=cli.branch)).is_intact
+        assert (await app.verify(branch=cli.branch, log_only=True)).is_intact
 
         revert = await app.revert(result.plan.run)
         assert (await app.review(revert.run)).origin.reverts == result.plan.run_id

@@ -10,8 +10,9 @@ from pathlib import Path
 import pytest
 
 from ledger.audit.checkpoint import read_checkpoint
-from ledger.audit.export import EVENTS_FILE, verify_export
+from ledger.audit.export import EVENTS_FILE, open_export, verify_export
 from ledger.audit.keys import load_public_key
+from ledger.audit.projections import verify_projections
 from ledger.audit.verify import verify_binding
 from ledger.database.connections import BASE_VERSION, get_sql_dir, load_migrations
 from ledger.database.migrate import migrate
@@ -89,7 +90,12 @@ async def test_export_verifies_against_its_checkpoint(release: Path) -> None:
 
     report = await verify_export(release / "export", checkpoints=[checkpoint], keys=[key])
 
-    assert (report.problems, report.signed_position) == ([], checkpoint.position)
+    assert (report.problems, report.signed_position, report.unsigned_events) == ([], checkpoint.position, 0)
+    async with open_export(release / "export") as ledger:
+        exported, *merged = await ledger.list_bindings()
+        assert (exported.binding, bool(merged)) == (checkpoint.binding, True)
+        assert await ledger.get_projected_position(exported.id) == report.head_position
+        assert (await verify_binding(ledger, checkpoint.binding)).problems == []
 
 
 @each_release
@@ -103,6 +109,8 @@ async def test_ledger_migrates_verifies_and_rebuilds(release: Path, empty_dsn: s
 
     async with await Ledger.open(empty_dsn, allow_unsafe_fsync=True) as ledger:
         report = await verify_binding(ledger, checkpoint.binding, checkpoints=[checkpoint], keys=[key])
+        await ledger.catch_up()
+        await verify_projections(ledger, [report])
         assert (report.problems, report.signed_position) == ([], checkpoint.position)
         for row in await ledger.list_bindings():
             assert (await verify_binding(ledger, row.binding)).problems == []

@@ -80,7 +80,7 @@ async def test_each_restore_is_repaired_by_one_decision(site: Installation, stor
         await repair(site, held)
         assert site.read() == dict.fromkeys("abc", "new")
     await assert_edits_are_kept(site, "abc", "new")
-    site.cli.expect(ExitCode.DONE, "verify")
+    site.cli.expect(ExitCode.DONE, "verify", "--log-only")
 
 
 @pytest.mark.parametrize("idle_passes", [0, 2])
@@ -156,7 +156,7 @@ async def test_proposal_that_a_restore_removed_is_made_again(site: Installation,
     again = await sync(site, "ab", "new", deliver="proposed_change")
     states = [(await site.app.get_run(result.plan.run_id)).state for result in (lost, again)]
     assert states == ["superseded", "proposed"]
-    site.cli.expect(ExitCode.DONE, "verify")
+    site.cli.expect(ExitCode.DONE, "verify", "--log-only")
 
 
 async def test_repair_can_be_proposed(site: Installation, store: SandboxStore) -> None:
@@ -284,7 +284,7 @@ async def test_logs_continue_at_a_new_address(site: Installation, store: Sandbox
     assert await list_logs(site) == {(old_url, "main"), (old_url, "work")}
     assert {status["url"] for status in cli.read(0, "syncs")} == {old_url}
     cli.expect(ExitCode.DONE, "drift")
-    cli.expect(ExitCode.DONE, "verify", "--url", cli.sandbox.url)
+    cli.expect(ExitCode.DONE, "verify", "--log-only", "--url", cli.sandbox.url)
 
 
 async def test_links_lead_to_the_new_address(site: Installation, old_url: str) -> None:

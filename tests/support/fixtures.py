@@ -17,7 +17,7 @@ import structlog
 from ledger.cli.main import GC_THRESHOLDS
 from ledger.core.binding import DestinationBinding
 from tests.live.infrahub import LiveBranch, LiveInfrahub, get_live_infrahub
-from tests.support.servers.postgres import PostgresServer, get_shared_dsns, get_shared_server
+from tests.support.servers.postgres import PostgresServer, get_shared_dsns, get_shared_server, lend_database
 from tests.support.servers.sessions import lend_sessions
 
 _MEMORY_FOLDER = "/dev/shm"
@@ -68,6 +68,13 @@ def pytest_collection_finish() -> None:
 def _restore_environment() -> Iterator[None]:
     """Restore the variables last, because ``monkeypatch`` and ``patch.dict`` can undo each other in the wrong order."""
     with mock.patch.dict(os.environ):
+        yield
+
+
+@pytest.fixture(autouse=True, scope="session")
+def _share_temporary_server() -> Iterator[None]:
+    """Put temporary ledgers on the cluster of this process. Starting one for each would take a second."""
+    with mock.patch("ledger.store.temporary.create_temporary_database", lend_database):
         yield
 
 

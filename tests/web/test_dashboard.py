@@ -206,6 +206,9 @@ async def test_verification_reports_an_edited_event(postgres: PostgresServer) ->
             assert "verification failed" not in (await user.send("/status", form)).text
 
             async with connection_to(dsns["admin"]) as admin:
+                await admin.execute("update ledger.run set actor = 'mallory' where binding_id = 2")
+                assert "differs from the log in actor" in (await user.send("/status", form)).text
+                assert (await client.post(f"{BASE}/bindings/2/verify?log_only=true")).json()["is_intact"] is True
                 await admin.execute("alter table ledger.event disable trigger all")
                 await admin.execute("update ledger.event set recorded_at = '2020-01-01' where binding_id = 2")
 

@@ -5,7 +5,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -23,10 +24,19 @@ from ledger.audit.checkpoint import (
     parse_checkpoint_event,
     publish_checkpoint,
     read_checkpoint,
+    require_last_saved,
 )
-from ledger.audit.export import ExportManifest, export_binding, read_export_checkpoint, verify_export
+from ledger.audit.export import (
+    ExportManifest,
+    export_binding,
+    open_export,
+    read_export_checkpoint,
+    sign_export,
+    verify_export,
+)
 from ledger.audit.keys import KeyFolder, PublicKey, load_public_key
-from ledger.audit.verify import VerifyReport, verify_binding
+from ledger.audit.projections import verify_projections
+from ledger.audit.verify import Check, VerifyReport, parse_valid_body, verify_binding
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, NotFoundError, TamperingError, UsageError
 from ledger.database.connections import Timeouts
 from ledger.database.log import BindingRow
@@ -72,17 +82,21 @@ async def verify(
     branch: str | None = None,
     checkpoints: Sequence[Path] = (),
     keys: Sequence[str] = (),
+    log_only: bool = False,
 ) -> Verification:
-    """Verify the hash chain, plans, outcomes and approvals. A failed check is reported in the result, not raised.
+    """Verify the log, and the tables that follow from it. A failed check is reported in the result, not raised.
 
     Args:
         context: The open application.
         url: Verify only the bindings of this server.
         branch: Verify only the bindings of this branch.
         checkpoints: Checkpoint files that the log must extend.
-        keys: The trusted public keys, or paths of key files. Defaults to the installation's keys.
+        keys: The trusted public keys, or paths of key files. Defaults to the installation's keys. If any are given,
+            the last checkpoint in the log counts as one of ``checkpoints``, provided that they signed it.
+        log_only: Do not compare the tables, which takes most of the time and needs a temporary database.
 
     Raises:
+        StoreError: The temporary database cannot be started, or is full.
         NotFoundError: The ledger is empty.
         ConfigurationError: A key cannot be read, or none of the keys signed a checkpoint.
         UsageError: ``url`` or ``branch`` leaves out the binding of a checkpoint.
@@ -104,17 +118,24 @@ async def verify(
     reports = []
     for row in rows:
         own_checkpoints = [checkpoint for checkpoint in trusted_checkpoints if checkpoint.binding == row.binding]
+        if keys:
+            own_checkpoints += await _find_recorded_checkpoint(ledger, row, trusted_keys)
         with context.reporter.progress("events") as show:
             report = await verify_binding(
                 ledger, row.binding, checkpoints=own_checkpoints, keys=trusted_keys, progress=partial(show, "verifying")
             )
         reports.append(report)
+    if not log_only:
+        with context.reporter.progress("events") as show:
+            await verify_projections(ledger, reports, partial(show, "recomputing the tables"))
     # A sync to a branch also registers the default branch, whose log can stay empty.
     relevant = [report for report in reports if report.head_position or not report.is_intact]
     return Verification(describe_ledger(context.settings), relevant or reports)
 
 
-async def verify_on_server(settings: Settings, ledger: Ledger, row: BindingRow) -> VerifyReport:
+async def verify_on_server(
+    settings: Settings, ledger: Ledger, row: BindingRow, *, log_only: bool = False
+) -> VerifyReport:
     """Verify one binding as :func:`verify` does, with the installation's keys if this process may read them."""
     _require_normal_address(row)
     try:
@@ -122,17 +143,27 @@ async def verify_on_server(settings: Settings, ledger: Ledger, row: BindingRow) 
     except ConfigurationError as error:  # The folder has the private keys too, so a server may be kept out of it.
         _log.warning("signatures not checked", error=str(error))
         keys = []
-    return await verify_binding(ledger, row.binding, keys=keys)
+    report = await verify_binding(ledger, row.binding, keys=keys)
+    if not log_only:
+        await verify_projections(ledger, [report])
+    return report
 
 
 async def verify_exported(
-    context: Context, folder: Path, *, checkpoints: Sequence[Path] = (), keys: Sequence[str] = ()
+    context: Context,
+    folder: Path,
+    *,
+    checkpoints: Sequence[Path] = (),
+    keys: Sequence[str] = (),
+    log_only: bool = False,
+    accept_unsigned: bool = False,
 ) -> Verification:
     """Verify an export without the database. See :func:`verify` for the arguments.
 
-    If ``keys`` are given, one of them must have signed the export's checkpoint. Otherwise the export may come from
-    another installation, and a signer that this one does not know is only a warning. A forger gains nothing from that,
-    because the result is the same as for a deleted checkpoint: no ``signed_position``.
+    If ``keys`` are given, one of them must have signed the export's checkpoint, and events after the last signature
+    fail the check unless ``accept_unsigned`` is set. Without ``keys`` the export may come from another installation,
+    and a signer that this one does not know is only a warning. A forger gains nothing from that, because the result is
+    the same as for a deleted checkpoint: no ``signed_position``.
     """
     has_explicit_keys = bool(keys)
     trusted_keys = _load_trusted_keys(context, keys)
@@ -148,7 +179,11 @@ async def verify_exported(
             )
     with context.reporter.progress("events") as show:
         report = await verify_export(
-            folder, checkpoints=trusted_checkpoints, keys=trusted_keys, progress=partial(show, "verifying")
+            folder,
+            checkpoints=trusted_checkpoints,
+            keys=trusted_keys,
+            log_only=log_only,
+            progress=partial(show, "verifying"),
         )
     # Whoever passes a key relies on a signature. Deleting the checkpoint must not turn a forgery into a pass.
     if has_explicit_keys and report.is_intact and report.signed_position is None:
@@ -156,18 +191,68 @@ async def verify_exported(
             f"The export in {folder} has no checkpoint to check with the key.",
             next_action="pass a checkpoint with --checkpoint, or omit --key to check everything else",
         )
-    return Verification(f"the export in {folder}, apart from its Parquet tables", [report])
+    # Nor must replacing it with an older one.
+    if has_explicit_keys and report.signed_position and report.unsigned_events and not accept_unsigned:
+        advice = "Pass a later checkpoint with --checkpoint, or accept this with --accept-unsigned."
+        report.add_problem(Check.CHECKPOINTS, report.signed_position + 1, f"{report.describe_unsigned()} {advice}")
+    return Verification(f"the export in {folder}", [report])
+
+
+@asynccontextmanager
+async def open_exported(
+    context: Context,
+    folder: Path,
+    *,
+    checkpoints: Sequence[Path] = (),
+    keys: Sequence[str] = (),
+    accept_unsigned: bool = False,
+) -> AsyncIterator[tuple[Verification, Ledger]]:
+    """Verify an export as :func:`verify_exported` does, and load it as the first binding of a temporary ledger.
+
+    Raises:
+        TamperingError: The export fails verification.
+        StoreError: The temporary database cannot be started, or is full.
+    """
+    verification = await verify_exported(
+        context, folder, checkpoints=checkpoints, keys=keys, accept_unsigned=accept_unsigned
+    )
+    [report] = verification.reports
+    if not report.is_intact:
+        raise TamperingError(
+            f"The export in {folder} fails verification. {report.problems[0]}",
+            next_action="list all problems with `apply-ledger verify --export`",
+        )
+    async with open_export(folder) as ledger:
+        yield verification, ledger
 
 
 async def export(
     context: Context, folder: Path, *, url: str | None = None, branch: str | None = None
 ) -> ExportManifest:
-    """Export the events, plans and latest checkpoint of one binding to a new or empty folder."""
+    """Export the events and plans of one binding to a new or empty folder.
+
+    If the installation has a signing key, the log is verified and its head is signed, into the folder only.
+    Otherwise the export gets the latest checkpoint in the log.
+
+    Raises:
+        TamperingError: The log must not be signed. It has been exported nevertheless, as evidence.
+    """
     ledger = await context.get_existing_ledger()
     await try_noticing_endings(context, url)
     row = await select_binding(ledger, url, branch)
     with context.reporter.progress("events") as show:
-        return await export_binding(ledger, row, folder, progress=partial(show, "exporting"))
+        manifest = await export_binding(ledger, row, folder, progress=partial(show, "exporting"))
+        keys = KeyFolder(context.settings.checkpoint_keys)
+        try:
+            if row.head_position and keys.list_active_keys():
+                await require_last_saved(ledger, row, context.settings.checkpoint_dir)
+                manifest = await sign_export(folder, row, keys, progress=partial(show, "verifying"))
+        except ConfigurationError as error:  # An auditor may export, but is kept away from the private keys.
+            context.reporter.warning(f"The head of the export was not signed. {error.message}")
+        except TamperingError as error:
+            message = f"{error.message} It was exported to {folder} as evidence."
+            raise TamperingError(message, next_action=error.next_action) from error
+    return manifest
 
 
 async def publish_checkpoints(
@@ -238,6 +323,12 @@ def _load_trusted_checkpoint(path: Path, keys: Sequence[PublicKey]) -> Checkpoin
             next_action="pass the signer's public key with --key; if you did, the file was changed",
         )
     return checkpoint
+
+
+async def _find_recorded_checkpoint(ledger: Ledger, row: BindingRow, keys: Sequence[PublicKey]) -> list[Checkpoint]:
+    event = await ledger.get_last_checkpoint_event(row.id, until=row.head_position)
+    body = parse_valid_body(event) if event else None
+    return [body] if isinstance(body, Checkpoint) and find_signers(body, keys) else []
 
 
 def _require_normal_address(row: BindingRow) -> None:

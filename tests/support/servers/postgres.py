@@ -12,7 +12,7 @@ import time
 import uuid
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from functools import cache
 from pathlib import Path
@@ -186,6 +186,17 @@ def get_shared_dsns() -> dict[str, str]:
     dsns = server.get_dsns(server.create_ledger())
     keep_sessions(dsns.values())
     return dsns
+
+
+@asynccontextmanager
+async def lend_database() -> AsyncIterator[str]:
+    """Yield the administrator's DSN of an empty ledger on the shared cluster."""
+    server = get_shared_server()
+    database = server.create_ledger()
+    try:
+        yield server.dsn(database)
+    finally:
+        server.drop_database(database)
 
 
 _open_ledgers: dict[tuple[asyncio.AbstractEventLoop, str], tuple[Ledger, AsyncIterator[Ledger]]] = {}
