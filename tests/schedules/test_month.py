@@ -6,11 +6,13 @@ import hashlib
 import os
 import random
 from collections.abc import Callable
+from copy import deepcopy
 from functools import cache
 from pathlib import Path
 from unittest import mock
 
 import pytest
+import yaml
 from pydantic import SecretStr
 
 from ledger import load_settings
@@ -26,6 +28,7 @@ from tests.schedules.month.servers import run_servers
 from tests.schedules.month.simulation import Clock, Month
 from tests.schedules.month.stories import STORIES
 from tests.support.harness.cli import CommandLine, accept_test_cluster
+from tests.support.servers.sessions import close_sessions, keep_sessions
 
 SEEDS_VARIABLE = "MONTH_SEEDS"
 
@@ -55,6 +58,8 @@ async def test_month_harms_no_object_and_ends_equal_to_the_model(
     log: list[str] = []
     accept_test_cluster(monkeypatch)
     monkeypatch.setattr(hashlib, "scrypt", cache(hashlib.scrypt))  # It is slow on purpose.
+    parse_yaml = cache(yaml.load)  # Each pass reads its configuration several times.
+    monkeypatch.setattr(yaml, "load", lambda text, **options: deepcopy(parse_yaml(text, **options)))
     monkeypatch.chdir(tmp_path)
     (tmp_path / "apply-ledger.toml").write_text(build_schedules(model, deliver))
     variables = {"APPLY_LEDGER_DSN": private_dsns["admin"], "APPLY_LEDGER_WRITER__SETTLE_SECONDS": "0"}
@@ -69,9 +74,12 @@ async def test_month_harms_no_object_and_ends_equal_to_the_model(
                 delivery = Delivery(context, private_dsns["admin"], monkeypatch)
                 month_class = Month if deliver == "direct" else MonthWithProposals
                 month = month_class(rng, model, servers, delivery, person, History(model), clock, log)
+                keep_sessions([private_dsns["admin"]])  # Every run has a new writer.
                 try:
                     await month.run(STORIES)
-                finally:  # pytest shows this if the test fails.
+                finally:
+                    close_sessions([private_dsns["admin"]])
+                    # pytest shows this if the test fails.
                     print(f"Repeat this month with {SEEDS_VARIABLE}={seed}.", *log, sep="\n")
                     record_property("situations", dict(month.counts))
                 assert [report.problems for report in (await verify(context)).reports if not report.is_intact] == []
