@@ -114,7 +114,7 @@ class Outcome:
 
 
 class History:
-    """Call :meth:`note_rows` before a pass, and :meth:`note_writes` after each check of writes."""
+    """Call :meth:`note_rows` before a pass, and :meth:`note_writes` and :meth:`note_outcome` after their checks."""
 
     def __init__(self, model: Model) -> None:
         self.model = model
@@ -127,6 +127,9 @@ class History:
         self._successors: dict[str, set[Identity]] = defaultdict(set)
         # By source and object: the nodes in which the source has seen the object since it got its present row.
         self._synced: dict[tuple[str, Identity], set[str]] = defaultdict(set)
+        self._created: dict[tuple[str, Identity], set[str]] = defaultdict(set)  # Those that it has created.
+        # By source: the nodes that its last pass has left to other sources.
+        self._left: dict[str, set[str]] = defaultdict(set)
         self._had_node: set[Identity] = set()
         # By source: the objects of its last pass, and those that are missing since a mass loss.
         self._exported: dict[str, set[Identity]] = defaultdict(set)
@@ -146,6 +149,7 @@ class History:
     def note_departure(self, item: Item, source: str) -> None:
         """Note that an object leaves a source. It will have a new row id if it returns, and so only its key."""
         self._synced.pop((source, item.identity), None)
+        self._created.pop((source, item.identity), None)
 
     def note_rows(self, source: str, nodes: Nodes) -> None:
         """Note what a source serves to a pass."""
@@ -172,6 +176,9 @@ class History:
             is_first = self._interested[node.id] == {source} and node.identity in self._exported[source]
             if is_first and value is not None and field not in TAGS:
                 self._owners[node.id, field] = source
+        for node in writes.written:
+            if node.id not in writes.before and source in self.model.list_sources(node.identity):
+                self._created[source, node.identity].add(node.id)
         seen = writes.after.values() if writes.is_complete else writes.written
         for item, node in product(self.model.export(source), seen):
             if (node.identity, node.name) != (item.identity, item.name) or item.typos:
@@ -180,6 +187,15 @@ class History:
                 self._synced[source, item.identity].add(node.id)
                 self._ever_synced[node.id].add(source)
                 self._had_node.add(item.identity)
+
+    def note_outcome(self, outcome: Outcome) -> None:
+        """Note the nodes for which a pruning source has no row, no open decision and no explanation."""
+        left = self._left[outcome.source] = set()
+        if self.model.sources[outcome.source].prune and outcome.state in ("in_sync", "problems"):
+            for node in outcome.nodes.values():
+                has_row = not self._list_objects(node).isdisjoint(self._exported[outcome.source])
+                if not has_row and not outcome.report.explains(Difference(None, node)):
+                    left.add(node.id)
 
     def _note_keys(self, source: str, nodes: Nodes) -> None:
         items = self.model.export(source)
@@ -209,6 +225,10 @@ class History:
 
     def had_node(self, identity: Identity) -> bool:
         return identity in self._had_node
+
+    def has_created(self, source: str, node: Node) -> bool:
+        """Return whether a source has created a node for the row that its object still has."""
+        return node.id in self._created[source, node.identity]
 
     def list_sources_that_have(self, node: Node) -> list[str]:
         """Return the sources that have synced a node and still have its object, even if an accident hides it."""
@@ -301,7 +321,8 @@ class History:
 
     def _must_remove(self, source: str, node: Node) -> bool:
         """Return whether a source is the last one that has had a row for a node."""
-        return self._interested[node.id] == {source}
+        others = self._interested[node.id] - {source}
+        return source in self._interested[node.id] and all(node.id in self._left[other] for other in others)
 
     def _is_left_alone(self, source: str, difference: Difference) -> bool:
         """Return whether a difference is an unpruned node, a kept edit, or a null against another source's value."""

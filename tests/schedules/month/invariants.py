@@ -53,6 +53,14 @@ def an_existing_object_keeps_its_node(history: History, writes: Writes) -> Viola
             yield f"{node} was deleted, although the object exists."
 
 
+def an_object_gets_one_node(history: History, writes: Writes) -> Violations:
+    """A source creates no second node for the same row. Pruning the first would only hide that."""
+    created = {node.identity for node in writes.after.values() if node.id not in writes.before}
+    for node in writes.before.values():
+        if node.identity in created and history.has_created(writes.source, node):
+            yield f"{writes.source} has created {node} again."
+
+
 def a_delete_has_consent(history: History, writes: Writes) -> Violations:
     """A delete needs an approval, unless its sync prunes and has no rule for deletes."""
     settings = history.model.sources[writes.source]
@@ -99,6 +107,7 @@ ON_WRITES = (
     a_node_stays_with_its_object,
     a_node_gets_only_the_data_of_its_object,
     an_existing_object_keeps_its_node,
+    an_object_gets_one_node,
     a_delete_has_consent,
     a_held_change_waits,
     what_people_make_stays,

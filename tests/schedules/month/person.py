@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 
 from pydantic import SecretStr
 
@@ -13,20 +13,30 @@ from ledger.app.context import Context
 from ledger.app.sync.schedules import trigger_sync
 from ledger.core.principal import Principal
 from ledger.lifecycle.held_changes import HeldChange, HeldClaim
+from ledger.ownership.rules import ObjectOwnership
 from ledger.plan.describe import format_object
 from tests.schedules.month.delivery import BINDING_ID
 from tests.schedules.month.model import DEVICE_SOURCES, Identity, Model
-from tests.schedules.month.nodes import Nodes
+from tests.schedules.month.nodes import Node, Nodes
 
 Held = HeldChange | HeldClaim
 
 
 def describe_change(change: Held) -> str:
     if isinstance(change, HeldClaim):
-        return f"{'release' if change.is_release else 'claim'} {change.change.kind} {change.target[4:8]}"
+        verb = "release" if change.is_release else "rename" if change.is_doubted_rename else "claim"
+        return f"{verb} {change.change.kind} {change.target[4:8]}"
     operation = change.operation
     cause = change.hold.cause if change.hold else "dependant"
     return f"{operation.action} {format_object(operation.kind, operation.identity)} [{cause}]"
+
+
+def _get_serial(change: Held) -> str:
+    """Return the serial that a change writes. That of a doubted row counts even if another source owns the field."""
+    record = change.change.claim
+    if change.is_doubted_rename and record and record.claim:
+        return str(record.claim.values["serial"])
+    return str(change.change.merge_operations().field_values.get("serial", ""))
 
 
 def group_by_request(changes: Iterable[Held]) -> dict[str, list[Held]]:
@@ -51,6 +61,7 @@ class Person:
         self._token = token
         self._model = model
         self._log = log
+        self._owned: Mapping[str, ObjectOwnership] = {}
         self.approved: list[Held] = []
         self.rejected_runs: set[str] = set()
 
@@ -81,6 +92,7 @@ class Person:
         for run, changes in group_by_request(await self.list_waiting(source)).items():
             if changes[0].approval.state != "waiting":  # It was approved, and then refused as out of date.
                 continue
+            await self._look_up_owners(changes)
             unwanted = [item for item in changes if item.target in doubted or not self._is_right(source, item, nodes)]
             remainder = await self._reject(run, unwanted, whole=len(unwanted) == len(changes)) if unwanted else run
             if remainder is not None:
@@ -89,6 +101,7 @@ class Person:
     async def lift_rejections(self, source: str, nodes: Nodes) -> None:
         """Lift each rejection that has no wrong change."""
         for run, changes in group_by_request(await self.list_rejected(source)).items():
+            await self._look_up_owners(changes)
             if all(self._is_right(source, change, nodes) for change in changes):
                 self._note("lifts the rejection of", changes)
                 await self._api.approve(run, reason="It is right after all.", token=self._token)
@@ -108,36 +121,32 @@ class Person:
 
     def _is_right(self, source: str, change: Held, nodes: Nodes) -> bool:
         """Return False if a change gives up or overwrites a real object, or creates one that does not exist."""
-        if isinstance(change, HeldClaim):
-            released = nodes.get(change.target) if change.is_release else None
-            return released is None or not self._needs_node(source, released.identity, nodes)
-        operation = change.operation
-        if operation.action == "delete":
-            members = [nodes[member.id] for member in operation.cascade or () if member.id in nodes]
-            # An object may have moved to a source that has yet to claim it, which only she can know.
-            sources = DEVICE_SOURCES if source in DEVICE_SOURCES else (source,)
-            return not any(self._needs_node(name, node.identity, nodes) for name in sources for node in members)
-        written = Identity(operation.kind, operation.field_values.get("serial", ""))
-        if operation.action == "create":
-            return self._model.find(written) is not None
         node = nodes.get(change.target)
-        if node is None:
+        if isinstance(change, HeldClaim) and not change.is_doubted_rename:
+            return node is None or not change.is_release or not self._needs_node(source, node.identity, nodes)
+        if change.change.action == "delete":
+            members = [nodes[member.id] for member in change.change.cascade if member.id in nodes]
+            return not any(self._must_stay(source, member, nodes) for member in members)
+        written = Identity(change.change.kind, _get_serial(change))
+        if change.change.action == "create":
+            return self._model.find(written) is not None
+        if node is None or not written.serial or written == node.identity:
             return True
-        if change.is_doubted_rename and self._follows_reused_id(source, change, node.identity):
+        if change.is_doubted_rename and any(item.identity == written for item in self._model.with_reused_id):
             return False
-        if not written.serial or written == node.identity:
-            return True
         has_own_node = any(other.identity == written for other in nodes.values())
         return not has_own_node and not self._needs_node(source, node.identity, nodes)
 
-    def _follows_reused_id(self, source: str, change: HeldChange, overwritten: Identity) -> bool:
-        """Go by the row id too, because an update lacks the serial if another source owns that."""
-        serial = change.operation.field_values.get("serial")
-        for item in self._model.with_reused_id:
-            is_its_row = item.source == source and str(item.row_id) in change.row_ids.values()
-            if (is_its_row or item.serial == serial) and item.identity != overwritten:
-                return True
-        return False
+    def _must_stay(self, source: str, node: Node, nodes: Nodes) -> bool:
+        """Speak for another source only until that has claimed a node. From then on, the product must protect it."""
+        claimants = self._owned[node.id].claimants if node.id in self._owned else []
+        others = [name for name in DEVICE_SOURCES if self._model.sources[name].sync_name not in claimants]
+        return any(self._needs_node(name, node.identity, nodes) for name in (source, *others))
+
+    async def _look_up_owners(self, changes: Iterable[Held]) -> None:
+        if node_ids := [member.id for change in changes for member in change.change.cascade]:
+            ledger = await self._context.get_ledger()
+            self._owned = (await ledger.read_ownership(BINDING_ID, node_ids)).objects
 
     def _needs_node(self, source: str, identity: Identity, nodes: Nodes) -> bool:
         is_only_node = sum(node.identity == identity for node in nodes.values()) == 1

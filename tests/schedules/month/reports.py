@@ -149,6 +149,9 @@ def _has_run(change: HeldChange, writes: Writes, history: History) -> bool:
 def _resolves(change: Held, difference: Difference) -> bool:
     """Return whether a held or proposed change would remove a difference."""
     if isinstance(change, HeldClaim):
+        if change.is_doubted_rename and difference.item is not None:
+            is_waiting = change.approval.rejection is None
+            return is_waiting and str(difference.item.row_id) in change.change.row_ids.values()
         return difference.item is None and difference.node is not None and difference.node.id == change.target
     operation, item, node, field = change.operation, difference.item, difference.node, difference.field
     written = operation.field_values

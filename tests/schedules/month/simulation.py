@@ -177,6 +177,7 @@ class Month:
             report=Explanations(report, held, self.model.export(source)),
         )
         require(AFTER_A_PASS, self.history, outcome)
+        self.history.note_outcome(outcome)
         return report
 
     def _note_pass(self, source: str, report: PassReport, held: Sequence[Held]) -> None:
