@@ -119,8 +119,7 @@ def _select_holds(
     request = approval.request
     # The lines say nothing about a hold that the writer added. Admission adds it again if it still applies.
     causes = {hold.cause for hold in original.holds or () if may_apply(hold.cause, content.lines)}
-    if any(change.loss for change in content.changes):
-        causes.add("mass_delete")
+    causes.update(change.loss.cause for change in content.changes if change.loss)
     planner_holds = [hold for hold in request.holds if hold.cause != "approval_rule" and hold.cause in causes]
     if not request.needs_approver:
         return planner_holds or request.holds  # It goes on waiting even if only the changes that left were held.

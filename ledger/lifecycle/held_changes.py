@@ -8,14 +8,14 @@ also recognises one that overlaps it, such as the same serial along with a new d
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Container, Mapping, Sequence, Set
+from collections.abc import Container, Sequence, Set
 from dataclasses import dataclass
 
 from ledger.events.catalog import ApprovalRequested
 from ledger.events.commit import Policy
 from ledger.lifecycle.approval_rules import list_forced_fields, writes_or_forces
 from ledger.lifecycle.approvals import Approval
-from ledger.plan.canonical import canonical_json_bytes, same_bytes
+from ledger.plan.canonical import canonical_json_bytes, canonical_json_text, same_bytes
 from ledger.plan.changes import Change
 from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
@@ -29,6 +29,9 @@ def fingerprint_plan(artifact: PlanArtifact) -> str:
     fingerprints += sorted(
         f"{change.target} {change.loss.fields}" for change in artifact.content.changes if change.loss
     )
+    for record in artifact.claims or ():
+        if record.claim and record.loss and record.loss.is_rename:
+            fingerprints.append(f"{record.node} {canonical_json_text(record.claim.identity)}")
     forced = list_forced_fields(artifact.content.changes)
     return hashlib.sha256(canonical_json_bytes([fingerprints, forced])).hexdigest()
 
@@ -60,12 +63,6 @@ class HeldChange:
         return self.change.merge_operations()
 
     @property
-    def row_ids(self) -> Mapping[str, str]:
-        """The ids of the object's rows by endpoint, if the request changes the claim on it."""
-        record = self.change.claim
-        return record.claim.rows if record and record.claim else {}
-
-    @property
     def is_rejected(self) -> bool:
         """Whether a person has rejected the change. Otherwise it waits."""
         return self.approval.rejection is not None
@@ -77,8 +74,7 @@ class HeldChange:
 
     def has_other_row_ids(self, later: Change) -> bool:
         """Return whether both changes name the ids of their rows, and those differ."""
-        later_ids = later.claim.claim.rows if later.claim and later.claim.claim else {}
-        return bool(self.row_ids and later_ids) and later_ids != self.row_ids
+        return bool(self.change.row_ids and later.row_ids) and later.row_ids != self.change.row_ids
 
     @property
     def gives_up_key(self) -> bool:
@@ -86,6 +82,11 @@ class HeldChange:
         if self.is_doubted_rename and self.is_rejected:
             return False
         return self.change.action == "delete" or not self.change.observed.keys().isdisjoint(self.operation.identity)
+
+    @property
+    def claims_node(self) -> bool:
+        """Whether the source has a row for an existing node. The rejection of a doubted rename denies that."""
+        return self.change.action == "update" and not (self.is_doubted_rename and self.is_rejected)
 
     def overlaps(self, later: Change) -> bool:
         """Return whether both create the object, both delete it, or both give some field the same new value."""
@@ -131,8 +132,8 @@ def list_held_changes(approval: Approval, artifact: PlanArtifact) -> list[HeldCh
     return held_changes
 
 
-def split_rejections(rejected: Sequence[HeldChange]) -> tuple[list[HeldChange], list[HeldChange]]:
-    """Return the rejected changes that later plans must not repeat, and the doubted renames, which forbid nothing.
+def split_rejections(rejected: Sequence[HeldItem]) -> tuple[list[HeldChange], list[HeldChange]]:
+    """Return the rejected writes that later plans must not repeat, and the doubted renames, which forbid nothing.
 
     To reject a doubted rename is to say that its row must be matched by key. The writes that waited only for such a
     rename may then well be right, so they are listed with it. A rejected delete is always forbidden.
@@ -140,6 +141,8 @@ def split_rejections(rejected: Sequence[HeldChange]) -> tuple[list[HeldChange], 
     runs_with_doubted_renames = {change.approval.run_id for change in rejected if change.is_doubted_rename}
     forbidden, doubted_renames = [], []
     for change in rejected:
+        if isinstance(change, HeldClaim):
+            continue
         may_have_waited_for_rename = change.hold is None and change.approval.run_id in runs_with_doubted_renames
         if change.is_doubted_rename or (may_have_waited_for_rename and change.operation.action != "delete"):
             doubted_renames.append(change)
@@ -163,12 +166,22 @@ class HeldClaim:
     @property
     def is_release(self) -> bool:
         """Whether the source stops mapping the object."""
-        return self.change.loss is not None and not self.change.loss.fields
+        return self.change.loss is not None and not self.change.loss.fields and not self.is_doubted_rename
+
+    @property
+    def is_doubted_rename(self) -> bool:
+        """Whether the claim was held because its row id seems to have been reassigned."""
+        return self.change.loss is not None and self.change.loss.is_rename
 
     @property
     def hold(self) -> Hold | None:
-        """The hold of its request on mass losses, if there is one."""
-        return next((hold for hold in self.approval.request.holds if hold.cause == "mass_delete"), None)
+        """The hold of its request that doubts its loss, if there is one."""
+        cause = self.change.loss.cause if self.change.loss else None
+        return next((hold for hold in self.approval.request.holds if hold.cause == cause), None)
+
+
+HeldItem = HeldChange | HeldClaim
+"""A write or a claim of an earlier request."""
 
 
 def list_standalone_claims(changes: Sequence[Change]) -> list[Change]:

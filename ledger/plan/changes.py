@@ -13,7 +13,7 @@ turns them back into records.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
 
@@ -83,6 +83,11 @@ class Change:
     def forced(self) -> Sequence[str]:
         """The fields that the change takes from their owners."""
         return self.claim.forced if self.claim else ()
+
+    @property
+    def row_ids(self) -> Mapping[str, str]:
+        """The ids of the object's rows by endpoint, if the claim on it changes."""
+        return self.claim.claim.rows if self.claim and self.claim.claim else {}
 
     @property
     def loss(self) -> HeldLoss | None:

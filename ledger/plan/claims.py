@@ -19,6 +19,7 @@ from ledger.plan.canonical import canonical_json_bytes, same_bytes
 from ledger.plan.describe import escape_name
 from ledger.plan.errors import build_finding
 from ledger.plan.files import CLAIMS_FILE
+from ledger.plan.holds import HoldCause
 from ledger.plan.manifest import ClaimsRecord
 from ledger.plan.model import KeyText, StrictModel, TargetIdText
 
@@ -139,15 +140,22 @@ class Restoration(StrictModel):
 
 
 class HeldLoss(StrictModel):
-    """What a source gives up with a claim that is held as part of a mass loss.
+    """What a source gives up with a claim that is held as part of a mass loss, or as a doubted rename.
 
     Attributes:
         identity: The object's name in the review.
         fields: The fields that it no longer claims. Empty if it releases the object.
+        is_rename: Whether it keeps the object, but claims it under another key, which it may not write.
     """
 
     identity: dict[str, Any]
     fields: list[str] = Field(default_factory=list)
+    is_rename: bool = False
+
+    @property
+    def cause(self) -> HoldCause:
+        """The guard that doubts such a loss."""
+        return "reassigned_ids" if self.is_rename else "mass_delete"
 
 
 class ClaimChange(StrictModel):

@@ -351,18 +351,22 @@ def print_holds(
 
 
 def _print_held_losses(printer: Printer, saved: SavedPlan, ledger: ReviewContext, *, detail: bool) -> None:
-    lines = []
+    lines_by_heading: dict[str, list[str]] = {}
     for claim in saved.claims or ():
         if claim.loss is None:
             continue
+        heading = "The source releases these, so that other sources may overwrite them:"
         line = format_object(claim.kind, claim.loss.identity)
-        if claim.loss.fields:
+        if claim.loss.is_rename and claim.claim and claim.claim.identity:
+            heading = "The source gives these another key, which is not written:"
+            line += f" becomes {format_object(claim.kind, claim.claim.identity)}"
+        elif claim.loss.fields:
             line += f": {', '.join(map(escape_name, claim.loss.fields))}"
-        lines.append(f"{line}  rejected" if claim.node in ledger.rejected else line)
-    if lines:
-        printer.add_line(Text("The source releases these, so that other sources may overwrite them:", style="bold"), 2)
-    for bullet in _format_bullets(sorted(lines, key=split_numbers), detail=detail):
-        printer.add_line(bullet, 4)
+        lines_by_heading.setdefault(heading, []).append(f"{line}  rejected" if claim.node in ledger.rejected else line)
+    for heading, lines in sorted(lines_by_heading.items()):
+        printer.add_line(Text(heading, style="bold"), 2)
+        for bullet in _format_bullets(sorted(lines, key=split_numbers), detail=detail):
+            printer.add_line(bullet, 4)
 
 
 def _describe_wait(holds: Sequence[Hold], approval: Approval | None) -> str:

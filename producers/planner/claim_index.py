@@ -116,6 +116,11 @@ class ClaimIndex:
             return None
         return state.dropped_rows[self.source]
 
+    def get_last_claim(self, node_id: str) -> Claim | None:
+        """Return the claim of this source on a node or, if it has dropped the node, the one that it had until then."""
+        state = self.get(node_id) if node_id in self.dropped else None
+        return self.get_own_claim(node_id) if state is None else state.dropped_rows[self.source]
+
     def find_by_row_id(self, kind: str, endpoint: str, row_id: str) -> Sequence[str]:
         """Return the existing nodes that are claimed with a row id, or else the dropped ones that were."""
         node_ids = self._by_row_id.get((kind, endpoint, row_id), ())

@@ -125,6 +125,7 @@ class LedgerState:
         proposal: Its open Proposed Change.
         proposed: The changes of that proposal, unless it is a revert.
         proposed_claims: The nodes that other sources claim in their open proposals, each with its proposal.
+        requested_claims: The nodes that other sources have asked to update, each with one such source.
         outgoing_keys: The nodes that other sources have asked to rename or delete, each with that request.
         deliver: How the plans of this pass will reach the destination.
         requires_proposal: Whether the destination has every plan proposed, whatever its commit asks for.
@@ -149,6 +150,7 @@ class LedgerState:
     proposal: Proposal | None = None
     proposed: Sequence[HeldChange] = ()
     proposed_claims: Mapping[str, Proposal] = field(default_factory=dict)
+    requested_claims: Mapping[str, str] = field(default_factory=dict)
     outgoing_keys: Mapping[str, Approval] = field(default_factory=dict)
     deliver: Delivery = "direct"
     requires_proposal: bool = False

@@ -423,3 +423,50 @@ async def test_reused_id_holds_children_if_another_source_owns_the_name(lab: Lab
     assert list_causes(run) == ["reassigned_ids"]
     assert run.held is None  # There is no safe plan before the held one.
     assert count_changes(run)["create"] == 1
+
+
+async def plan_unwritten_rename(lab: Lab, inventory: Inventory) -> Plan:
+    """Plan the return of row 1 of source a, whose node is called old by source b."""
+    await lab.sync("b", {"Host": {"old": {}}})
+    await lab.sync("a", {"Host": {"old": {"id": 1}}}, config=TRACKED)
+    await lab.sync("a", {"Host": {}}, config=TRACKED)
+    run = await lab.plan("a", inventory, config=TRACKED)
+    assert list_causes(run) == ["reassigned_ids"]
+    return run
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("reused", [{"Host": {"new": {"id": 1}}}, numbered("new")], ids=["no-write", "child-writes"])
+async def test_rejected_rename_without_a_write_is_matched_by_key(lab: Lab, reused: Inventory) -> None:
+    rejected = await reject(lab, await plan_unwritten_rename(lab, reused))
+    async with lab.pipeline.open_ledger() as ledger:
+        claims = await ledger.list_rejected_claims(lab.pipeline.binding_id, "a")
+    await lab.sync("a", reused, config=TRACKED, rejected=rejected, rejected_claims=claims)
+    assert [(await lab.get_state(name)).claimants for name in ("old", "new")] == [["b"], ["a"]]
+
+
+@pytest.mark.slow
+async def test_approved_rename_without_a_write_is_not_held_again(lab: Lab) -> None:
+    renamed: Inventory = {"Host": {"new": {"id": 1}}}
+    await approve(lab, await plan_unwritten_rename(lab, renamed))
+    assert is_settled(await lab.plan("a", renamed, config=TRACKED))
+    assert (await lab.get_state("old")).claimants == ["a", "b"]
+
+
+@pytest.mark.slow
+async def test_id_of_two_dropped_nodes_is_held_as_a_rename_of_the_newer(lab: Lab) -> None:
+    await lab.sync("a", {"Host": {"first": {"id": 1}}}, config=TRACKED)
+    await lab.sync("a", {"Host": {}}, config=TRACKED)
+    reused: Inventory = {"Host": {"second": {"id": 1}}}
+    await lab.sync("a", reused, config=TRACKED, rejected=await reject(lab, await lab.plan("a", reused, config=TRACKED)))
+    await lab.sync("a", {"Host": {}}, config=TRACKED)
+    run = await lab.plan("a", {"Host": {"third": {"id": 1}}}, config=TRACKED)
+    assert list_causes(run) == ["reassigned_ids"]
+    assert [item.destination_id for item in operations(run) if item.action == "update"] == [lab.find("second").id]
+
+
+@pytest.mark.slow
+async def test_delete_is_held_while_another_source_waits_to_take_the_object(lab: Lab) -> None:
+    await lab.sync("a", {"Host": {"moved": {}}})
+    run = await lab.plan("a", {"Host": {}}, requested_claims={lab.find("moved").id: "b"}, **PRUNE)
+    assert list_causes(run) == ["claimed_elsewhere"]

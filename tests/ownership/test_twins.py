@@ -122,8 +122,11 @@ async def test_twin_from_another_entry_waits(lab: Lab) -> None:
     assert list_changes(run) == ["update sw1"]
 
 
-async def test_newcomer_stays_off_the_node_of_a_filtered_twin(lab: Lab) -> None:
+@pytest.mark.parametrize("is_released", [False, True])
+async def test_newcomer_stays_off_the_node_of_a_filtered_twin(lab: Lab, is_released: bool) -> None:
     await lab.sync("a", build_north(), **TRACKED)
+    if is_released:
+        await lab.sync("a", {"Host": {}}, **TRACKED)
     host = entry("LabHost", "Host", ["name"], mapped("name"), mapped("note"))
     host["filters"] = [{"field": "note", "operation": "==", "value": "south"}]
     mapping = [host, entry("LabPort", "Port", ["host", "name"], mapped("host", reference="LabHost"), mapped("name"))]
@@ -137,6 +140,6 @@ async def test_newcomer_stays_off_the_node_of_a_filtered_twin(lab: Lab) -> None:
         return await lab.pipeline.plan_loaded(loaded, ownership=await lab.read_ownership(), continue_on_error=True)
 
     waiting = await plan(track_renames=True)
-    assert list_changes(waiting) == []
+    assert list_changes(waiting) == (["delete sw1"] if is_released else [])  # It is only recorded, as before.
     assert not waiting.claims_count  # A release would let the next pass adopt the node.
     assert list_changes(await plan(track_renames=False)) == ["create sw1 / eth9", "update sw1"]

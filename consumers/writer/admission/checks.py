@@ -25,7 +25,7 @@ from ledger.events.catalog import ApprovalRequested, PolicyChanged
 from ledger.events.commit import PlanCommit, Policy
 from ledger.infrahub.branches import BranchClient
 from ledger.infrahub.destination import OpenDestination, PlannedWriteDestination
-from ledger.lifecycle.held_changes import HeldChange, split_rejections
+from ledger.lifecycle.held_changes import HeldChange, HeldItem, split_rejections
 from ledger.lifecycle.servers import ServerHistory
 from ledger.plan.describe import SecretFields, format_object
 from ledger.plan.errors import DeletesNotAllowedError, PlanArtifactError, StalePlanError
@@ -294,7 +294,8 @@ class Admission:
         rejected = await self.ledger.list_rejected_changes(self.binding_id, self.commit.source)
         if not rejected:
             return []
-        return await asyncio.to_thread(_find_rejected_changes, artifact, self.destination.schema, rejected)
+        claims = await self.ledger.list_rejected_claims(self.binding_id, self.commit.source)
+        return await asyncio.to_thread(_find_rejected_changes, artifact, self.destination.schema, [*rejected, *claims])
 
     async def _check_staleness(self, artifact: PlanArtifact) -> Sequence[Finding]:
         allows_stale = self.policy.allow_stale
@@ -321,18 +322,18 @@ class Admission:
 
 
 def _find_rejected_changes(
-    artifact: PlanArtifact, schema: DestinationSchema, rejected: Sequence[HeldChange]
+    artifact: PlanArtifact, schema: DestinationSchema, rejected: Sequence[HeldItem]
 ) -> list[Finding]:
     # A rejection covers the identical change (by fingerprint) and similar changes to the object (by target). That of a
     # rename whose row id seemed to be reassigned covers only the identical change by the same id. If the ids are
     # reassigned once more, the planner asks once more.
     writes = {change.target: change for change in artifact.content.writes}
     by_fingerprint = {}
-    for held in rejected:
+    forbidden, doubted_renames = split_rejections(rejected)
+    for held in doubted_renames:
         if held.is_doubted_rename and held.target in writes and not held.has_other_row_ids(writes[held.target]):
             by_fingerprint[held.change.fingerprint] = held
     by_target: dict[TargetId, list[HeldChange]] = defaultdict(list)
-    forbidden, _ = split_rejections(rejected)
     for held in forbidden:
         by_fingerprint[held.change.fingerprint] = held
         by_target[held.target].append(held)

@@ -18,7 +18,7 @@ from ledger.database.errors import LedgerUnavailableError
 from ledger.database.log import BindingRow
 from ledger.events.catalog import Precedence
 from ledger.infrahub.settings import InfrahubSettings
-from ledger.lifecycle.approvals import Approval
+from ledger.lifecycle.held_changes import HeldChange
 from ledger.ownership.rules import Ownership
 from ledger.plan.manifest import SourceRevision
 from ledger.store.ledger import Ledger
@@ -92,12 +92,14 @@ async def _add_earlier_runs(state: LedgerState, ledger: Ledger, row: BindingRow,
     waiting_claims = await ledger.list_waiting_claims(row.id, source)
     proposal = await ledger.get_open_proposal(row.id, source)
     proposed_run = await ledger.get_run(row.id, proposal.run_id) if proposal else None
+    others = await _list_changes_of_others(ledger, row.id, source)
     return replace(
         state,
         proposal=proposal,
         proposed=await ledger.list_proposed_changes(proposed_run) if proposed_run and not proposed_run.reverts else (),
         proposed_claims=await ledger.find_proposed_claims(row.id, source),
-        outgoing_keys=await _find_outgoing_keys(ledger, row.id, source),
+        outgoing_keys={change.target: change.approval for change in others if change.gives_up_key},
+        requested_claims={change.target: change.approval.request.source for change in others if change.claims_node},
         failed_writes=await ledger.list_failed_writes(row.id, source),
         unstable_writes=await ledger.list_unstable_writes(row.id, SyncTarget(source, row.url, row.branch)),
         # A revert waits under the name of the source, whose passes say nothing about it.
@@ -108,8 +110,8 @@ async def _add_earlier_runs(state: LedgerState, ledger: Ledger, row: BindingRow,
     )
 
 
-async def _find_outgoing_keys(ledger: Ledger, binding_id: int, source: str) -> dict[str, Approval]:
-    """Return the nodes whose rename or delete by another source waits, is proposed or was rejected."""
+async def _list_changes_of_others(ledger: Ledger, binding_id: int, source: str) -> list[HeldChange]:
+    """Return the changes of other sources that wait, are proposed or were rejected."""
     changes = []
     for approval in [*await ledger.list_rejections(binding_id), *await ledger.list_pending_approvals(binding_id)]:
         if approval.request.source != source:
@@ -117,7 +119,7 @@ async def _find_outgoing_keys(ledger: Ledger, binding_id: int, source: str) -> d
     for proposal in await ledger.list_rival_proposals(binding_id, source):
         if run := await ledger.get_run(binding_id, proposal.run_id):
             changes += await ledger.list_proposed_changes(run)
-    return {change.target: change.approval for change in changes if change.gives_up_key}
+    return changes
 
 
 async def read_ownership(

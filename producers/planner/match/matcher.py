@@ -7,6 +7,7 @@ delete. For the device row ``{"id": 17, "name": "sw1", "serial": "A1"}``, the ev
 2. Its key: the node that is called sw1.
 3. Its remembered key: the node that this source has claimed as sw1, and that somebody else has renamed since.
 4. Another key of the schema: the node with the serial A1, which a create would overwrite.
+5. Its row id again, if several dropped nodes have had it in turn: the newest of them.
 
 Keys compare peers by node and not by name, so the interfaces of a renamed device still match.
 """
@@ -29,7 +30,7 @@ from producers.planner.match.renames import (
     hold_doubtful_keys,
     skip_row_behind,
 )
-from producers.planner.match.row_ids import find_rows_with_distrusted_ids
+from producers.planner.match.row_ids import find_nodes_with_distrusted_ids, find_rows_with_distrusted_ids
 from producers.planner.model import Matches, PlanningContext, Row, encode_node_field, encode_peer_ids
 from producers.planner.problems import Problems
 from producers.planner.skipped import find_reserved_nodes
@@ -93,6 +94,7 @@ class _Matcher:
         self._referenced = referenced
         self._reserved = reserved
         self._distrusted = distrusted
+        self._distrusted_nodes = find_nodes_with_distrusted_ids(context)
         self._get_index = cache(partial(_index_nodes, context))
 
     def match(self, rows: Sequence[Row]) -> Sequence[Row]:
@@ -113,6 +115,7 @@ class _Matcher:
             or self._match_in_order(rows, self.find_by_key)
             or self._match_uncontested(rows, self.find_by_remembered_key)
             or self._match_uncontested(rows, self.find_by_schema_key)
+            or self._match_uncontested(rows, self.find_by_reused_id)
         )
 
     def _match_uncontested(self, rows: Sequence[Row], find: Callable[[Row], Sequence[NodeRecord]]) -> bool:
@@ -142,13 +145,14 @@ class _Matcher:
             self.nodes_by_ref[row.ref] = node
             self.rows_by_node[node.id] = row
 
-    # The four kinds of evidence
+    # The five kinds of evidence
 
     def find_by_row_id(self, row: Row) -> list[NodeRecord]:
         """Return the available nodes that the row's id stood for so far."""
         if row in self._distrusted:
             return []
-        return self._get_available(row, self._context.get_tracked_nodes(row.record))
+        tracked = self._context.get_tracked_nodes(row.record)
+        return self._get_available(row, [node_id for node_id in tracked if node_id not in self._distrusted_nodes])
 
     def find_by_key(self, row: Row) -> Sequence[NodeRecord]:
         """Return all nodes that have the row's values for its identifiers, whether they are available or not."""
@@ -173,6 +177,20 @@ class _Matcher:
         if node.id in self._referenced:  # The source still uses its old identity, so it is another object.
             return []
         return self._get_available(row, [node.id])
+
+    def find_by_reused_id(self, row: Row) -> list[NodeRecord]:
+        """Return the dropped node that had the row's id and key, or else the newest one that had its id.
+
+        The latter is a guess. It is safe, because the rename of a dropped node waits for a person.
+        """
+        claims = self._context.claims
+
+        def rank(node: NodeRecord) -> tuple[bool, str]:
+            claim = claims.get_last_claim(node.id)
+            return claim is not None and claim.identity == row.ref.identity, node.id  # Node ids start with a time.
+
+        dropped = [node for node in self.find_by_row_id(row) if node.id in claims.dropped]
+        return [max(dropped, key=rank)] if dropped else []
 
     def _has_claimed_parents(self, row: Row, node: NodeRecord) -> bool:
         """Return whether a node was claimed under the row's parents, and not under earlier holders of their names."""

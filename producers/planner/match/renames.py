@@ -13,6 +13,7 @@ from collections import Counter
 from collections.abc import Callable, Container, Sequence
 from dataclasses import dataclass
 
+from ledger.lifecycle.held_changes import HeldItem
 from ledger.plan.holds import Hold
 from ledger.plan.ids import NodeId, get_node_target
 from producers.errors import PlanningError
@@ -159,6 +160,8 @@ def _hold_reassigned_ids(context: PlanningContext, matches: Matches, renames: Se
     former_addresses = find_former_addresses(context, matches)
     mass_rename = _explain_mass_rename(context, matches, by_id)
     missed = _find_missed_nodes(context)
+    waiting: list[HeldItem] = [*context.ledger.waiting, *context.ledger.waiting_claims]
+    undecided = {held.target for held in waiting if held.is_doubted_rename}
     writes: dict[SourceRecord, Hold] = {}
     deletes: dict[str, Hold] = {}
     for rename in by_id:
@@ -171,6 +174,8 @@ def _hold_reassigned_ids(context: PlanningContext, matches: Matches, renames: Se
             sign = f"keys of {kind} pass from row to row, as they do when a source reassigns its ids"
         elif rename.node.id in missed and _has_new_key(context, rename):
             sign = f"the id of a dropped row of {kind} is back with another key, as when a source reuses its ids"
+        elif rename.node.id in undecided:
+            sign = f"an earlier pass has doubted the same row ids of {kind}"
         else:
             continue
         hold = Hold(cause="reassigned_ids", reason=f"{sign} (reject the renames to match these rows by key)")
@@ -186,8 +191,6 @@ def _find_missed_nodes(context: PlanningContext) -> set[str]:
     node_ids = set(context.claims.dropped)
     for held in [*ledger.waiting, *ledger.rejected, *ledger.proposed]:
         node_ids.update(item.id for item in held.change.cascade)
-        if held.hold is None and any(hold.cause == "reassigned_ids" for hold in held.approval.request.holds):
-            node_ids.update(held.change.needs)  # A doubted row that writes nothing shows only in its descendants.
     # The delete of a device is skipped without a record while that of its port is rejected, so it may be missed too.
     pending: list[str] = [held.target for held in ledger.rejected if held.change.action == "delete"]
     while pending:

@@ -14,9 +14,10 @@ A recorded id can go wrong in three ways, and each has a section below:
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence, Set
 from typing import NamedTuple
 
+from ledger.lifecycle.held_changes import HeldItem
 from ledger.plan.claims import ClaimChange
 from ledger.plan.ids import NodeId, get_node_target
 from producers.planner.extract.records import NodeRecord, ObjectRef
@@ -163,15 +164,16 @@ def find_nodes_with_distrusted_ids(context: PlanningContext) -> set[str]:
     A new id is recorded with the row's claim, which can take many passes if its write fails or waits for a merge.
     """
     node_ids: set[str] = set()
-    for change in context.ledger.rejected:
-        if not change.is_doubted_rename:
+    rejected: list[HeldItem] = [*context.ledger.rejected, *context.ledger.rejected_claims]
+    for held in rejected:
+        if not held.is_doubted_rename:
             continue
         still_stands = all(
-            change.target in context.claims.find_by_row_id(change.operation.kind, endpoint, row_id)
-            for endpoint, row_id in change.row_ids.items()
+            held.target in context.claims.find_by_row_id(held.change.kind, endpoint, row_id)
+            for endpoint, row_id in held.change.row_ids.items()
         )
         if still_stands:
-            node_ids.add(change.target)
+            node_ids.add(held.target)
     return node_ids
 
 
@@ -200,13 +202,16 @@ def find_rows_with_distrusted_ids(context: PlanningContext, rows: Sequence[Row])
     return {row for row in rows if row.ref in refs}
 
 
-def _find_connected_names(context: PlanningContext, rows: Sequence[Row], node_ids: Iterable[str]) -> set[ObjectRef]:
+def _find_connected_names(context: PlanningContext, rows: Sequence[Row], node_ids: Set[str]) -> set[ObjectRef]:
     """Return the names of the rows whose id or key leads to one of the nodes, or to another node of such a row."""
     nodes_by_row: dict[Row, list[str]] = {}
     rows_by_node: dict[str, list[Row]] = defaultdict(list)
     for row in rows:
         by_key = [node.id for node in context.destination.find(row.ref)]
-        nodes_by_row[row] = [*context.get_tracked_nodes(row.record), *by_key]
+        by_id = context.get_tracked_nodes(row.record)
+        # Once a reused id is recorded for a node of its own, the node that had it before no longer matters.
+        trusted = [node_id for node_id in by_id if node_id not in node_ids]
+        nodes_by_row[row] = [*(trusted or by_id), *by_key]
         for node_id in nodes_by_row[row]:
             rows_by_node[node_id].append(row)
 

@@ -65,7 +65,7 @@ def _find_filtered_twins(context: PlanningContext, index: PeerIndex, rows: Seque
         if row.record.row_id is None or context.get_tracked_nodes(row.record):
             continue
         for node in context.destination.find(row.ref):
-            claim = context.claims.get_own_claim(node.id)
+            claim = context.claims.get_last_claim(node.id)
             if claim is None or node.id in exempt:
                 continue
             for endpoint, row_id in claim.rows.items():

@@ -12,16 +12,13 @@ from collections.abc import Iterable, Iterator, Sequence, Set
 from typing import Literal, NamedTuple
 
 from ledger.lifecycle.approvals import Approval
-from ledger.lifecycle.held_changes import HeldChange, HeldClaim, list_standalone_claims, split_rejections
+from ledger.lifecycle.held_changes import HeldChange, HeldClaim, HeldItem, list_standalone_claims, split_rejections
 from ledger.plan.changes import Change, PlanContent
 from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
 from producers.planner.match.row_ids import find_nodes_with_distrusted_ids, find_nodes_with_reassigned_ids
 from producers.planner.request import LedgerState
 from producers.planner.triage.wanted import WantedPlan
-
-HeldItem = HeldChange | HeldClaim
-"""A write or a claim of an earlier request."""
 
 _Fate = Literal["ended", "replaced", "kept"]
 """An item has *ended* if it is outdated, given up or now safe. It is *replaced* if the held plan has it."""
@@ -55,7 +52,7 @@ class Withdrawals(NamedTuple):
 
 def collect_earlier_changes(ledger: LedgerState) -> EarlierChanges:
     """Return all waiting and rejected changes of the source."""
-    forbidden, doubted_renames = split_rejections(ledger.rejected)
+    forbidden, doubted_renames = split_rejections([*ledger.rejected, *ledger.rejected_claims])
     return EarlierChanges(ledger.waiting, ledger.waiting_claims, forbidden, doubted_renames, ledger.rejected_claims)
 
 
@@ -127,10 +124,14 @@ def find_withdrawals(wanted: WantedPlan, earlier: EarlierChanges, safe: PlanCont
     by_fate: dict[_Fate, list[HeldItem]] = defaultdict(list)
     for change in [*earlier.waiting, *earlier.forbidden]:
         by_fate[_judge_write(wanted, change, safe_targets, held_targets)].append(change)
+    renames: list[HeldItem] = list(earlier.doubted_renames)
     for claim in [*earlier.waiting_claims, *earlier.rejected_claims]:
-        by_fate[_judge_claim(wanted, claim, safe_targets, held_targets)].append(claim)
-    unsettled = _find_unsettled_nodes(wanted, safe_targets) if earlier.doubted_renames else set()
-    for rename in earlier.doubted_renames:
+        if claim.is_doubted_rename and claim.approval.rejection is not None:
+            renames.append(claim)
+        else:
+            by_fate[_judge_claim(wanted, claim, safe_targets, held_targets)].append(claim)
+    unsettled = _find_unsettled_nodes(wanted, safe_targets) if renames else set()
+    for rename in renames:
         by_fate[_judge_doubted_rename(wanted, rename, unsettled)].append(rename)
     ended, replaced = by_fate["ended"], by_fate["replaced"]  # What is kept needs no mention in a plan.
 
@@ -163,8 +164,11 @@ def _judge_claim(
     return "kept" if is_skipped else "ended"
 
 
-def _judge_doubted_rename(wanted: WantedPlan, rename: HeldChange, unsettled: Set[str]) -> _Fate:
-    return "ended" if rename.target not in unsettled and wanted.ends_rejection(rename) else "kept"
+def _judge_doubted_rename(wanted: WantedPlan, rename: HeldItem, unsettled: Set[str]) -> _Fate:
+    if rename.target in unsettled:
+        return "kept"
+    is_given_up = wanted.could_plan_claim(rename) if isinstance(rename, HeldClaim) else wanted.ends_rejection(rename)
+    return "ended" if is_given_up else "kept"
 
 
 def _find_unsettled_nodes(wanted: WantedPlan, safe_targets: Set[TargetId]) -> set[str]:

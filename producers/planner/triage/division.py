@@ -165,12 +165,13 @@ def _collect_stage_holds(computed: ComputedPlan) -> list[tuple[TargetId, Hold]]:
     """Return the holds that the stages of the pipeline have recorded for rows and nodes."""
     by_record, by_node = computed.holds.writes, computed.holds.deletes
     holds = {draft.operation.target: by_record[draft.record] for draft in computed.drafts if draft.record in by_record}
-    # A held row may have only a claim, if other sources own its fields. The writes that need it must still wait.
-    written = {operation.target for operation in computed.operations}
-    for need in computed.needs:
-        row = computed.matches.get_row(need.needed)
-        if need.dependant in written and row is not None and row.record in by_record:
-            holds.setdefault(need.needed, by_record[row.record])
+    # A rename is only a claim if another source owns the key. That claim would still tie the row to the node for good.
+    for claim in computed.claims or ():
+        row = computed.matches.get_row(claim.node)
+        if row is None or row.record not in by_record or computed.problems.is_skipped(row.record):
+            continue
+        if by_record[row.record].cause == "reassigned_ids":
+            holds.setdefault(claim.node, by_record[row.record])
     for operation in computed.operations:
         for removed in operation.cascade or ():
             if removed.id in by_node:

@@ -24,6 +24,11 @@ def find_guard_holds(context: PlanningContext, content: PlanContent) -> list[tup
     if deletes:
         for hold in _doubt_all_deletes(context):
             holds += [(delete.target, hold) for delete in deletes]
+    for delete in deletes:
+        for member in delete.cascade or ():
+            if other := context.ledger.requested_claims.get(member.id):  # Its claim waits with its update.
+                reason = f"it deletes objects that {other} has asked to update"
+                holds.append((delete.target, Hold(cause="claimed_elsewhere", reason=reason)))
     if destination_change := context.ledger.destination_change:
         hold = Hold(cause="destination_changed", reason=destination_change)
         holds += [(target, hold) for target in content.targets]

@@ -186,16 +186,17 @@ def record_held_loss(context: PlanningContext, change: Change, losses: Losses) -
     """Return a change whose claim says what it loses, if it is held and has no write to show that.
 
     Lost fields count only if this guard holds them. A release counts under any hold, because later passes must know
-    that its row was missed.
+    that its row was missed. A doubted rename loses the old key.
     """
     if not change.holds or change.operation is not None or change.claim is None:
         return change
     is_release = Loss(change.kind, change.target) in losses.get(change.target, ())
-    if not is_release and not any(hold.cause == "mass_delete" for hold in change.holds):
+    is_rename = change.hold_cause == "reassigned_ids" and not is_release
+    if not is_release and not is_rename and not any(hold.cause == "mass_delete" for hold in change.holds):
         return change
     previous = context.claims.get_own_claim(change.target) or Claim()
     ref = context.destination.get_ref(change.target)
-    fields = [loss.field for loss in losses[change.target] if loss.node_id == change.target and loss.field]
+    fields = [loss.field for loss in losses.get(change.target, ()) if loss.node_id == change.target and loss.field]
     identity = previous.identity or (ref.identity if ref else {NODE_ID: change.target})
-    loss = HeldLoss(identity=identity, fields=sorted(fields))
+    loss = HeldLoss(identity=identity, fields=sorted(fields), is_rename=is_rename)
     return replace(change, claim=change.claim.model_copy(update={"loss": loss}))

@@ -10,13 +10,14 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
+from ledger.lifecycle.held_changes import HeldItem
 from ledger.lifecycle.proposals import Backlog
 from ledger.plan.changes import PlanContent
 from ledger.plan.holds import Hold
 from ledger.plan.split import split_at_holds
 from producers.planner.model import PlanningContext
 from producers.planner.ownership.drift import collect_drift_policies
-from producers.planner.triage.decisions import EarlierChanges, HeldItem, find_withdrawals
+from producers.planner.triage.decisions import EarlierChanges, find_withdrawals
 from producers.planner.triage.fingerprints import select_fingerprints
 from producers.planner.triage.proposals import QueueReport
 from producers.planner.triage.wanted import WantedPlan

@@ -25,7 +25,7 @@ def drop_rejected_values(context: PlanningContext, resolution: Resolution) -> Re
     out, if it has only rejected values or one that other objects may depend on, such as a new name.
     """
     rejections: dict[str, list[HeldChange]] = defaultdict(list)
-    forbidden, _ = split_rejections(context.ledger.rejected)
+    forbidden, _ = split_rejections([*context.ledger.rejected, *context.ledger.rejected_claims])
     for change in forbidden:
         if change.operation.action == "update" and change.target in resolution.written:
             rejections[change.target].append(change)

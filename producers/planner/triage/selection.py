@@ -14,6 +14,7 @@ from dataclasses import replace
 from functools import cached_property
 from itertools import chain
 
+from ledger.lifecycle.held_changes import HeldItem
 from ledger.plan.changes import Change, PlanContent
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.describe import format_object
@@ -21,7 +22,7 @@ from ledger.plan.ids import TargetId
 from ledger.plan.model import collect_removed
 from ledger.plan.split import find_dependants, find_needed, skip_changes
 from producers.planner.model import ComputedPlan, Matches, PlanningContext
-from producers.planner.triage.decisions import EarlierChanges, HeldItem
+from producers.planner.triage.decisions import EarlierChanges
 from producers.planner.triage.named_objects import find_named_objects, get_line_key
 
 

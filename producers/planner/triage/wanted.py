@@ -54,7 +54,7 @@ class WantedPlan:
     def find_repeated_loss(self, earlier: HeldClaim) -> Change | None:
         """Return the change of this plan that gives up at least a part of what an earlier claim gave up."""
         change = self._writes.get(earlier.target) or self._changes.get(earlier.target)
-        if change is None or earlier.change.loss is None:
+        if change is None or earlier.change.loss is None or earlier.is_doubted_rename:
             return None
         fields = [None, *earlier.change.loss.fields]  # To lose the object is to lose each of its fields.
         lost = {Loss(earlier.change.kind, earlier.target, name) for name in fields}
