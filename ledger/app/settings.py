@@ -45,7 +45,15 @@ FILE_NAME = "apply-ledger.toml"
 
 _SECRET_KEYS = ("token", "dsn", "admin_dsn", "approver_token")
 _REPEATED_TABLES = ("destination", "sync", "notification")
-Subject = Literal["approval_needed", "proposal_opened", "run_failed", "new_conflict", "new_problem", "sync_failing"]
+Subject = Literal[
+    "approval_needed",
+    "proposal_opened",
+    "changes_rejected",
+    "run_failed",
+    "new_conflict",
+    "new_problem",
+    "sync_failing",
+]
 _CRON_ALIASES = {"@hourly": "0 * * * *", "@daily": "0 0 * * *", "@weekly": "0 0 * * 0", "@monthly": "0 0 1 * *"}
 
 

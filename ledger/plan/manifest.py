@@ -163,6 +163,8 @@ class PlanHeader(StrictModel):
             ones, and says nothing about the state of the whole sync.
         source_fingerprints: The fingerprints of the settings that decide which rows the source returns.
         on_drift: The manual edits that the source protects. Once the run starts, this binds the other sources too.
+        mapped_fields: The fields that the source sets on all its objects, by kind. One without a baseline is null.
+        is_split: The plan is the safe or the held one of two, so applying it does not bring the source in sync.
         reverts: The id of the run that the plan undoes.
         holds: Why the whole plan must wait for a person's decision. The writer enforces this.
         withdraws: The waiting, proposed or rejected changes that this plan's pass has replaced, or that the source no
@@ -185,6 +187,8 @@ class PlanHeader(StrictModel):
     only: list[str] | None = None
     source_fingerprints: dict[str, str] | None = None
     on_drift: DriftPolicies | None = None
+    mapped_fields: dict[str, list[str]] | None = None
+    is_split: bool = False
     reverts: NonEmptyText | None = None
     holds: list[Hold] | None = None
     withdraws: dict[str, list[str]] | None = None

@@ -146,7 +146,8 @@ class _NotableRuns:
         waiting: A run that waits for approval.
         rejected: The latest rejected runs, newest first.
         proposal: The open proposal.
-        has_unexplained_skips: Whether ``latest_whole`` skips objects, and no pass has said why, as after ``apply``.
+        has_unexplained_skips: Whether ``latest_whole`` skips objects or leaves some to a second plan, and no pass has
+            said why, as after ``apply``.
     """
 
     latest: Run | None = None

@@ -193,6 +193,7 @@ class PlanningRun:
             destination_binding=self.request.reader.binding,
             delete_operations_computed=context.records_deletes,
             partial_updates=True,
+            is_split=len(decided.parts) > 1,
             only=[escape_text(term) for term in self.request.options.only] or None,
             **header,
         )

@@ -27,7 +27,7 @@ from producers.planner.extract.source import SourceSide
 from producers.planner.lineage import resolve_lineage
 from producers.planner.match.missing_nodes import add_default_branch
 from producers.planner.model import PlanningContext, SyncContext
-from producers.planner.ownership.drift import collect_drift_policies
+from producers.planner.ownership.drift import collect_drift_policies, collect_mapped_fields
 from producers.planner.pipeline import decide_plan
 from producers.planner.request import LedgerState, PlanRequest, make_blocking
 from producers.planner.result import Plan
@@ -124,6 +124,7 @@ async def _plan(run: PlanningRun, loaded: LoadedConfiguration, source: Source, e
         source_snapshot=source_snapshot,
         prune=options.prune_mode,
         on_drift=collect_drift_policies(context) or None,
+        mapped_fields=collect_mapped_fields(context) or None,
     )
 
 

@@ -82,9 +82,12 @@ select name from ledger.schedule where source = $1 and url = $2 and branch = $3 
 with recent as (select * from jsonb_populate_recordset(null::ledger.run, $1))
 select s.source, wanted.role, to_jsonb(r) - 'details' - 'is_stored' || r.details as run,
        wanted.role = 'latest_whole' and r.committed_at > coalesce(p.checked_at, '-infinity') and exists (
-           select from ledger.artifact a join ledger.plan_coverage c using (plan_checksum)
+           select from ledger.artifact a join ledger.plan on plan.checksum = a.plan_checksum
            where (a.binding_id, a.run_id) = (r.binding_id, r.run_id)
-             and c.operation_id is null and starts_with(c.line, '{"action":"skip"')
+             and (plan.body::json ->> 'is_split' = 'true' or exists (
+                 select from ledger.plan_coverage c
+                 where c.plan_checksum = a.plan_checksum
+                   and c.operation_id is null and starts_with(c.line, '{"action":"skip"')))
        ) as has_unexplained_skips
 from unnest($3::text[]) as s (source)
 join ledger.binding b on b.id = $2

@@ -196,3 +196,11 @@ async def test_taken_name_is_explained_although_the_scope_is_renamed_later(lab: 
     lab.pipeline.add("LabHost", name="a")
     (message,) = await lab.refuse(upsert("Host", "a", scope={"site": "s"}), update("Site", "s", name="t"))
     assert "its site puts it outside the scope" in message
+
+
+@pytest.mark.slow
+async def test_write_that_undoes_an_edit_which_its_owner_keeps_is_held(lab: DocumentLab) -> None:
+    await lab.sync("a", {"Host": {"h": {"note": "a"}}}, config={"on_drift": "keep"})
+    lab.edit("h", note="mine")
+    run = await lab.compile(upsert("Host", h={"note": "a"}))
+    assert [hold.cause for hold in run.holds] == ["manual_edit"]

@@ -121,6 +121,21 @@ async def test_ledger_migrates_verifies_and_rebuilds(release: Path, empty_dsn: s
     assert await summarise_projections(empty_dsn) == json.loads((release / "summary.json").read_text())
 
 
+@pytest.mark.slow
+async def test_migrated_ledger_has_its_last_writes_as_baselines(empty_dsn: str, tmp_path: Path) -> None:
+    await restore_ledger(RELEASES / "0.3.0", empty_dsn, tmp_path)
+
+    await migrate(empty_dsn)
+
+    async with await Ledger.open(empty_dsn, allow_unsafe_fsync=True) as ledger:
+        await ledger.wait_for_ownership(1)
+        baselines = [owned.get_baseline() for owned in (await ledger.read_ownership(1)).objects.values()]
+    descriptions = sorted((baseline.values["name"], baseline.values["description"]) for baseline in baselines)
+    # One tag was written on a merged branch. Its namesake was released, so no claim has its values.
+    assert descriptions == [("a", "merged"), ("a", "stopped"), *((name, "plain") for name in "bcdexy")]
+    assert not any(baseline.list_peers() for baseline in baselines)  # All links were removed again.
+
+
 @each_release
 def test_saved_plan_can_be_applied(release: Path) -> None:
     [run_dir] = (release / "runs").iterdir()

@@ -186,3 +186,13 @@ async def test_key_in_another_unicode_composition_is_held(lab: Lab) -> None:
     lab.pipeline.add("LabHost", name="k\u00f6ln")
     run = await lab.plan("a", {"Host": {"ko\u0308ln": {}}})
     assert [hold.cause for hold in (run.held or run).holds] == ["similar_key"]
+
+
+async def test_null_that_was_never_written_can_drift(lab: Lab) -> None:
+    inventory = hosts(note=None, place=None)
+    lab.pipeline.add("LabHost", name="h")
+    await lab.sync("a", inventory, **KEEP)
+    assert await lab.list_drift() == []
+    lab.edit("h", note="mine", place=lab.find("ams").id, community="not mapped")
+    assert (await lab.plan("a", inventory, **KEEP)).omissions.kept_edits == 2
+    assert await lab.list_drift() == [("h", "note"), ("h", "place")]

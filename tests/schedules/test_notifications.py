@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from ledger import Application
+from ledger import Application, PlanOptions
 from ledger.app.context import Context
 from ledger.app.settings import DestinationSettings, NotificationSettings, load_settings
 from ledger.app.worker.notifications import Notifier
@@ -137,6 +137,18 @@ async def test_problem_is_reported_once_while_it_is_open(site: Installation, web
         site.write("a")
         await site.sync()
         await poll(site.context)
+
+
+@pytest.mark.slow
+async def test_rejection_is_reported_once(site: Installation, webhook: Webhook) -> None:
+    await poll(site.context)
+    await site.app.sync("config.yml")
+    site.write("a")
+    held = await site.app.sync("config.yml", PlanOptions(prune=True))
+    await site.app.reject(held.plan.run_id, reason="They are still in use.")
+    for _poll in range(2):
+        await poll(site.context)
+    assert [sent["title"] for sent in webhook.drain()] == ["Changes rejected: tags"]
 
 
 @pytest.mark.slow

@@ -91,3 +91,12 @@ async def test_applied_plan_is_in_sync_unless_it_skips_a_row(site: Installation)
     site.cli.source(*make_tags("abcd"), {"name": None})
     site.cli.summary(site.cli.apply(site.cli.plan("--continue-on-error")), 0)
     assert (await get_status(site)).state == "pending"
+
+
+async def test_safe_plan_without_its_held_plan_is_not_in_sync(site: Installation) -> None:
+    await site.app.sync("config.yml")
+    site.write("a", description="new")
+    plan = site.cli.plan("--prune")
+    assert plan["held"] is not None
+    site.cli.summary(site.cli.apply(plan), 0)
+    assert (await get_status(site)).state == "pending"

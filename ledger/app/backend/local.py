@@ -163,6 +163,8 @@ class LocalBackend:
             return bool(operation_ids)
         if manifest.source_fingerprints != previous.source_fingerprints:  # The pass has confirmed new ones.
             return True
+        if manifest.mapped_fields != previous.mapped_fields:
+            return True
         if not operation_ids:
             return False
         # Recorded deletes are not executed, so every later plan repeats them under the same operation ids.

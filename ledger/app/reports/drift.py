@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Mapping, Sequence, Set
+from collections.abc import Iterable, Mapping, Sequence, Set
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any, Literal, NamedTuple
@@ -181,6 +181,7 @@ class _KnownObject:
 async def _read_objects(ledger: Ledger, binding_id: int, schema: DestinationSchema) -> dict[str, _KnownObject]:
     ownership = (await ledger.read_ownership(binding_id)).follow_renames(schema)
     base = await ledger.read_base(binding_id, ownership.position)
+    mapped_fields = await _read_mapped_fields(ledger, binding_id, ownership.drift_policies.keys())
     objects = {}
     for node_ids in iter_batches(ownership.objects, _BATCH_SIZE):
         last_writes = _select_last_writes(await ledger.list_latest_writes(binding_id, node_ids))
@@ -191,7 +192,8 @@ async def _read_objects(ledger: Ledger, binding_id: int, schema: DestinationSche
             kind = schema.node(owned.kind)
             if kind is None:
                 continue
-            baseline = _complete_baseline(kind, owned.get_baseline(), writes)
+            mapped = {name for source in owned.claimants for name in mapped_fields.get((source, owned.kind), ())}
+            baseline = _complete_baseline(kind, owned.get_baseline(), writes, mapped)
             # A branch inherits baselines that can be newer than its data, so only its own writes are compared.
             fields = [name for name in sorted(baseline.fields) if name in writes or node_id not in inherited]
             objects[node_id] = _KnownObject(
@@ -206,6 +208,18 @@ async def _read_objects(ledger: Ledger, binding_id: int, schema: DestinationSche
                 owned.orphan_of,
             )
     return objects
+
+
+async def _read_mapped_fields(
+    ledger: Ledger, binding_id: int, sources: Iterable[str]
+) -> dict[tuple[str, str], list[str]]:
+    """Return the fields that the last applied plans have mapped, by source and kind."""
+    fields = {}
+    for source in sources:
+        manifest = await ledger.get_baseline_manifest(binding_id, source)
+        if manifest is not None and manifest.mapped_fields:
+            fields.update({(source, kind): names for kind, names in manifest.mapped_fields.items()})
+    return fields
 
 
 def _select_last_writes(writes: Sequence[FieldWrite]) -> dict[str | None, dict[str, FieldWrite]]:
@@ -223,9 +237,16 @@ def _select_last_writes(writes: Sequence[FieldWrite]) -> dict[str | None, dict[s
     return last
 
 
-def _complete_baseline(kind: Kind, recorded: Baseline, writes: Mapping[str, FieldWrite]) -> Baseline:
-    """Add the empty fields, which only their writes show, and drop those that cannot be compared."""
+def _complete_baseline(kind: Kind, recorded: Baseline, writes: Mapping[str, FieldWrite], mapped: Set[str]) -> Baseline:
+    """Add the empty fields, which only the mapping or their writes show, and drop those that cannot be compared."""
     empty = Baseline()
+    for name in mapped - writes.keys():
+        if name not in kind.relationships:
+            empty.values[name] = None
+        elif kind.relationships[name].cardinality == "many":
+            empty.peers[name] = []
+        else:
+            empty.links[name] = None
     for name, write in writes.items():
         if write.peer_ids is None:
             if write.new is None:

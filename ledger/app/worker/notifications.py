@@ -83,6 +83,7 @@ class Outbox(BaseModel):
         outages: The last success before each sync's latest reported outage. Another one means a new outage.
         problems: The keys of the open problems of each sync.
         proposals: The run of the latest reported proposal of each sync.
+        rejections: The rejected runs that keep changes of each sync out.
     """
 
     since: datetime
@@ -93,6 +94,7 @@ class Outbox(BaseModel):
     outages: dict[str, datetime | None] = {}
     problems: dict[str, set[str]] = {}
     proposals: dict[str, str] = {}
+    rejections: dict[str, set[str]] = {}
 
     async def collect(self, ledger: Ledger) -> AsyncIterator[Notification]:
         """Yield a message for each problem that is new since the last call."""
@@ -190,11 +192,20 @@ class Outbox(BaseModel):
                 yield Notification(subject="sync_failing", about=sync.name, text=text, path="/")
             if is_active:
                 yield from self._check_problems(key, sync)
+                yield from self._check_rejections(key, sync)
             if sync.proposal is not None and self.proposals.get(key) != sync.proposal.run_id:
                 self.proposals[key] = sync.proposal.run_id
                 text = f"The sync {key} has changes that wait for a merge: {sync.proposal.url}"
                 path = f"/bindings/{sync.binding_id}/runs/{sync.proposal.run_id}"
                 yield Notification(subject="proposal_opened", about=sync.name, text=text, path=path)
+
+    def _check_rejections(self, key: str, sync: SyncStatus) -> Iterator[Notification]:
+        new = set(sync.rejected_runs) - self.rejections.get(key, set())
+        self.rejections[key] = set(sync.rejected_runs)
+        for run_id in sorted(new):
+            text = f"The sync {key} skips the rejected changes of run {run_id}. Approving it lifts the rejection."
+            path = f"/bindings/{sync.binding_id}/runs/{run_id}"
+            yield Notification(subject="changes_rejected", about=sync.name, text=text, path=path)
 
     def _check_problems(self, key: str, sync: SyncStatus) -> Iterator[Notification]:
         """Report the new problems of a sync in one message. Conflicts have a subject of their own."""

@@ -13,6 +13,8 @@ Suppose that a person has changed the serial of device sw1 in Infrahub. ``edits`
 The policy of the field's owner counts as well as that of the running sync, and the more cautious verdict wins. A null
 or a list has no owner, so there every source that maps the field counts.
 
+A document asks for each value explicitly, so its write is held where that of a sync would be left out.
+
 A ``create_only`` field of an existing object is always left alone.
 
 The pipeline calls :func:`keep_edits` to take out what is left alone and, once the writes are final,
@@ -79,6 +81,22 @@ def collect_drift_policies(context: PlanningContext) -> DriftPolicies:
     return {path: policy for path, policy in sorted(policies) if policy != "overwrite"}
 
 
+def collect_mapped_fields(context: PlanningContext) -> dict[str, list[str]]:
+    """Return the fields that a plan records for ``drift``: those that every row of a kind sets as a whole."""
+    fields_by_kind = {}
+    for kind, mapped in context.mapping.kinds.items():
+        names = set(mapped.fields)
+        for entry in mapped.entries:
+            names &= {field.name for field in entry.fields if not field.create_only}
+        for name, peer_kinds in mapped.peer_kinds.items():
+            relationship = mapped.kind.relationships[name]
+            has_other_peers = not set(peer_kinds).issuperset(context.schema.concrete_kinds(relationship.peer))
+            if relationship.cardinality == "many" and has_other_peers:
+                names.discard(name)
+        fields_by_kind[kind] = sorted(names)
+    return fields_by_kind
+
+
 def keep_edits(context: PlanningContext, matches: Matches, drafts: Sequence[Draft]) -> dict[ObjectId, DesiredObject]:
     """Return only those objects of which something is left alone, without those differences."""
     if not context.is_sync:
@@ -101,8 +119,8 @@ def keep_edits(context: PlanningContext, matches: Matches, drafts: Sequence[Draf
 
 
 def find_undone_edits(context: PlanningContext, matches: Matches, drafts: Sequence[Draft]) -> UndoneEdits:
-    """Return the edits that the final writes undo. Only a sync has any."""
-    if not context.is_sync:
+    """Return the edits that the final writes undo. Unless they are a sync's, only protected edits count."""
+    if not context.is_sync and not any(context.claims.drift_policies.values()):
         return UndoneEdits(notes={}, holds=StageHolds(), needs=())
     notes: dict[SourceRecord, set[str]] = {}
     holds: dict[SourceRecord, Hold] = {}
@@ -110,14 +128,15 @@ def find_undone_edits(context: PlanningContext, matches: Matches, drafts: Sequen
     for draft in drafts:
         for name in _list_fields_to_judge(context, draft):
             verdict = judge.judge_field(draft.desired, name)
-            if verdict is not Verdict.WRITE:
+            if verdict >= (Verdict.UNDO if context.is_sync else Verdict.HOLD):
                 notes.setdefault(draft.record, set()).add(name)
-            # If a write still has a difference to keep, that is an identifier which could not be kept.
+            # If a write still has a difference to keep, that is an identifier, or a document's explicit request.
             if verdict in (Verdict.HOLD, Verdict.KEEP):
                 holds[draft.record] = _HOLD
 
     needs = []
-    for draft, deleted_id in find_recreated_nodes(context, drafts).items():
+    recreated = find_recreated_nodes(context, drafts) if context.is_sync else {}
+    for draft, deleted_id in recreated.items():
         notes.setdefault(draft.record, set()).add("the deletion")
         # Even with ``keep``, a person decides, because staying deleted also stops the rows that need the object.
         claimants = context.claims.list_other_claimants(deleted_id)
