@@ -13,7 +13,7 @@ from ledger.plan.model import CoverageAction
 from ledger.plan.split import may_apply
 
 CAUSES = set(get_args(HoldCause))
-ONLY_DELETES = {"unconfirmed_delete", "incomplete_source", "source_changed"}
+ONLY_DELETES = {"unconfirmed_delete", "incomplete_source", "source_changed", "claimed_elsewhere"}
 CAUSES_BY_ACTION = {
     "create": CAUSES - ONLY_DELETES,
     "update": CAUSES - ONLY_DELETES,
