@@ -55,6 +55,7 @@ nav:
       - how-to/schedules.md
       - how-to/only.md
       - how-to/approvals.md
+      - how-to/scopes.md
       - how-to/proposed-changes.md
       - how-to/notifications.md
       - how-to/dashboard.md
@@ -90,6 +91,7 @@ nav:
       - reference/python-api.md
       - reference/api.md
       - reference/chain.md
+      - reference/messages.md
       - reference/metrics.md
       - reference/roles.md
       - reference/sql.md

@@ -24,13 +24,14 @@ require_postgresql_15() {
     [ -x /usr/lib/postgresql/15/bin/initdb ] || install postgresql-15
 }
 
-# Maven fetches the broker's jars.
+# Maven fetches the broker's jars. The documented way to commit by hand needs the three programs.
 require_kafka() {
     local java_version
     java_version=$(java -version 2>&1 | sed -nE '1s/.*"([0-9]+).*/\1/p')
     if [ "${java_version:-0}" -lt 17 ] || ! command -v mvn >/dev/null; then
         install openjdk-17-jre-headless maven
     fi
+    hash kcat jq uuidgen 2>/dev/null || install kcat jq uuid-runtime
 }
 
 require_chromium() {

@@ -1,6 +1,8 @@
 """The record in the log of the writer's policy, and of the schema that it writes to.
 
-Planners on other hosts read the policy from there, and it holds for a later writer whose settings have none.
+Planners on other hosts read the policy from there, and it holds for a later writer whose settings have none. Once a
+worker has declared it, only a worker that starts can change it. So neither two workers with different settings nor an
+`apply` from another folder can change it between runs (ADR 0051).
 """
 
 from __future__ import annotations
@@ -8,7 +10,7 @@ from __future__ import annotations
 import structlog
 
 from consumers.writer.lease import LeaseKeeper
-from consumers.writer.settings import WriterSettings
+from consumers.writer.settings import POLICY_SETTINGS, WriterSettings
 from ledger.core.schema import DestinationSchema
 from ledger.database.log import BindingRow
 from ledger.events.catalog import ApprovalRules, PolicyChanged
@@ -28,9 +30,14 @@ def needs_schema(settings: WriterSettings) -> bool:
 
 
 async def record_policy(
-    ledger: Ledger, keeper: LeaseKeeper, schema: DestinationSchema, base: BindingRow | None = None
+    ledger: Ledger,
+    keeper: LeaseKeeper,
+    schema: DestinationSchema,
+    base: BindingRow | None = None,
+    *,
+    is_worker_start: bool = False,
 ) -> PolicyChanged:
-    """Append ``policy.changed`` if the settings or schedules differ from the record, and return the policy in force.
+    """Return the policy in force, and append ``policy.changed`` if it differs from the record.
 
     ``base`` is the binding of the default branch, if this is the writer of another.
 
@@ -39,16 +46,22 @@ async def record_policy(
     """
     settings, lease = keeper.settings, keeper.lease
     validate_approval_kinds(settings.require_approval, schema)
-    declared = {  # None keeps the recorded value. An empty precedence is a value, and replaces it.
-        "precedence": None if settings.precedence is None else resolve_precedence(settings.precedence, schema),
-        "max_deletes": settings.max_deletes,
-        "require_approval": settings.require_approval,
-        "deliver": settings.deliver,
-    }
+    # None keeps the recorded value. An empty precedence is a value, and replaces it.
+    declared = {name: value for name, value in settings if name in POLICY_SETTINGS and value is not None}
+    if settings.precedence is not None:
+        declared["precedence"] = resolve_precedence(settings.precedence, schema)
+
     position, recorded = await ledger.get_last_policy(lease.binding_id)
-    base_id = base.id if base and settings.inherits_policy else None
-    current = await ledger.read_policy(lease.binding_id, base_id)
-    policy = current.model_copy(update={name: value for name, value in declared.items() if value is not None})
+    policy = await ledger.read_policy(lease.binding_id, base.id if base else None, inherits=settings.inherits_policy)
+    if is_worker_start and declared:
+        policy = policy.model_copy(update=declared | {"set_by": "worker"})
+    elif policy.set_by is None:
+        policy = policy.model_copy(update=declared)
+    elif ignored := policy.list_differences(declared):
+        _log.warning(
+            "these settings differ from the recorded policy, which holds until `apply-ledger work` starts with them",
+            settings=", ".join(ignored),
+        )
     if policy != recorded:
         await keeper.record(policy, key=position)
         if recorded.precedence.source_names and not policy.precedence.source_names:

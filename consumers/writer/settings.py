@@ -14,12 +14,17 @@ from typing import Literal, Self
 from pydantic import BaseModel, ConfigDict, Field, model_validator
 
 from ledger.core.binding import DestinationBinding
-from ledger.events.catalog import ApprovalPolicy, NewEvent, Precedence
+from ledger.events.catalog import ApprovalPolicy, NewEvent, Precedence, Scopes
 from ledger.events.commit import Delivery
 from ledger.plan.remote import ObjectStore
 
 MAX_SECONDS = 86_400.0
 """The longest lease or settle period that the database accepts."""
+
+POLICY_SETTINGS = frozenset(
+    {"precedence", "max_deletes", "require_approval", "deliver", "scopes", "require_scope", "require_authentication"}
+)
+"""The settings that ``policy.changed`` records."""
 
 
 class WriterTimeouts(BaseModel):
@@ -57,8 +62,7 @@ class WriterTimeouts(BaseModel):
 class WriterSettings(WriterTimeouts):
     """All parameters of one destination's writer.
 
-    ``precedence``, ``max_deletes``, ``require_approval`` and ``deliver`` are recorded in the log. None keeps the
-    recorded value.
+    For each of the ``POLICY_SETTINGS``, None keeps the recorded value.
 
     Attributes:
         artifact_root: The directory or object store that contains the run directories. The writer only reads it.
@@ -71,6 +75,9 @@ class WriterSettings(WriterTimeouts):
         max_deletes: The number of objects that one plan may delete, cascades included.
         require_approval: The plans that wait for an approver.
         deliver: Whether every plan must go through a Proposed Change.
+        scopes: The kinds that each source may write.
+        require_scope: Whether a source without a scope is refused.
+        require_authentication: Whether a commit under a claimed name is refused.
         retention_days: How long the branch of a merged or closed proposal is kept.
         dashboard_url: The address to which a Proposed Change links.
         max_converge_attempts: Attempts per operation with ``on_unknown: converge``.
@@ -93,6 +100,9 @@ class WriterSettings(WriterTimeouts):
     max_deletes: int | None = None
     require_approval: ApprovalPolicy | None = None
     deliver: Delivery | None = None
+    scopes: Scopes | None = None
+    require_scope: bool | None = None
+    require_authentication: bool | None = None
     retention_days: float = 30.0
     dashboard_url: str = ""
 

@@ -7,6 +7,7 @@ one, so several workers share the load without coordinating.
 from __future__ import annotations
 
 import asyncio
+import math
 import socket
 import uuid
 from collections.abc import Sequence
@@ -27,7 +28,7 @@ from consumers.writer.settings import WriterProgress
 from consumers.writer.writer import BindingWriter, publish_policy
 from ledger.core.binding import ANY_BRANCH, DestinationBinding
 from ledger.core.cancellation import wait_unless_stopped
-from ledger.core.errors import ApplyLedgerError, ConfigurationError
+from ledger.core.errors import ApplyLedgerError, ConfigurationError, UnavailableError
 from ledger.database.errors import (
     IntegrityError,
     LeaseHeldError,
@@ -107,7 +108,8 @@ class Worker:
                 with suppress(StoreError):  # The writers report a ledger that does not respond.
                     for binding in await ledger.list_unserved_branches(default.writer.binding.url):
                         is_declared = any(item.writer.binding == binding for item in self._supervisors)
-                        if not is_declared and binding not in self._branch_supervisors:
+                        is_served = is_declared or binding in self._branch_supervisors
+                        if not is_served and default.problem != _STARTING:  # The branch needs the new policy.
                             supervisor = _Supervisor(default.writer.for_branch(binding.branch), is_temporary=True)
                             self._branch_supervisors[binding] = supervisor
                             tasks.create_task(serve(supervisor))
@@ -151,6 +153,7 @@ class _Supervisor:
         self._is_temporary = is_temporary
         # A temporary writer has nothing to publish: its first admission records the policy that it inherits.
         self._must_publish_policy = not is_temporary
+        self._next_publish_at = 0.0
         self._next_check_at = 0.0
         self._check_delay = writer.settings.poll_interval
         self._forward_progress = writer.hooks.on_progress
@@ -191,7 +194,7 @@ class _Supervisor:
                     return True  # The first claim registers it.
                 notified = listener.subscribe(row.id)
                 notified.clear()
-                has_work = self._must_publish_policy or bool(await ledger.list_open_commands(row.id))
+                has_work = self._is_policy_due() or bool(await ledger.list_open_commands(row.id))
                 has_checks = bool(await ledger.list_unchecked_writes(row.id))
                 is_check_due = has_checks and row.settle_for == 0 and read_clock() >= self._next_check_at
                 if (has_work or is_check_due) and not row.has_live_lease:
@@ -208,8 +211,8 @@ class _Supervisor:
 
     async def _work(self, session: WriterSession, stop: asyncio.Event) -> None:
         """Execute commands until the inbox is empty, and then make the checks that are due."""
-        if self._must_publish_policy:
-            await self._publish_policy(session)
+        if self._is_policy_due():
+            await self._try_publishing_policy(session)
         while not stop.is_set():
             session.keeper.raise_if_lost()
             commands = await prepare_queue(session.ledger, session.keeper)
@@ -219,6 +222,7 @@ class _Supervisor:
                 break
             started_at = read_clock()
             try:
+                await self._publish_policy(session)  # No run may start under the policy that this one replaces.
                 self._log_outcome(await execute_command(session, commands[0], Signals(stop)))
                 self.problem = ""
             except StoreError:
@@ -243,14 +247,23 @@ class _Supervisor:
         else:
             self._check_delay = self.writer.settings.poll_interval
 
+    def _is_policy_due(self) -> bool:
+        return self._must_publish_policy and read_clock() >= self._next_publish_at
+
     async def _publish_policy(self, session: WriterSession) -> None:
-        try:
+        if self._must_publish_policy:
             await publish_policy(session)
+            self._must_publish_policy = False
+
+    async def _try_publishing_policy(self, session: WriterSession) -> None:
+        try:
+            await self._publish_policy(session)
         except (StoreError, LeaseLostError, LeaseExpiringError):
             raise
         except ApplyLedgerError as error:  # The next run tries again.
             self._log.error("policy not recorded", error=str(error))
-        self._must_publish_policy = False
+            delay = _MAX_RETRY_DELAY if isinstance(error, UnavailableError) else math.inf
+            self._next_publish_at = read_clock() + delay
         self.problem = ""
 
     def _note_progress(self, progress: WriterProgress) -> None:

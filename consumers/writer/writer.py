@@ -170,7 +170,7 @@ async def require_single_binding(
 
 
 async def publish_policy(session: WriterSession) -> None:
-    """Record changed settings without waiting for a run.
+    """Record the settings of a worker that starts as the destination's policy.
 
     Raises:
         ApplyLedgerError: The schema cannot be read, or the settings do not match it.
@@ -179,7 +179,7 @@ async def publish_policy(session: WriterSession) -> None:
     if needs_schema(session.keeper.settings):
         async with session.opener(session.binding, run_id="", guard=LeaseGuard(session.keeper)) as destination:
             schema = destination.schema
-    await record_policy(session.ledger, session.keeper, schema)
+    await record_policy(session.ledger, session.keeper, schema, is_worker_start=True)
 
 
 async def _read_outcome(session: WriterSession, run_id: str) -> RunOutcome:

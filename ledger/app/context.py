@@ -19,7 +19,7 @@ from urllib.parse import parse_qsl, urlencode, urlsplit
 import structlog
 
 from ledger.app.settings import Settings, load_settings
-from ledger.core.errors import ApplyLedgerError, ConfigurationError
+from ledger.core.errors import ApplyLedgerError, ConfigurationError, ForbiddenError
 from ledger.core.principal import Principal
 from ledger.database.embedded import Dsns, EmbeddedPostgres, get_default_data_dir
 from ledger.store.ledger import Ledger
@@ -73,6 +73,7 @@ class Context:
 
     Attributes:
         principal: Who commands are recorded for. The database adds its login to a claim.
+        sources: The sources that the principal may act for, or None for any.
         remote: Whether the caller is somewhere else. This host's environment and run directories then do not choose
             destinations, and errors do not reveal local paths.
         traceparent: The W3C trace context that a commit continues.
@@ -90,6 +91,7 @@ class Context:
         self.settings = settings
         self.reporter = reporter or LogReporter()
         self.principal = Principal(name=actor or get_current_user())
+        self.sources: frozenset[str] | None = None
         self.remote = False
         self.traceparent = os.environ.get("TRACEPARENT")
         self.clock: Callable[[], datetime] = partial(datetime.now, UTC)
@@ -121,17 +123,28 @@ class Context:
                 destinations[index] = destination.model_copy(update={"log_url": log_url})
                 self.settings = self.settings.model_copy(update={"destination": tuple(destinations)})
 
+    def require_source(self, source: str) -> None:
+        """Raise ``ForbiddenError`` if the caller's token is bound to other sources."""
+        if self.sources is not None and source not in self.sources:
+            raise ForbiddenError(
+                f"{self.principal} may act for {', '.join(sorted(self.sources))}, but not for source '{source}'.",
+                next_action="use a token for this source",
+            )
+
     def acting_as(self, actor: str) -> Self:
         """Return a context that claims another name. It shares this context's connections."""
         context = copy.copy(self)
         context.principal = Principal(name=actor)
         return context
 
-    def on_behalf_of(self, principal: Principal, *, traceparent: str | None = None) -> Self:
+    def on_behalf_of(
+        self, principal: Principal, *, sources: frozenset[str] | None = None, traceparent: str | None = None
+    ) -> Self:
         """Return a context for a remote caller, such as an HTTP client. It shares this context's connections."""
         context = copy.copy(self)
         context.reporter = LogReporter()
         context.principal = principal
+        context.sources = sources
         context.remote = True
         context.traceparent = traceparent
         return context

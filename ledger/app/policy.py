@@ -1,7 +1,7 @@
 """Predicting the policy that a destination's writer will enforce: approval rules, delivery, limits and precedence.
 
-A writer records the policy from its own settings before each run. If this process will be the writer, its settings
-therefore count. If a worker serves the destination, the recorded policy does.
+If a worker has declared the policy, or another process is the writer, the recorded policy counts. Otherwise this
+process will record its own settings before the run.
 """
 
 from __future__ import annotations
@@ -13,49 +13,53 @@ from ledger.app.destinations import read_destination
 from ledger.app.settings import DestinationSettings
 from ledger.core.binding import DEFAULT_BRANCH, DestinationBinding
 from ledger.database.errors import LedgerUnavailableError
-from ledger.database.log import UNREGISTERED_ID, BindingRow
+from ledger.database.log import UNREGISTERED_ID
 from ledger.events.catalog import PolicyChanged, Precedence
 from ledger.ownership.precedence import resolve_precedence
 from producers.planner.result import Plan
 
 
 async def predict_policy(context: Context, binding: DestinationBinding) -> PolicyChanged:
-    """Return the recorded policy, with this process's settings applied unless another process is the writer."""
+    """Return the recorded policy, with this process's settings applied if it will record them."""
     overrides = context.settings.get_declared_policy(binding)
     binding = context.settings.resolve_alias(binding)
-    row = base = None
+    recorded = None
     if ledger_exists(context.settings):
         with suppress(LedgerUnavailableError):  # The writer enforces the policy regardless.
-            row = await (await context.get_ledger()).get_binding(binding)
-            base = await _find_covering_binding(context, binding)
-    if row is None and base is None:  # Nothing is recorded, or it cannot be read.
+            recorded = await read_recorded_policy(context, binding)
+    if recorded is None:
         return PolicyChanged(precedence=Precedence()).model_copy(update=overrides)
 
     ledger = await context.get_ledger()
-    binding_id = row.id if row else UNREGISTERED_ID
-    base_id = base.id if base else None
-    recorded = await ledger.read_policy(binding_id, base_id)
     if ledger.is_committer:  # This login can only commit, so another process is the writer.
         return recorded
-    declared = recorded.model_copy(update=overrides)
+    row = await ledger.get_binding(binding)
     is_leased = row is not None and row.has_live_lease
     has_other_writer = is_leased or await ledger.find_worker(binding) is not None
-    if not has_other_writer:
-        return declared
-    for name in ("require_approval", "deliver"):
-        if getattr(declared, name) != getattr(recorded, name):
-            context.reporter.warning(f"The running writer has another {name}. Restart it to use these settings.")
+    if not has_other_writer and recorded.set_by is None:
+        return recorded.model_copy(update=overrides)
+
+    precedence = context.settings.get_precedence(binding)
+    if precedence.needs_schema or not precedence.source_names:  # It is recorded in another form, or was not set.
+        overrides.pop("precedence", None)
+    for name in recorded.list_differences(overrides):
+        context.reporter.warning(
+            f"The recorded policy has another {name}. It holds until `apply-ledger work` starts with these settings."
+        )
     return recorded
 
 
-async def _find_covering_binding(context: Context, binding: DestinationBinding) -> BindingRow | None:
-    """Return the default branch whose policy a binding inherits, or None."""
+async def read_recorded_policy(context: Context, binding: DestinationBinding) -> PolicyChanged | None:
+    """Return the policy that a binding has recorded or inherits, or None if the ledger knows neither branch."""
+    ledger = await context.get_ledger()
     entry = context.settings.find_entry(binding)
     base_name = entry.branch if entry is not None and entry.covers_other_branches else DEFAULT_BRANCH
-    if base_name == binding.branch or context.settings.has_own_entry(binding):
+    row = await ledger.get_binding(binding)
+    base = None if base_name == binding.branch else await ledger.get_binding(binding.with_branch(base_name))
+    if row is None and base is None:
         return None
-    ledger = await context.get_ledger()
-    return await ledger.get_binding(binding.with_branch(base_name))
+    inherits = not context.settings.has_own_entry(binding)
+    return await ledger.read_policy(row.id if row else UNREGISTERED_ID, base.id if base else None, inherits=inherits)
 
 
 async def has_unrecorded_policy(context: Context, destination: DestinationSettings) -> bool:
@@ -65,6 +69,9 @@ async def has_unrecorded_policy(context: Context, destination: DestinationSettin
     ledger = await context.get_ledger()
     row = await ledger.get_binding(destination.binding)
     if row is None or ledger.is_committer or await ledger.is_served(row):
+        return False
+    in_force = await read_recorded_policy(context, destination.binding)
+    if in_force is not None and in_force.set_by is not None:
         return False
     _, recorded = await ledger.get_last_policy(row.id)
     declared = recorded.model_copy(update=context.settings.get_declared_policy(destination.binding))

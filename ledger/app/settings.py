@@ -28,13 +28,13 @@ from pydantic import (
 )
 from pydantic_settings import BaseSettings, PydanticBaseSettingsSource, SettingsConfigDict, SettingsError
 
-from consumers.writer.settings import WriterTimeouts
+from consumers.writer.settings import POLICY_SETTINGS, WriterTimeouts
 from ledger.core.binding import DEFAULT_BRANCH, DestinationBinding, normalise_url
 from ledger.core.credentials import read_secret_file
 from ledger.core.errors import ConfigurationError, format_sentence
 from ledger.core.telemetry import LogLevel
 from ledger.core.text import with_close_match
-from ledger.events.catalog import DEFAULT_MAX_DELETES, ApprovalPolicy, ApprovalRules, Precedence
+from ledger.events.catalog import DEFAULT_MAX_DELETES, ApprovalPolicy, ApprovalRules, Precedence, Scopes
 from ledger.events.commit import Delivery, SourceName
 from ledger.kafka.settings import KafkaSettings
 from ledger.plan.remote import ObjectStore
@@ -141,6 +141,9 @@ class DestinationSettings(BaseModel):
     max_deletes: int = Field(default=DEFAULT_MAX_DELETES, ge=0, lt=2**31, strict=True)
     require_approval: ApprovalPolicy = "never"
     deliver: Delivery = "direct"
+    scopes: Scopes = Field(default_factory=dict)
+    require_scope: bool = False
+    require_authentication: bool = False
     aliases: tuple[str, ...] = ()
     log_url: str | None = None
     separate: bool = False
@@ -377,7 +380,7 @@ class Settings(BaseSettings):
         declared = self.find_destination(binding)
         if declared is None or isinstance(declared, ImplicitDestination):
             return {}
-        names = {"precedence"} | (declared.model_fields_set & {"max_deletes", "require_approval", "deliver"})
+        names = {"precedence"} | (declared.model_fields_set & POLICY_SETTINGS)
         return {name: getattr(declared, name) for name in names}
 
     def get_destination(self, binding: DestinationBinding) -> DestinationSettings:

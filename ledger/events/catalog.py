@@ -322,8 +322,19 @@ DEFAULT_MAX_DELETES = 100
 """The number of objects that one plan may delete, unless the destination sets ``max_deletes``."""
 
 
+Scopes = dict[SourceName, list[Annotated[str, Field(pattern=r"^[A-Za-z0-9_*]+$")]]]
+"""The kinds that each source may write. An entry is a kind, a generic or a pattern such as ``Dcim*``."""
+
+
 class PolicyChanged(Body):
-    """The writer's settings for the destination differ from the last recorded ones, and apply from here on."""
+    """The writer's settings for the destination differ from the last recorded ones, and apply from here on.
+
+    Attributes:
+        require_scope: Only the sources in `scopes` are accepted.
+        require_authentication: Only commits with a proven name are accepted.
+        set_by: `worker` if a worker has declared the policy, or `default_branch` for a branch's copy of such a policy.
+            Only a worker that starts can then change it. Otherwise, any writer can.
+    """
 
     precedence: Precedence
     max_deletes: int = DEFAULT_MAX_DELETES
@@ -332,6 +343,14 @@ class PolicyChanged(Body):
     approve_deletes: list[str] = Field(
         default_factory=list, description="The sources whose schedule makes their deletes wait for approval."
     )
+    scopes: Scopes = Field(default_factory=dict, exclude_if=lambda value: not value)
+    require_scope: bool = Field(default=False, exclude_if=lambda value: not value)
+    require_authentication: bool = Field(default=False, exclude_if=lambda value: not value)
+    set_by: Literal["worker", "default_branch"] | None = Field(default=None, exclude_if=lambda value: not value)
+
+    def list_differences(self, settings: Mapping[str, Any]) -> list[str]:
+        """Return the names of the settings that have another value in this policy."""
+        return sorted(name for name, value in settings.items() if getattr(self, name) != value)
 
     def get_approval_policy(self, source: str) -> ApprovalPolicy:
         """Return the plans of a source that need an approval, whoever commits them."""

@@ -18,9 +18,11 @@ from typing import Any
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, ConsumerRebalanceListener
 from aiokafka.admin import AIOKafkaAdminClient
 from aiokafka.errors import KafkaError, UnknownTopicOrPartitionError
+from aiokafka.protocol.fetch import FetchRequest
 
 from ledger.core.credentials import create_tls_context
 from ledger.core.errors import ConfigurationError, UnavailableError
+from ledger.kafka.batches import screen_batches
 from ledger.kafka.messages import MAX_MESSAGE_BYTES
 from ledger.kafka.settings import KafkaSettings
 
@@ -103,6 +105,7 @@ async def open_consumer(
         max_poll_records=100,
         **_build_options(settings),
     )
+    _screen_fetches(consumer)
     consumer.subscribe([settings.commits_topic], listener=listener)
     try:
         async with call_brokers(settings, f"subscribe to '{settings.commits_topic}'"):
@@ -124,6 +127,22 @@ async def open_admin(settings: KafkaSettings) -> AsyncIterator[AIOKafkaAdminClie
         with suppress(*_CLIENT_ERRORS):
             async with asyncio.timeout(_CLOSE_TIMEOUT):
                 await admin.close()
+
+
+def _screen_fetches(consumer: AIOKafkaConsumer) -> None:
+    """Pass all that a consumer fetches through :func:`screen_batches`. aiokafka has no public hook for this."""
+    send = consumer._client.send
+
+    async def send_and_screen(node_id: int, request: object, **options: Any) -> Any:
+        response = await send(node_id, request, **options)
+        if isinstance(request, FetchRequest):
+            for _, partitions in response.topics:
+                for index, (*fields, batches) in enumerate(partitions):
+                    if batches:
+                        partitions[index] = (*fields, await asyncio.to_thread(screen_batches, batches))
+        return response
+
+    consumer._client.send = send_and_screen
 
 
 class _LastMessage(logging.Handler):

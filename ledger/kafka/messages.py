@@ -7,6 +7,7 @@ CloudEvents attributes in binary mode. A commit refers to its plan by checksum, 
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
@@ -19,6 +20,7 @@ from ledger.core.errors import ConfigurationError, RefusalError
 from ledger.core.principal import Principal
 from ledger.events.catalog import MAX_BODY_BYTES, StoredEvent
 from ledger.events.commit import MAX_ACTOR_BYTES, MAX_REASON_BYTES, PlanCommit, commit_id
+from ledger.kafka.batches import MAX_BATCH_BYTES, MAX_BATCH_MESSAGES, UNREADABLE_HEADER
 from ledger.plan.canonical import canonical_json_bytes
 
 COMMIT_TYPE = "apply-ledger.plan-commit.v1"
@@ -27,6 +29,7 @@ EVENT_TYPE = "apply-ledger.event.v1"
 MAX_MESSAGE_BYTES = MAX_BODY_BYTES + 32 * 1024
 """The size of the largest body, with room for key, headers and framing."""
 
+_BRANCH_NAME = re.compile(r"[^\x00-\x20\x7f*\\]{1,255}")  # Git, and so Infrahub, allows none of these characters.
 _UNIX_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
@@ -94,6 +97,13 @@ def decode_commit(message: Message) -> PlanCommit:
     Raises:
         RefusalError: The message is not a valid commit. The error never quotes it, as it may contain a secret (G12).
     """
+    if UNREADABLE_HEADER in dict(message.headers):
+        raise _build_refusal(
+            "The batch of messages that ends at this offset cannot be read.",
+            "batch",
+            expected=f"at most {MAX_BATCH_MESSAGES:,} messages, and {MAX_BATCH_BYTES:,} bytes after decompression",
+            found="a larger or damaged batch",
+        )
     if message.value is None:
         raise _build_refusal("The message has no body.", "body", expected="a plan commit", found="a tombstone")
     _check_size("body", message.value, MAX_BODY_BYTES)
@@ -175,6 +185,10 @@ def _check_identifiers(commit: PlanCommit, message: Message) -> None:
             expected="the id that follows from run id and checksum",
             found="another id",
         )
+    if not _BRANCH_NAME.fullmatch(commit.binding.branch):
+        raise _build_refusal(
+            "The commit's branch is invalid.", "binding", expected="the name of a branch", found="other text"
+        )
     if message.key != encode_key(commit.binding):
         raise _build_refusal(
             "The message's key does not match its commit.", "key", expected="the commit's binding", found="another key"
@@ -200,5 +214,6 @@ def _build_refusal(message: str, part: str, *, expected: str, found: str) -> Ref
         checked=f"the message's {part}",
         expected=expected,
         found=found,
-        next_action="publish the commit with `apply-ledger commit`, in the same version as the workers",
+        next_action="publish the commit with the workers' version of `apply-ledger commit`, "
+        "or follow docs/reference/messages.md",
     )

@@ -71,6 +71,10 @@ class DeletesNotAllowedError(PlanArtifactError):
         )
 
 
+class OutOfScopeError(RefusalError):
+    """The source may not write a kind in the plan, or the committer may not act for the source."""
+
+
 class UnserializablePayloadValueError(PlanArtifactError):
     """A value cannot be stored in a plan."""
 

@@ -93,18 +93,22 @@ class Ledger(
             raise
         return cls(session, is_committer=is_committer, is_projector=is_projector)
 
-    async def read_policy(self, binding_id: int, base_id: int | None) -> PolicyChanged:
+    async def read_policy(self, binding_id: int, base_id: int | None, *, inherits: bool = True) -> PolicyChanged:
         """Return the recorded policy of a binding, with the present schedules' ``approve_deletes``.
 
-        With ``base_id``, the default branch's schedules count too, and so does its policy if the branch has none.
+        ``base_id`` is the default branch, if the binding is another. A policy that a worker has declared there holds
+        for each branch for which no worker has. Any other counts only for a branch that ``inherits`` and has none.
         """
         position, policy = await self.get_last_policy(binding_id)
         sources = set(await self.list_approve_deletes(binding_id))
         if base_id is not None:
-            sources.update(await self.list_approve_deletes(base_id))
-            if position == 0:
-                _, base_policy = await self.get_last_policy(base_id)
+            _, base_policy = await self.get_last_policy(base_id)
+            if base_policy.set_by == "worker" and policy.set_by != "worker":
+                policy = base_policy.model_copy(update={"deliver": "direct", "set_by": "default_branch"})
+            elif inherits and position == 0:
                 policy = base_policy.model_copy(update={"deliver": "direct"})
+            if inherits or policy.set_by == "default_branch":
+                sources.update(await self.list_approve_deletes(base_id))
         return policy.model_copy(update={"approve_deletes": sorted(sources)})
 
     async def read_id(self) -> str:

@@ -120,7 +120,7 @@ class WebService:
 
     def act_as(self, caller: Caller, traceparent: str | None = None) -> Context:
         """Return the context for a caller's command. Raise ``ForbiddenError`` if the server is read-only."""
-        return self.require_writable().on_behalf_of(caller.principal, traceparent=traceparent)
+        return self.require_writable().on_behalf_of(caller.principal, sources=caller.sources, traceparent=traceparent)
 
     async def commit(self, caller: Caller, body: CommitRequest, traceparent: str | None = None) -> Receipt:
         """Commit a saved plan."""

@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence, Set
 from dataclasses import dataclass, replace
 
+from ledger.lifecycle.scopes import Scope
 from ledger.plan.coverage import UnchangedLine
 from ledger.plan.manifest import Lineage
 from ledger.plan.report import Omissions, Problem, SelectedObject
@@ -145,6 +146,10 @@ async def decide_plan(
         selected = await in_thread(explain_selection, context, computed, selection, triage.parts)
 
     warnings = [*triage.warnings, *computed.warnings]
+    if not is_revert:  # A revert is planned without the policy.
+        state = request.ledger
+        scope = Scope(context.source, state.scopes, await request.reader.schema(), is_required=state.require_scope)
+        warnings += await in_thread(scope.warn, [change for part in triage.parts for change in part.content.changes])
     if computed.needs_second_pass:
         warnings.append(_TEMPLATE_WARNING)
     return DecidedPlan(

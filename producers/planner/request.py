@@ -131,6 +131,8 @@ class LedgerState:
         requires_proposal: Whether the destination has every plan proposed, whatever its commit asks for.
         approval: The changes of this source for which the writer will require an approval.
         max_deletes: The number of objects that the writer lets one plan delete.
+        scopes: The kinds that the writer lets each source write.
+        require_scope: Whether it refuses the other sources.
     """
 
     ledger_id: str | None = None
@@ -156,6 +158,8 @@ class LedgerState:
     requires_proposal: bool = False
     approval: ApprovalPolicy = "never"
     max_deletes: int | None = None
+    scopes: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    require_scope: bool = False
 
 
 Explainer = Callable[[IncompleteExtractionError], Awaitable[IncompleteExtractionError]]

@@ -7,7 +7,7 @@ import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from scripts.docs import classification, cli, document_schema, errors, metrics, openapi, rules
+from scripts.docs import classification, cli, document_schema, errors, message_schemas, metrics, openapi, rules
 from scripts.paths import ROOT
 
 _MODULES = (classification, cli, errors, metrics, openapi, rules)
@@ -15,6 +15,8 @@ _MODULES = (classification, cli, errors, metrics, openapi, rules)
 GENERATORS: dict[Path, Callable[[], str]] = {
     **{module.PAGE: module.render for module in _MODULES},
     document_schema.PAGE: document_schema.render,
+    message_schemas.COMMIT_PAGE: message_schemas.render_commit,
+    message_schemas.EVENT_PAGE: message_schemas.render_event,
 }
 
 

@@ -360,7 +360,12 @@ begin
     select coalesce(body::jsonb -> 'request', body::jsonb) into v_request from ledger.event
     where binding_id = p_binding_id and run_id = p_run_id and kind in ('approval.requested', 'proposal.ended')
     order by position desc limit 1;
-    if p_token is null and v_last.body::jsonb ->> 'token_id' is not null then
+    if v_token.sources is not null and not exists (
+        select from ledger.inbox
+        where binding_id = p_binding_id and run_id = p_run_id and kind = 'commit'
+          and body::jsonb ->> 'source' = any(v_token.sources)) then
+        raise exception 'the token is bound to other sources' using errcode = 'LG033';
+    elsif p_token is null and v_last.body::jsonb ->> 'token_id' is not null then
         raise exception 'an approver rejected it, so only an approver can lift that' using errcode = 'LG035';
     elsif v_request -> 'needs_approver' is distinct from 'false' then
         if p_token is null then

@@ -51,11 +51,12 @@ select node_id from ledger.ownership where binding_id = $1 and to_position betwe
 
 -- name: is_ownership_current
 -- Whether the tables include every event of the kinds $2. Those of a run that never started change nothing.
+-- Nor does the refusal of a Kafka message, which has no run.
 select not exists (
     select from ledger.event e
     where binding_id = $1 and kind = any($2::text[])
       and position > coalesce((select position from ledger.projection_cursor where binding_id = $1), 0)
-      and (run_id is null or exists (
+      and ((run_id is null and kind <> 'plan.refused') or exists (
           select from ledger.event where binding_id = $1 and run_id = e.run_id and kind = 'run.started'))
 );
 

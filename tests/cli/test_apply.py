@@ -306,3 +306,17 @@ def test_next_pass_checks_a_lost_create_although_it_has_nothing_to_write(cli: Co
     assert ": may have written" not in report
     assert "effect seen" in cli.expect(0, "history", "lost", "--branch", cli.branch)
     assert cli.mutations() == 1
+
+
+@pytest.mark.slow
+def test_plan_and_revert_warn_of_a_kind_outside_the_scope_and_apply_refuses_it(cli: CommandLine) -> None:
+    warning = "which is outside the scope of source 'tags'. The writer will refuse"
+    cli.source({"name": "a"})
+    applied = cli.plan()
+    cli.summary(cli.apply(applied), 0)
+    cli.declare("[destination.scopes]", 'tags = ["Dcim*"]')
+    cli.source({"name": "a"}, {"name": "b"})
+    assert warning in cli.expect(0, "revert", applied["run"])
+    assert warning in cli.expect(0, "plan", "--config-file", "config.yml")
+    assert "[destination.scopes]" in cli.expect(3, "apply", *reviewed(cli.plan()))
+    assert cli.mutations() == 1

@@ -6,11 +6,13 @@ import asyncio
 from dataclasses import replace
 
 import pytest
+from aiokafka import AIOKafkaProducer
 
 from consumers.intake import Intake
 from ledger.core.errors import ApplyLedgerError, UnavailableError
 from ledger.database.errors import LedgerUnavailableError
 from ledger.events.commit import PlanCommit
+from ledger.kafka.batches import MAX_BATCH_BYTES
 from ledger.kafka.messages import encode_commit
 from ledger.store.ledger import Ledger
 from producers.publish import publish_commit
@@ -53,6 +55,19 @@ async def test_duplicates_and_invalid_messages_do_not_disturb_the_others(
     async with keep_running(intake), keep_running(intake):
         await expect_commits(ledger, COMMITS[:3])
     assert await ledger.count_refused_messages() == 1
+
+
+async def test_every_codec_is_read_and_no_bomb_stops_the_intake(topic: Topic, intake: Intake, ledger: Ledger) -> None:
+    for codec, commit in zip(("gzip", "snappy", "lz4", "zstd"), COMMITS, strict=False):
+        message = encode_commit(commit)
+        options = {"compression_type": codec, "max_request_size": 2 * MAX_BATCH_BYTES}
+        async with AIOKafkaProducer(bootstrap_servers=topic.settings.brokers, **options) as producer:
+            for value in (bytes(MAX_BATCH_BYTES), message.value):
+                await producer.send_and_wait(topic.name, value, message.key, headers=list(message.headers))
+    async with keep_running(intake):
+        await expect_commits(ledger, COMMITS[:4])
+    refused = await ledger.list_refused_messages(limit=10)
+    assert [item.offset for item in refused if "cannot be read" in item.reason] == [6, 4, 2, 0]
 
 
 async def test_fetched_messages_are_read_again_after_a_ledger_outage(

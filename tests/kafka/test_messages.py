@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 from consumers.intake import Intake
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import RefusalError
-from ledger.events.commit import MAX_REASON_BYTES
-from ledger.kafka.messages import Message, decode_commit, encode_commit
+from ledger.events.commit import MAX_REASON_BYTES, commit_id
+from ledger.kafka.messages import Message, decode_commit, encode_commit, encode_key
 from ledger.kafka.settings import KafkaSettings
 from ledger.store.inbox import MessageLocation
 from ledger.store.ledger import Ledger
@@ -118,3 +118,37 @@ async def test_internal_error_refuses_the_message_without_its_text(
     reason = await ledger.get_message_refusal(LOCATION) or ""
     assert "KeyError" in reason
     assert SECRET not in reason
+
+
+@pytest.mark.slow
+@pytest.mark.rules("G10")
+async def test_hostile_fields_stop_neither_the_intake_nor_the_projections(ledger: Ledger) -> None:
+    texts = ["", "*", "a\0b", "\\u0000", "\x1b[2J\n", "\x7f" * 200_000, "".join(map(str, range(9000)))]
+    names = ("actor", "reason", "committed_at", "traceparent", "artifact", "config_version", "branch")
+    edits: list[dict[str, Any]] = [{name: text} for name in names for text in texts]
+    edits += [{name: 10**400} for name in ("format_version", "operations_count", "ledger_position")]
+    intake = Intake(KafkaSettings(), ledger, lambda binding: binding.url == BINDING.url)
+    for offset, edit in enumerate(edits):
+        binding, run_id = BINDING.with_branch(edit.pop("branch", BINDING.branch)), f"run-{offset}"
+        ids = {"run_id": run_id, "commit_id": commit_id(run_id, make_commit().plan_checksum)}
+        message = replace(edit_body(**ids, **edit, binding=binding.model_dump()), key=encode_key(binding))
+        await intake.handle(message, MessageLocation("commits", 0, offset))
+
+    await ledger.catch_up()
+    rows = await ledger.list_bindings()
+    commands = [command for row in rows for command in await ledger.list_open_commands(row.id)]
+    assert len(commands) + await ledger.count_refused_messages() == len(edits)
+    assert set((await ledger.get_projection_lags()).values()) == {0}
+    assert [row.branch for row in rows] == [BINDING.branch]
+
+
+@pytest.mark.rules("G10")
+async def test_planner_does_not_wait_for_the_projection_of_a_refused_message(
+    ledger: Ledger, private_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("ledger.store.ownership.PROJECTOR_TIMEOUT", 0)
+    binding_id = await ledger.register_binding(BINDING)
+    await Intake(KafkaSettings(), ledger, BINDING.same_as).handle(INVALID["tombstone"], LOCATION)
+    async with await Ledger.open(private_dsns["committer"], allow_unsafe_fsync=True) as committer:
+        await committer.wait_for_ownership(binding_id)
+    assert await ledger.get_projection_lags() == {binding_id: 1}

@@ -9,8 +9,12 @@ from typing import NoReturn
 
 import httpx
 import pytest
+from pydantic import SecretStr
 
+from ledger.app.context import Context
+from ledger.app.settings import Settings
 from ledger.app.worker.monitoring import Component, Monitor, run_components
+from ledger.app.worker.service import ServiceOptions, run_service
 from ledger.core.errors import ConfigurationError, UnavailableError
 from ledger.store.ledger import Ledger
 from scripts.servers.kafka_broker import free_ports
@@ -19,7 +23,9 @@ from tests.service.span_collector import span_collector
 from tests.service.workers import run_worker
 from tests.support.harness.cli import CommandLine
 from tests.support.ledgers.recorded_runs import copy_scenario
+from tests.support.ledgers.store import BINDING, make_commit
 from tests.support.servers.postgres import PostgresServer
+from tests.support.waiting import until_true
 
 OUTAGE = UnavailableError("The database is down.", next_action="wait")
 
@@ -54,6 +60,22 @@ def test_worker_applies_and_counts_while_it_reports_unreachable_brokers(
         assert worker.read_metric("component_up", component="intake") == 0
         worker.wait_until(lambda: "Could not connect" in worker.get("/readyz").json()["components"]["relay"])
         assert worker.get("/readyz").status_code == 503
+
+
+async def test_worker_projects_what_another_process_has_appended(private_dsns: dict[str, str], tmp_path: Path) -> None:
+    async with await Ledger.open(private_dsns["writer"], allow_unsafe_fsync=True) as ledger:
+        binding_id = await ledger.register_binding(BINDING)
+        await ledger.submit_commit(binding_id, make_commit())
+
+        async def is_projected() -> bool:
+            return await ledger.get_projected_position(binding_id) == 1
+
+        context = Context(Settings(dsn=SecretStr(private_dsns["writer"]), cache_dir=tmp_path), ledger=ledger)
+        stop = asyncio.Event()
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(run_service(context, ServiceOptions(writers=False, intake=False), stop))
+            await until_true(is_projected)
+            stop.set()
 
 
 def test_worker_without_components_says_so(cli: CommandLine) -> None:

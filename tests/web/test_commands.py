@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from typing import Any, NoReturn
 from urllib.parse import urlencode
 
@@ -14,10 +15,11 @@ from starlette.types import Message
 
 from ledger.app.context import Context
 from ledger.app.settings import DestinationSettings, Settings
-from ledger.app.tokens import Role
+from ledger.app.tokens import Role, generate_token
 from ledger.core.errors import UnavailableError
 from ledger.events.commit import Policy
 from ledger.store.ledger import Ledger
+from ledger.store.syncs import SyncTarget
 from tests.support.harness.cli import CommandLine
 from tests.support.ledgers.recorded_runs import make_plan
 from tests.support.web.api import BASE, Served, served
@@ -64,6 +66,28 @@ async def test_reviewed_plan_is_committed_once(saved: SavedPlan) -> None:
     assert (run["commit"]["traceparent"], run["commit"]["authenticated"]) == (trace, True)
     [command] = run["open_commands"]
     assert (command["actor"], command["principal"]["proof"]) == ("the operator", "token")
+
+
+async def test_bound_token_acts_only_for_its_sources(saved: SavedPlan) -> None:
+    ledger, headers = saved.server.service.projector, {}
+    for source in ("tags", "other"):
+        token = generate_token()
+        await ledger.create_token(
+            token.token_id, name=source, role="operator", digest=token.digest, seconds=None, sources=[source]
+        )
+        headers[source] = {"Authorization": f"Bearer {token.text}"}
+    await ledger.declare_schedule("other", SyncTarget("tags"), "0 0 * * *", datetime.now(UTC), approve_deletes=True)
+    run, reviewed = f"bindings/1/runs/{saved.run.split('/')[1]}", {"expected_checksum": saved.checksum}
+    requests = {"commits": reviewed | {"run": saved.run}}
+    requests |= {f"syncs/other/{action}": {} for action in ("trigger", "pause", "unpause")}
+    requests |= {f"{run}/{action}": {"reason": "why"} for action in ("stop", "resume")}
+    requests |= {f"{run}/{action}": reviewed | {"reason": "why"} for action in ("approve", "reject")}
+    async with saved.server.client(None) as client:
+        for path, body in requests.items():
+            other = await client.post(f"{BASE}/{path}", json=body, headers=headers["other"])
+            own = await client.post(f"{BASE}/{path}", json=body, headers=headers["tags"])
+            assert other.status_code == 403, path
+            assert own.status_code in (200, 202, 409), path
 
 
 @pytest.mark.rules("G1")

@@ -259,3 +259,17 @@ async def test_api_needs_a_second_person(site: Site) -> None:
         assert site.pipeline.mutations() == []
         approved = await approver.post(f"{path}/approve", json=body, headers=second)
     assert (approved.json()["decision"]["actor"], await site.drain(plan.run_id)) == ("ada", "run.applied")
+
+
+async def test_bound_approver_decides_only_for_its_sources(site: Site) -> None:
+    commit = await site.request()
+    tokens = {source: generate_token() for source in ("other", commit.source)}
+    for source, token in tokens.items():
+        await site.admin.create_token(
+            token.token_id, name=source, role="approver", digest=token.digest, seconds=None, sources=[source]
+        )
+    for state in ("approved", "rejected"):
+        with pytest.raises(errors.DecisionForbiddenError, match="bound to other sources"):
+            await site.decide(commit, state, token=tokens["other"].text)
+    await site.decide(commit, token=tokens[commit.source].text)
+    assert await site.drain() == "run.applied"

@@ -235,3 +235,18 @@ async def test_shutdown_does_not_wait_for_a_destination_that_hangs(harness: Harn
     async with serving(harness, [harness.writer(hang)]):
         await opening.wait()
     assert (await harness.steps(), await harness.open_commands()) == ([], ["commit"])
+
+
+async def test_worker_enforces_the_policy_of_a_later_worker_and_warns(harness: Harness) -> None:
+    harness.changes |= {"max_deletes": 7}
+    async with serving(harness):
+        await wait_until_idle(harness)
+        harness.changes |= {"max_deletes": 3}
+        async with serving(harness) as later:
+            await until(lambda: not later.problems)
+        with capture_logs() as logs:
+            await harness.plan(tag("a"))
+            await wait_until_applied(harness)
+    _, policy = await harness.ledger.get_last_policy((await harness.row()).id)
+    assert policy.max_deletes == 3
+    assert "max_deletes" in [entry.get("settings") for entry in logs]

@@ -16,6 +16,7 @@ from pathlib import Path
 from consumers.writer.admission.freshness.monitor import FreshnessMonitor
 from consumers.writer.admission.freshness.observations import lacks_observed_values
 from consumers.writer.admission.ownership import OwnershipResult, check_ownership
+from consumers.writer.admission.scope import confirm_scope
 from consumers.writer.admission.staleness import check_ledger_id, check_staleness
 from consumers.writer.history import RunHistory
 from ledger.core.binding import DestinationBinding
@@ -26,6 +27,7 @@ from ledger.events.commit import PlanCommit, Policy
 from ledger.infrahub.branches import BranchClient
 from ledger.infrahub.destination import OpenDestination, PlannedWriteDestination
 from ledger.lifecycle.held_changes import HeldChange, HeldItem, split_rejections
+from ledger.lifecycle.scopes import Scope, check_committer
 from ledger.lifecycle.servers import ServerHistory
 from ledger.plan.describe import SecretFields, format_object
 from ledger.plan.errors import DeletesNotAllowedError, PlanArtifactError, StalePlanError
@@ -136,8 +138,11 @@ class Admission:
         if foreign := await check_ledger_id(self.ledger, artifact.manifest):
             raise self._build_refusal([*findings, *foreign])  # The other checks compare the plan with this ledger.
 
+        is_valid = not findings
+        findings += await self._check_committer()
+        findings += await self._check_scope(artifact, is_valid=is_valid)
         ownership = OwnershipResult()
-        if not findings:  # These checks interpret the operations, so they need valid ones.
+        if is_valid:  # These checks interpret the operations, so they need valid ones.
             ownership = await self._check_ownership(artifact)
             findings += ownership.findings
             findings += await self._check_freshness(artifact)
@@ -274,6 +279,25 @@ class Admission:
                 "writer's apply-ledger.toml and resume the run",
             ).findings
         return findings
+
+    async def _check_committer(self) -> Sequence[Finding]:
+        principal, token = self.commit.principal, None
+        if principal.proof in ("token", "sign_in") and principal.via is not None:
+            token = await self.ledger.get_token(principal.via)
+        return check_committer(
+            principal,
+            self.commit.source,
+            token_sources=token.sources if token else None,
+            require_authentication=self.destination_policy.require_authentication,
+        )
+
+    async def _check_scope(self, artifact: PlanArtifact, *, is_valid: bool) -> Sequence[Finding]:
+        policy = self.destination_policy
+        scope = Scope(self.commit.source, policy.scopes, self.destination.schema, is_required=policy.require_scope)
+        findings = await asyncio.to_thread(lambda: scope.check(artifact.content.changes))
+        if findings or not is_valid:
+            return findings
+        return await confirm_scope(scope, artifact, self.history, self.destination.reader)
 
     async def _check_ownership(self, artifact: PlanArtifact) -> OwnershipResult:
         source = self.commit.source

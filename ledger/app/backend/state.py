@@ -15,7 +15,7 @@ from ledger.app.servers import add_server
 from ledger.app.settings import DestinationSettings
 from ledger.core.binding import DestinationBinding
 from ledger.database.errors import LedgerUnavailableError
-from ledger.database.log import BindingRow
+from ledger.database.log import UNREGISTERED_ID, BindingRow
 from ledger.events.catalog import Precedence
 from ledger.infrahub.settings import InfrahubSettings
 from ledger.lifecycle.held_changes import HeldChange
@@ -40,6 +40,8 @@ async def read_state(
     state = LedgerState(
         approval=policy.get_approval_policy(source),
         max_deletes=policy.max_deletes,
+        scopes=policy.scopes,
+        require_scope=policy.require_scope,
         deliver=policy.deliver,
         requires_proposal=policy.deliver == "proposed_change",
     )
@@ -127,8 +129,8 @@ async def read_ownership(
 ) -> Ownership:
     """Return the current ownership of a destination's objects, with the precedence that its writer will use.
 
-    That is the precedence in the settings. If they have none, it is the recorded one, unless this process will be the
-    writer and remove it. The result then has no precedence, and the user is warned.
+    That is the one that a worker has declared, or else the one in the settings. If they have none, it is the recorded
+    one, unless this process will be the writer and remove it. The result then has none, and the user is warned.
 
     Args:
         context: The installation.
@@ -149,6 +151,9 @@ async def read_ownership(
         ownership = await ledger.read_ownership(row.id)
     else:
         return Ownership({}, declared, 0)
+    policy = await ledger.read_policy(row.id if row else UNREGISTERED_ID, base.id if base else None)
+    if policy.set_by is not None:
+        return replace(ownership, precedence=policy.precedence)
     if declared.source_names:
         return replace(ownership, precedence=declared)
     if ownership.precedence.source_names and apply_here and await _will_record_precedence(context, row):

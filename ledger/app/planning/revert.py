@@ -26,6 +26,7 @@ from ledger.infrahub.mutations import derive_client_id
 from ledger.infrahub.reader import InfrahubReader
 from ledger.lifecycle.approval_rules import match_approval_rules
 from ledger.lifecycle.proposals import get_branch_name
+from ledger.lifecycle.scopes import Scope
 from ledger.plan.manifest import decode_manifest, parse_manifest
 from ledger.plan.read import load_plan_artifact
 from ledger.store.ledger import Ledger
@@ -187,5 +188,8 @@ async def _report_policy(context: Context, plan: Plan, reader: InfrahubReader) -
     source = plan.run_dir.parent.name
     required = policy.get_approval_policy(source)
     artifact = await asyncio.to_thread(load_plan_artifact, plan.run_dir)
+    scope = Scope(source, policy.scopes, await reader.schema(), is_required=policy.require_scope)
+    for warning in scope.warn(artifact.content.changes):
+        context.reporter.warning(warning)
     if reasons := match_approval_rules(artifact.content.changes, await reader.schema(), required):
         context.reporter.info(f"This plan will wait for approval, because {' and '.join(reasons)}.")

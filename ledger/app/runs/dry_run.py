@@ -20,6 +20,7 @@ from ledger.app.settings import DestinationSettings
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ErrorGroup, Finding, RefusalError
 from ledger.core.exit_codes import ExitCode
+from ledger.core.principal import Principal
 from ledger.database.log import UNREGISTERED_ID
 from ledger.events.catalog import ApprovalRequested, PlanSuperseded
 from ledger.events.commit import PlanCommit
@@ -64,6 +65,9 @@ async def check_commit(
     await notice_endings(context, destination)
     enforced = await predict_policy(context, destination.binding)
     ledger = await context.get_ledger()
+    login = await ledger.read_login()
+    if commit.principal == Principal(name=login.name):  # The inbox would record this as proven.
+        commit = commit.attribute_to(Principal(name=login.name, proof="database_login", via=login.name))
     row = await ledger.get_binding(destination.binding)
     binding_id = UNREGISTERED_ID if row is None else row.id
     history = await read_history(commit.run_id, ledger.iter_events(binding_id, run_id=commit.run_id))

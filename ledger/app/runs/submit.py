@@ -70,6 +70,7 @@ def prepare_commit(
         configuration=target.config_file,
         select_binding=lambda planned: _select_other_binding(context, planned, target, policy),
     )
+    context.require_source(commit.source)
     destination = resolve_run_destination(context, commit.binding, run, target)
     commit = commit.model_copy(update={"binding": destination.binding}).attribute_to(context.principal)
     return commit, destination
@@ -159,7 +160,18 @@ async def select_run_binding(context: Context, run_id: str, target: Target) -> B
     Raises:
         NotFoundError: The run has not been committed.
         UsageError: None of its bindings matches, or several do.
+        ForbiddenError: The caller may not act for the run's source.
     """
+    row = await _match_run_binding(context, run_id, target)
+    if context.sources is not None:
+        commit = await (await context.get_ledger()).get_run_commit(row.id, run_id)
+        if commit is None:  # Another source could commit it before the caller's command arrives.
+            raise NotFoundError(f"Run {run_id} was not committed to {row.binding}.", next_action="check the run's ID")
+        context.require_source(commit.source)
+    return row
+
+
+async def _match_run_binding(context: Context, run_id: str, target: Target) -> BindingRow:
     ledger = await context.get_ledger()
     if target.binding_id is not None:
         return await _get_binding(ledger, target.binding_id)

@@ -79,6 +79,7 @@ async def _control(context: Context, name: str, action: SyncAction, reason: str 
     if entry is not None and await ledger.read_schedule_clock(name) is None:  # No worker has declared it yet.
         await declare_sync(context, entry)
     status = await get_sync(context, name)
+    context.require_source(status.source)
     if status.schedule is None:
         raise ConflictError(
             f"Sync '{name}' is not scheduled.", next_action="add a [[sync]] to the settings of `apply-ledger work`"

@@ -7,6 +7,8 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
 
+import structlog
+
 from consumers.intake import Intake
 from consumers.relay import Relay
 from consumers.writer.settings import WriterHooks
@@ -22,10 +24,13 @@ from ledger.app.worker.scheduler import Scheduler
 from ledger.audit.checkpoint import CheckpointScheduler
 from ledger.audit.keys import KeyFolder
 from ledger.core.cancellation import wait_unless_stopped
-from ledger.core.errors import ConfigurationError, UnavailableError
+from ledger.core.errors import ApplyLedgerError, ConfigurationError, UnavailableError
 from ledger.core.http_server import get_listener_url, open_listener, serve_until
 from ledger.store.ledger import Ledger
 
+_log = structlog.get_logger(__name__)
+
+_PROJECTION_SECONDS = 2.0
 _UPLOAD_SWEEP_SECONDS = 60.0
 
 
@@ -82,6 +87,7 @@ async def run_service(context: Context, options: ServiceOptions, stop: asyncio.E
             next_action="remove one of the --no-* options, or set APPLY_LEDGER_KAFKA__BROKERS",
         )
 
+    components.append(Component("projections", partial(_update_projections, context)))
     components += await _build_notifiers(context)
     if options.metrics_port is not None:
         monitor = Monitor(context.get_ledger, tuple(components))
@@ -90,6 +96,20 @@ async def run_service(context: Context, options: ServiceOptions, stop: asyncio.E
         serve = partial(serve_until, app=monitor.build_app(), listener=listener, shutdown_timeout=1)
         components.append(Component("monitor", serve))
     await run_components(components, stop)
+
+
+async def _update_projections(context: Context, stop: asyncio.Event) -> None:
+    """Fold the events of every process, for the planners and readers whose logins cannot."""
+    last_problem = ""
+    while not stop.is_set():
+        try:
+            await (await context.get_ledger()).catch_up()
+            last_problem = ""
+        except ApplyLedgerError as error:
+            if error.message != last_problem:
+                _log.warning("projections not updated", error=str(error))
+            last_problem = error.message
+        await wait_unless_stopped(stop, _PROJECTION_SECONDS)
 
 
 async def _build_writers(context: Context) -> list[Component]:

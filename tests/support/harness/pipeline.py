@@ -72,6 +72,9 @@ class Pipeline:
     max_deletes: int | None = None
     require_approval: ApprovalPolicy | None = None
     deliver: Delivery | None = None
+    scopes: dict[str, list[str]] | None = None
+    require_scope: bool | None = None
+    require_authentication: bool | None = None
     retention_days: float = 30.0
     hooks: WriterHooks = field(default_factory=WriterHooks)
 
@@ -241,6 +244,9 @@ class Pipeline:
             max_deletes=self.max_deletes,
             require_approval=self.require_approval,
             deliver=self.deliver,
+            scopes=self.scopes,
+            require_scope=self.require_scope,
+            require_authentication=self.require_authentication,
             retention_days=self.retention_days,
         )
         opener = InfrahubOpener(

@@ -1,0 +1,109 @@
+"""The part of a source's scope that only the destination can confirm.
+
+A plan can be made by hand. It can call an account a tag and name it by its id, or empty a list of peers without saying
+what was in it. So the writer reads each link that could lead to a forbidden kind, and the kind of each claimed node.
+Most plans of a source without a scope need no request.
+
+The objects of the operations need no such check: Infrahub refuses the id of another kind, and the check of deletes
+compares each cascade with the real one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Sequence
+
+from consumers.writer.admission.effects import PlanEffects
+from consumers.writer.admission.freshness.findings import report_missing
+from consumers.writer.history import RunHistory
+from ledger.core.errors import Finding
+from ledger.infrahub.nodes import NodeLookup, NodeReader, PeerPointer, get_pointers, list_peers
+from ledger.lifecycle.scopes import KindUse, Scope, needs_scope
+from ledger.plan.describe import quote_name
+from ledger.plan.model import PlannedOperation, RelationshipReference, get_node_id
+from ledger.plan.read import PlanArtifact
+
+_Link = tuple[PlannedOperation, RelationshipReference]
+
+
+async def confirm_scope(scope: Scope, artifact: PlanArtifact, history: RunHistory, reader: NodeReader) -> list[Finding]:
+    """Return the findings that ``Scope.check`` cannot see in a valid plan. The reader's errors propagate."""
+    lookup = NodeLookup(reader, scope.schema)
+    uses = []
+    links = await asyncio.to_thread(_list_doubtful_links, scope, artifact.operations[history.done :])
+    if links:
+        effects = await PlanEffects.read(artifact, scope.schema, history, reader)  # A create may meet an existing node.
+        uses += await _read_link_uses(scope, links, effects, lookup)
+    findings = scope.report(uses)
+
+    # Infrahub also accepts a name in place of an id, so an id that is not found may still lead to any object.
+    for node in await _find_missing(_collect_linked_nodes(links), lookup):
+        findings.append(report_missing(f"{node.kind} {quote_name(node.id)}", node.id))
+
+    if scope.entries is not None:
+        missing = await _find_missing(_collect_claimed_nodes(artifact), lookup)
+        findings += scope.report(await _find_disguised_claims(scope, missing, lookup))
+    return findings
+
+
+def _list_doubtful_links(scope: Scope, operations: Sequence[PlannedOperation]) -> list[_Link]:
+    links = []
+    for operation in operations:
+        for reference in operation.relationships or ():
+            if scope.find_forbidden_peers(operation.kind, reference.field):
+                links.append((operation, reference))
+    return links
+
+
+async def _read_link_uses(
+    scope: Scope, links: Sequence[_Link], effects: PlanEffects, lookup: NodeLookup
+) -> list[KindUse]:
+    """Compare each write with the present peers, and not only the last one, because a run can end between two."""
+    nodes = await lookup.read(
+        (operation.kind, effects.get_node(operation.target), [reference.field]) for operation, reference in links
+    )
+    await lookup.resolve(
+        peer for _, reference in links for peer in list_peers(reference.value) if peer["peer_kind"] in scope.forbidden
+    )
+    uses = []
+    for operation, reference in links:
+        node = nodes.get(effects.get_node(operation.target))
+        present = get_pointers(node, reference.field) if node and node.kind == operation.kind else ()
+        written = list_peers(reference.value)
+        kinds = {peer.kind for peer in present} | {peer["peer_kind"] for peer in written}
+        for kind in kinds & scope.find_forbidden_peers(operation.kind, reference.field):
+            before = {peer.id for peer in present if peer.kind == kind}
+            after = lookup.get_peer_ids([peer for peer in written if peer["peer_kind"] == kind])
+            if before != after:
+                uses.append(KindUse.through_link(kind, operation.kind, reference.field))
+    return uses
+
+
+def _collect_linked_nodes(links: Sequence[_Link]) -> set[PeerPointer]:
+    nodes = set()
+    for operation, reference in links:
+        for kind, identity in reference.typed_peers:
+            if node_id := get_node_id(identity):
+                nodes.add(PeerPointer(kind, node_id))
+        if operation.destination_id is not None:
+            nodes.add(PeerPointer(operation.kind, operation.destination_id))
+    return nodes
+
+
+def _collect_claimed_nodes(artifact: PlanArtifact) -> set[PeerPointer]:
+    creates = {operation.target for operation in artifact.operations if operation.action == "create"}
+    claims = [claim for claim in artifact.claims or () if needs_scope(claim) and claim.node not in creates]
+    return {PeerPointer(claim.kind, claim.node) for claim in claims}
+
+
+async def _find_missing(nodes: Collection[PeerPointer], lookup: NodeLookup) -> list[PeerPointer]:
+    found = await lookup.read((node.kind, node.id, ()) for node in sorted(nodes))
+    return sorted(node for node in nodes if node.id not in found or found[node.id].kind != node.kind)
+
+
+async def _find_disguised_claims(scope: Scope, missing: Sequence[PeerPointer], lookup: NodeLookup) -> list[KindUse]:
+    """Look for some nodes among the forbidden kinds. A claim on a node that was deleted does no harm."""
+    for kind in sorted(scope.forbidden):
+        if await lookup.read((kind, node.id, ()) for node in missing):
+            return [KindUse(kind, f"claims {kind} as another kind")]
+    return []
