@@ -855,6 +855,13 @@ MUTANTS = (
         "tests/projections/test_branches.py::test_merge_keeps_what_the_default_branch_changed_after_the_fork",
     ),
     Mutant(
+        "G9 verify compares one snapshot",
+        "ledger/store/snapshots.py",
+        'await connection.execute(get_query("start_snapshot"))',
+        "pass",
+        "tests/audit/test_tables.py::test_intact_ledger_passes_while_a_writer_works",
+    ),
+    Mutant(
         "G8 verify checks the chain",
         "ledger/audit/verify.py",
         "for chain_break in self._chain.feed(event):",

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import errno
 import tempfile
-from collections.abc import AsyncIterator, Collection, Mapping, Sequence
-from contextlib import ExitStack, asynccontextmanager
+from collections.abc import AsyncIterator, Collection, Iterator, Mapping, Sequence
+from contextlib import ExitStack, asynccontextmanager, contextmanager
 from dataclasses import dataclass
 from typing import BinaryIO, NamedTuple
 
 from ledger.database.connections import Connection, PinnedSession, Session, get_query, transaction
+from ledger.database.errors import StoreError
 
 COPY_TIMEOUT = 86_400.0
 """Seconds that a statement may take if it reads or writes a whole table."""
@@ -110,12 +112,14 @@ class SnapshotQueries:
                 for relation, expected in columns.items():
                     if await _list_columns(session, relation) != expected:
                         continue
-                    rows[relation] = files.enter_context(tempfile.TemporaryFile())  # noqa: SIM115
-                    query = build_rows_query(relation, expected)
-                    await connection.copy_from_query(query, other_ids, output=rows[relation], timeout=COPY_TIMEOUT)
+                    with _report_full_disk():
+                        rows[relation] = file = files.enter_context(tempfile.TemporaryFile())  # noqa: SIM115
+                        query = build_rows_query(relation, expected)
+                        await connection.copy_from_query(query, other_ids, output=file, timeout=COPY_TIMEOUT)
+                        file.flush()
             return Snapshot([binding for binding in bindings if binding.url in urls], rows)
 
-        with ExitStack() as files:
+        with _report_full_disk(), ExitStack() as files:
             yield await self._session.run(copy, action="copy the tables into the temporary folder")
 
 
@@ -131,6 +135,20 @@ def build_rows_query(relation: Relation, columns: Sequence[str]) -> str:
         )
         .removesuffix(";")
     )
+
+
+@contextmanager
+def _report_full_disk() -> Iterator[None]:
+    """Tell a full disk from a lost connection, which is also an ``OSError`` and would be retried."""
+    try:
+        yield
+    except OSError as exc:
+        if exc.errno not in (errno.ENOSPC, errno.EDQUOT):
+            raise
+        raise StoreError(
+            f"The temporary folder {tempfile.gettempdir()} is full.",
+            next_action="set TMPDIR to a folder with more space, or pass --log-only",
+        ) from exc
 
 
 async def _list_columns(session: Session, relation: Relation) -> list[str]:

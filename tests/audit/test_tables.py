@@ -19,10 +19,11 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from ledger.audit.export import export_binding, verify_export
+from ledger.audit.export import export_binding, open_export, verify_export
 from ledger.audit.projections import verify_projections
 from ledger.audit.verify import VerifyReport, verify_binding
 from ledger.core.errors import TamperingError
+from ledger.database.errors import StoreError
 from ledger.store import snapshots
 from ledger.store.ledger import Ledger
 from ledger.store.snapshots import RELATIONS
@@ -86,6 +87,22 @@ async def test_every_relation_is_compared_or_known_to_be_operational(ledger_dsns
 async def test_intact_ledger_with_merges_passes(copy_dsns: dict[str, str]) -> None:
     report = await verify_as_reader(copy_dsns)
     assert (report.problems, report.tables_position) == ([], report.head_position)
+
+
+@pytest.mark.postgres15
+async def test_oldest_server_with_other_output_formats_passes() -> None:
+    oldest = PostgresServer.start("15")
+    for dsns in copy_scenario(oldest, record_merges):
+        await edit(dsns, "alter role all set datestyle = 'German'", "alter role all set bytea_output = 'escape'")
+        report = await verify_as_reader(dsns)
+    oldest.stop()
+    assert (report.problems, report.tables_position) == ([], report.head_position)
+
+
+async def test_full_disk_is_not_taken_for_tampering(copy_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("tempfile.TemporaryFile", lambda: Path("/dev/full").open("wb"))  # noqa: SIM115
+    with pytest.raises(StoreError, match="is full"):
+        await verify_as_reader(copy_dsns)
 
 
 @pytest.mark.slow
@@ -277,6 +294,14 @@ async def test_forged_file_is_named(original: Path, tmp_path: Path, message: str
     export = shutil.copytree(original, tmp_path / "export")
     FORGERIES[message](export)
     assert message in list_messages(await verify_export(export))
+
+
+async def test_log_that_the_database_refuses_is_reported(original: Path, tmp_path: Path) -> None:
+    events = shutil.copytree(original, tmp_path / "export") / "events.ndjson"
+    events.write_bytes(events.read_bytes() * 2)
+    with pytest.raises(TamperingError, match="cannot be computed from the log"):
+        async with open_export(events.parent):
+            pass
 
 
 def make_huge(path: Path) -> None:

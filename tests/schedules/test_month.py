@@ -82,5 +82,6 @@ async def test_month_harms_no_object_and_ends_equal_to_the_model(
                     # pytest shows this if the test fails.
                     print(f"Repeat this month with {SEEDS_VARIABLE}={seed}.", *log, sep="\n")
                     record_property("situations", dict(month.counts))
-                assert [report.problems for report in (await verify(context)).reports if not report.is_intact] == []
+                verification = await verify(context, log_only=True)  # The rebuild compares the tables.
+                assert [report.problems for report in verification.reports if not report.is_intact] == []
                 assert [binding for binding in await rebuild_projections(context) if not binding.equal] == []
