@@ -8,9 +8,11 @@
 # For scheduled syncs and notifications, put apply-ledger.toml and the files that it names in $SYNCS (default ./syncs),
 # and secrets such as NETBOX_TOKEN and APPRISE_URL in ./worker.env.
 #
-# To commit from this host, start with RUNS=./.infrahub-sync-cache, so that the worker sees your plans:
-#   export APPLY_LEDGER_KAFKA__BROKERS=127.0.0.1:19092
-#   apply-ledger commit RUN --expected-checksum ...
+# A producer, on this host or in a pipeline, needs no database login and shares no files with the service:
+#   docker compose run --rm worker token create NAME --role operator --source SOURCE
+#   export APPLY_LEDGER_SERVER=http://127.0.0.1:8400 APPLY_LEDGER_TOKEN=...
+#   export APPLY_LEDGER_KAFKA__BROKERS=127.0.0.1:19092                  # optional: commit through Kafka
+#   apply-ledger sync --config-file FILE
 #
 # PostgreSQL alone: docker compose up --detach postgres
 #
@@ -31,7 +33,7 @@ x-ledger: &ledger
     INFRAHUB_API_TOKEN: ${INFRAHUB_API_TOKEN:-}
     INFRAHUB_SYNC_CACHE_DIR: /runs
   volumes:
-    - ${RUNS:-runs}:/runs
+    - runs:/runs # the plans and caches of scheduled passes
     - ${SYNCS:-./syncs}:/home/apply-ledger/.config/apply-ledger:ro
   restart: unless-stopped
 x-infrahub: &infrahub

@@ -1,4 +1,4 @@
-"""Commit plans through Kafka, refuse one that overlaps another, and kill a worker in the middle of a run."""
+"""Let two teams commit through Kafka with a token each, refuse an overlap, and kill a worker during a run."""
 
 from __future__ import annotations
 
@@ -8,10 +8,11 @@ import os
 import subprocess
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
+import httpx
 from aiokafka import AIOKafkaConsumer
 
 from examples.demo.environment import (
@@ -25,14 +26,15 @@ from examples.demo.environment import (
     run_cli,
     start_installation,
 )
-from scripts.servers.kafka_broker import KafkaCluster, broker_jars
+from scripts.servers.kafka_broker import KafkaCluster, broker_jars, free_ports
 
 Document = dict[str, Any]
 
-BRANCHES = ("east", "west")
+LIBRARY_CONFIG = Path(__file__).with_name("library.config.yml")
+NETBOX_CONFIG = CONFIGS / "overlap-netbox-demo.config.yml"
 # Shorter than the defaults, so that the takeover happens quickly.
-WRITER_SETTINGS = {"LEASE_TTL": "25", "REQUEST_TIMEOUT": "20", "MARGIN": "1", "SETTLE_SECONDS": "1"}
-FATAL_WRITE = 300
+WRITER_SETTINGS = {"LEASE_TTL": "15", "REQUEST_TIMEOUT": "10", "MARGIN": "1", "SETTLE_SECONDS": "1"}
+FATAL_WRITE = 100
 TIMEOUT_SECONDS = 600
 
 
@@ -48,109 +50,132 @@ def wait_until(condition: Callable[[], object], description: str) -> None:
 
 
 @contextmanager
-def start_worker(log_file: Path) -> Iterator[subprocess.Popen[bytes]]:
-    with log_file.open("wb") as log, subprocess.Popen([*CLI, "work"], stdout=log, stderr=log) as process:
+def start(log_file: Path, *arguments: str) -> Iterator[subprocess.Popen[bytes]]:
+    with log_file.open("wb") as log, subprocess.Popen([*CLI, *arguments], stdout=log, stderr=log) as process:
         try:
             yield process
         finally:
             process.terminate()
 
 
-def plan(source: str, branch: str) -> Document:
-    planned: Document = run_json("plan", "--config-file", str(CONFIGS / f"{source}.config.yml"), "--branch", branch)
-    counts = planned["counts"]
-    print_line(f"{source} on {branch}: {counts['create']:,} to create, {counts['update']:,} to update")
-    return planned
+def is_listening(url: str) -> bool:
+    with suppress(httpx.TransportError):
+        return httpx.get(f"{url}/healthz").is_success
+    return False
 
 
-def commit(planned: Document) -> None:
-    receipt = run_json("commit", planned["run"], "--expected-checksum", planned["plan_checksum"])
-    print_line(f"Plan {planned['plan_checksum'][:12]} is message {receipt['message']}")
+class Producer:
+    """A team's pipeline. It has its own folder and token, and neither the service's settings nor its database."""
+
+    def __init__(self, source: str, config_file: Path, state: Path, server: str) -> None:
+        self._source = source
+        self._config_file = config_file
+        folder = state / source
+        folder.mkdir(exist_ok=True)
+        (folder / "apply-ledger.toml").touch()
+        created = run_json("token", "create", f"{source}-ci", "--role", "operator", "--source", source)
+        self._environment = os.environ | {
+            "APPLY_LEDGER_SERVER": server,
+            "APPLY_LEDGER_TOKEN": created["token"],
+            "APPLY_LEDGER_CONFIG": str(folder / "apply-ledger.toml"),
+            "INFRAHUB_SYNC_CACHE_DIR": str(folder / "runs"),
+        }
+        del self._environment["APPLY_LEDGER_DATA_DIR"]
+
+    def plan(self) -> Document:
+        planned = self._run("plan", "--config-file", str(self._config_file))
+        counts = planned["counts"]
+        print_line(f"{self._source}: {counts['create']:,} to create, {counts['update']:,} to update")
+        return planned
+
+    def commit(self, planned: Document) -> None:
+        receipt = self._run("commit", planned["run"], "--expected-checksum", planned["plan_checksum"])
+        print_line(f"Plan {planned['plan_checksum'][:12]} is uploaded, and its commit is message {receipt['message']}")
+
+    def apply(self, planned: Document, state: str) -> Document:
+        """Commit a plan unless it is committed, wait for its run, and check the run's state."""
+        options = ("--expected-checksum", planned["plan_checksum"], "--wait-timeout", str(TIMEOUT_SECONDS))
+        run = self._run("apply", planned["run"], *options)
+        require(run.get("state") == state, f"run {planned['run']} is not {state}: {run}")
+        require(run["commit"]["proof"] == "token", "the commit lost its uploader's identity.")
+        return run
+
+    def _run(self, *arguments: str) -> Document:
+        command = [*CLI, *arguments, "--output", "json"]
+        result = subprocess.run(command, env=self._environment, capture_output=True, text=True, check=False)
+        has_result = result.returncode == 0 or (arguments[0] == "apply" and result.stdout)
+        require(has_result, f"{arguments[0]} exited with {result.returncode}.\n{result.stderr}")
+        return dict(json.loads(result.stdout))
 
 
-def wait_for_run(planned: Document, state: str) -> Document:
-    """Wait until a run has ended, check its state, and return it."""
-
-    def has_ended() -> bool:
-        states = {run["run_id"]: run["state"] for run in run_json("runs")}
-        # A run is "interrupted" between the death of its writer and the takeover.
-        return states.get(planned["run_id"], "open") not in ("open", "interrupted")
-
-    wait_until(has_ended, f"run {planned['run']}")
-    run: Document = run_json("runs", "show", planned["run_id"])
-    require(run["state"] == state, f"run {planned['run']} is {run['state']} instead of {state}.")
-    return run
-
-
-def sync_overlapping_sources() -> None:
-    print_step("2. Plan two sources that both create the same objects, and commit both plans")
-    first = plan("overlap-devicetype-library", "east")
-    second = plan("overlap-netbox-demo", "east")
-    commit(first)
-    commit(second)
-    print_line(f"The first is applied: {wait_for_run(first, 'applied')['applied']:,} writes", "green")
-    refused = wait_for_run(second, "refused")
+def apply_overlapping_plans(netbox: Producer, library: Producer) -> None:
+    print_step("2. Two teams plan to create the same objects, and both commit")
+    first, second = netbox.plan(), library.plan()
+    applied = netbox.apply(first, "applied")
+    print_line(f"The first is applied for {applied['commit']['actor']}: {applied['applied']:,} writes", "green")
+    refused = library.apply(second, "refused")
     require(refused["applied"] == 0, "the refused plan wrote to Infrahub.")
     print_line(f"The second is refused: {refused['findings'][0]['message']}", "yellow")
 
-    print_step("3. Plan the second source again, now that the ledger knows the owners")
-    second = plan("overlap-netbox-demo", "east")
-    commit(second)
-    print_line(f"Applied: {wait_for_run(second, 'applied')['applied']:,} writes", "green")
 
-
-def kill_during_run(sandbox: Sandbox, worker: subprocess.Popen[bytes]) -> Document:
-    """Commit a large plan, and kill its writer when Infrahub has executed a write but not yet answered."""
-    print_step("4. Kill the worker in the middle of a run")
-    planned = plan("netbox-demo", "west")
-    with sandbox.withhold_response("west", FATAL_WRITE):
-        commit(planned)
-        wait_until(lambda: sandbox.count_writes("west") >= FATAL_WRITE, "the first writes")
+def kill_during_run(library: Producer, sandbox: Sandbox, worker: subprocess.Popen[bytes]) -> Document:
+    """Commit a plan, and kill its writer when Infrahub has executed a write but not yet answered."""
+    print_step("3. The second team plans again, and the worker dies in the middle of its run")
+    planned = library.plan()
+    fatal_count = sandbox.count_writes() + FATAL_WRITE
+    with sandbox.withhold_response("main", FATAL_WRITE):
+        library.commit(planned)
+        wait_until(lambda: sandbox.count_writes() >= fatal_count, "the first writes")
         worker.kill()
-    print_line(f"Killed during write {FATAL_WRITE}. A second worker takes over when the lease expires.", "yellow")
+    print_line(f"Killed during write {FATAL_WRITE}.", "yellow")
     return planned
 
 
-def check_takeover(sandbox: Sandbox, planned: Document) -> None:
-    run = wait_for_run(planned, "applied")
-    repeats = sandbox.count_writes("west") - run["applied"]
+def check_takeover(library: Producer, sandbox: Sandbox, planned: Document, earlier_writes: int) -> None:
+    print_step("4. Another worker takes over when the lease expires")
+    run = library.apply(planned, "applied")
+    repeats = sandbox.count_writes() - earlier_writes - run["applied"]
     require(repeats == 1, f"{repeats} writes were repeated instead of the one in flight.")
     print_line(f"Applied: {run['applied']:,} writes. Only the one in flight was repeated.", "green")
-    counts = plan("netbox-demo", "west")["counts"]
+    counts = library.plan()["counts"]
     require(counts["create"] == counts["update"] == counts["remove"] == 0, "Infrahub differs from the source.")
 
 
 async def verify(brokers: str) -> None:
-    """Verify the ledger, and read the event topic until it has the last event of each branch."""
+    """Verify the ledger, and read the event topic until it has the last event."""
     print_step("5. Verify the ledger, and compare it with the event topic")
-    # The ledger also knows the default branch, whose log is empty here.
-    missing = {report["head_hash"]: report for report in run_json("verify") if report["branch"] in BRANCHES}
+    [report] = run_json("verify")
     consumer = AIOKafkaConsumer("ledger-events", bootstrap_servers=brokers, auto_offset_reset="earliest")
     async with asyncio.timeout(TIMEOUT_SECONDS), consumer:
-        while missing:
-            message = await consumer.getone()
-            report = missing.pop(dict(message.headers)["ledger_hash"].decode(), None)
-            if report is not None:
-                print_line(f"{report['branch']}: {report['head_position']:,} events, intact and relayed", "green")
+        async for message in consumer:
+            if dict(message.headers)["ledger_hash"].decode() == report["head_hash"]:
+                break
+    print_line(f"{report['head_position']:,} events, intact and relayed", "green")
 
 
 def main() -> None:
     state = create_parser(__doc__).parse_args().state.resolve()
     state.mkdir(parents=True, exist_ok=True)
     started_at = time.monotonic()
-    print_step("1. Start Kafka, a sandbox Infrahub and a worker")
-    with KafkaCluster(broker_jars(), state / "kafka") as kafka, start_installation(state, BRANCHES) as sandbox:
+    print_step("1. Start Kafka, a sandbox Infrahub, the API and a worker")
+    with KafkaCluster(broker_jars(), state / "kafka") as kafka, start_installation(state) as sandbox:
         os.environ["APPLY_LEDGER_KAFKA__BROKERS"] = kafka.bootstrap()
         os.environ.update({f"APPLY_LEDGER_WRITER__{name}": value for name, value in WRITER_SETTINGS.items()})
         run_cli("kafka", "init")
         run_cli("migrate")
 
-        with start_worker(state / "worker-1.log") as worker:
-            sync_overlapping_sources()
-            planned = kill_during_run(sandbox, worker)
-        with start_worker(state / "worker-2.log"):
-            check_takeover(sandbox, planned)
-            asyncio.run(verify(kafka.bootstrap()))
+        [port] = free_ports(1)
+        server = f"http://127.0.0.1:{port}"
+        with start(state / "api.log", "serve", "--port", str(port)), start(state / "worker-1.log", "work") as worker:
+            netbox = Producer("overlap-netbox-demo", NETBOX_CONFIG, state, server)
+            library = Producer("devicetype-library", LIBRARY_CONFIG, state, server)
+            wait_until(lambda: is_listening(server), "the API")
+            apply_overlapping_plans(netbox, library)
+            earlier_writes = sandbox.count_writes()
+            planned = kill_during_run(library, sandbox, worker)
+            with start(state / "worker-2.log", "work"):
+                check_takeover(library, sandbox, planned, earlier_writes)
+                asyncio.run(verify(kafka.bootstrap()))
     print_step(f"Done in {time.monotonic() - started_at:.0f} s.")
 
 

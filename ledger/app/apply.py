@@ -141,7 +141,7 @@ async def _wait_for_intake(context: Context, receipt: Receipt, *cancel: asyncio.
     subject = f"the commit of run {receipt.run_id} (message {receipt.message})"
     timeout = 4 * context.settings.kafka.timeout
     started_at, notified = time.monotonic(), False
-    while not await backend.is_consumed(receipt):
+    while not await backend.is_consumed(receipt.binding, receipt.run_id, receipt.message, receipt.message_body):
         elapsed = time.monotonic() - started_at
         if elapsed > timeout or any(event.is_set() for event in cancel):
             raise UnavailableError(

@@ -35,6 +35,8 @@ EXTRACT_COLUMN = "_extract_ts"
 BATCH_ROWS = 2_500
 """The number of rows per read or write. It does not affect the digest."""
 
+_MAX_BATCH_BYTES = 128 * 1024**2
+MAX_EXPANDED_BYTES = 1024**3
 MAX_ROWS = 2_000_000
 """The maximum number of rows that verification reads. A tiny Parquet file can declare any number."""
 
@@ -236,9 +238,26 @@ def _read_rows(file: IO[bytes], path: Path) -> Iterator[dict[str, Any]]:
     columns = [name for name in names if name != EXTRACT_COLUMN]
     # Other tools may store timestamps, decimals or nested values. Converting is slow, so it is done only for those.
     is_canonical = all(table.schema_arrow.field(name).type in _ARROW_TYPES.values() for name in columns)
-    for batch in table.iter_batches(batch_size=BATCH_ROWS, use_threads=False):
+    for batch in _read_batches(table, path):
         for row in batch.select(columns).to_pylist():
             yield row if is_canonical else canonical_identity(row, kind=path.stem)
+
+
+def _read_batches(table: pq.ParquetFile, path: Path) -> Iterator[pa.RecordBatch]:
+    """Yield batches of limited size. A small file can expand to any size, because it stores a repeated value once."""
+    too_large = _invalid_error(path, f"more than {MAX_EXPANDED_BYTES:,} bytes of data")
+    groups = [table.metadata.row_group(index) for index in range(table.metadata.num_row_groups)]
+    largest_group = max([1, *(group.total_byte_size for group in groups)])
+    if largest_group > MAX_EXPANDED_BYTES:
+        raise too_large
+    # At worst, each row repeats a value that takes up its whole group.
+    batch_size = max(1, min(BATCH_ROWS, _MAX_BATCH_BYTES // largest_group))
+    total = 0
+    for batch in table.iter_batches(batch_size=batch_size, use_threads=False):
+        total += batch.nbytes
+        if total > MAX_EXPANDED_BYTES:
+            raise too_large
+        yield batch
 
 
 def _invalid_error(path: Path, found: str) -> InvalidPlanError:

@@ -38,12 +38,12 @@ from ledger.app.context import LogReporter
 from ledger.app.destinations import Target, build_infrahub_settings
 from ledger.app.runs.execution import load_run
 from ledger.app.runs.local_writer import RunWaiter
-from ledger.app.runs.submit import Receipt, select_run_binding
+from ledger.app.runs.submit import select_run_binding
 from ledger.app.runs.uploads import accept_upload, check_upload
 from ledger.app.settings import DestinationSettings
 from ledger.app.tokens import Permission
 from ledger.core.binding import DestinationBinding
-from ledger.core.errors import ConfigurationError, ForbiddenError, UsageError
+from ledger.core.errors import ConfigurationError, UsageError
 from ledger.database.log import UNREGISTERED_ID
 from ledger.events.catalog import MAX_BODY_BYTES
 from ledger.events.commit import LedgerPosition, PlanCommit, RunId, SourceName
@@ -117,14 +117,6 @@ class _Call(LogReporter):
     def warning(self, message: str) -> None:
         self._notices.append(Notice(level="warning", text=message))
 
-    def require_source(self, source: str) -> None:
-        allowed = self.caller.sources
-        if allowed is not None and source not in allowed:
-            raise ForbiddenError(
-                f"This token acts only for {', '.join(sorted(allowed))}, and not for source '{source}'.",
-                next_action="correct the source's name, or use that source's token",
-            )
-
     async def find_binding_id(self, binding: DestinationBinding) -> int:
         row = await self.service.ledger.get_binding(binding)
         return UNREGISTERED_ID if row is None else row.id
@@ -169,7 +161,7 @@ _queries = APIRouter(route_class=_QueryRoute, dependencies=[CAN_AUDIT])
 
 @_queries.post("/state")
 async def _read_state(call: Call, destination: Destination, query: StateQuery) -> Response:
-    call.require_source(query.source)
+    call.context.require_source(query.source)
     infrahub = None
     with suppress(ConfigurationError):  # A server needs no token for Infrahub.
         infrahub = build_infrahub_settings(call.context.settings, destination)
@@ -242,12 +234,12 @@ async def _read_access(
 @_queries.post("/intake")
 async def _check_intake(
     call: Call,
-    receipt: Receipt,
-    location: Annotated[str, Body(pattern=r"^[\w.-]+/[0-9]{1,9}/[0-9]{1,18}$")],
+    binding: DestinationBinding,
+    run_id: _RunId,
+    message: Annotated[str, Body(pattern=r"^[\w.-]+/[0-9]{1,9}/[0-9]{1,18}$")],
     body: Annotated[bytes | None, Body()] = None,
 ) -> Response:
-    published = receipt.model_copy(update={"message": location, "message_body": body})
-    return await call.answer(await call.backend.is_consumed(published))
+    return await call.answer(await call.backend.is_consumed(binding, run_id, message, body))
 
 
 @_queries.post("/progress")
@@ -295,23 +287,20 @@ async def _find_final_runs(call: Call, run_ids: _Ids) -> Response:
 
 @_queries.post("/resume", dependencies=[CAN_OPERATE])
 async def _resume(call: Call, destination: Destination, run_id: _RunId, reason: _Text, key: _Text) -> Response:
-    run = await call.service.get_run(await call.find_binding_id(destination.binding), run_id)
-    call.require_source(run.source)
-    receipt = await call.service.control_run(call.caller, run.binding_id, run_id, ResumeRequest(reason=reason), key)
+    binding_id = await call.find_binding_id(destination.binding)
+    receipt = await call.service.control_run(call.caller, binding_id, run_id, ResumeRequest(reason=reason), key)
     return await call.answer(receipt)
 
 
 @_queries.post("/release", dependencies=[CAN_OPERATE])
 async def _release(call: Call, destination: Destination, run_id: _RunId, checksum: _Text, reason: _Text) -> Response:
-    run = await call.service.get_run(await call.find_binding_id(destination.binding), run_id)
-    call.require_source(run.source)
     await call.backend.release(destination.binding, run_id, checksum, reason)
     return await call.answer(None)
 
 
 @_queries.post("/pass", dependencies=[CAN_OPERATE])
 async def _record_pass(call: Call, destination: Destination, source: _Source, record: PassRecord) -> Response:
-    call.require_source(source)
+    call.context.require_source(source)
     await call.backend.record_pass(SyncTarget(source, destination.binding.url, destination.binding.branch), record)
     return await call.answer(None)
 
@@ -368,7 +357,7 @@ async def _read_upload(request: Request, call: _Call) -> AsyncIterator[tuple[Pla
             commit = PlanCommit.model_validate_json(text)
         except ValidationError as error:
             raise build_validation_error(error.errors()) from None
-        call.require_source(commit.source)
+        call.context.require_source(commit.source)
         destination = await _find_destination(call, commit.binding)
         async with call.service.upload_slots:
             files = {name: await part.read() for name, part in parts.items()}

@@ -112,3 +112,10 @@ def test_hostile_table_is_refused(path: Path, table: pa.Table) -> None:
     pq.write_table(table, path)
     with pytest.raises(InvalidPlanError, match="Cannot use the snapshot"):
         snapshot_digest(path)
+
+
+def test_small_file_that_expands_beyond_the_limit_is_invalid(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("ledger.plan.snapshots.MAX_EXPANDED_BYTES", 100_000)
+    pq.write_table(pa.table({"name": ["x" * 1000] * 1000}), tmp_path / "repeats.parquet")
+    with pytest.raises(InvalidPlanError, match="more than 100,000 bytes"):
+        snapshot_digest(tmp_path / "repeats.parquet")

@@ -2,22 +2,28 @@
 
 from __future__ import annotations
 
+import copy
+import shlex
 import shutil
+import subprocess
 import uuid
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
+import yaml
 
 from ledger.app.tokens import Role
 from ledger.core.exit_codes import ExitCode
 from ledger.plan.manifest import PlanHeader
+from scripts.paths import ROOT
 from scripts.servers.kafka_broker import free_ports
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.service.workers import run_service
 from tests.support.harness.cli import (
     PLAN,
+    PROGRAM,
     SCHEMA,
     SYNC,
     TOKEN,
@@ -47,6 +53,7 @@ class Service:
 def service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Service]:
     with RunningSandbox(SCHEMA, token=TOKEN) as sandbox, hold_database() as database:
         host = CommandLine(tmp_path_factory.mktemp("service"), sandbox, "main", database)
+        host.variables["APPLY_LEDGER_API__MAX_UPLOAD_BYTES"] = "1000000"
         tokens = run_in_thread(make_tokens({"admin": host.get_dsns().admin}))
         with run_service(host) as url:
             yield Service(host, url, tokens)
@@ -188,6 +195,37 @@ def test_open_proposal_is_not_repeated(remote: CommandLine) -> None:
     remote.source(*make_tags("p"), name="proposing")
     assert remote.sync("--propose")["run"]["state"] == "proposed"
     assert remote.sync("--propose")["outcome"] == "duplicate"
+
+
+def test_restored_infrahub_is_noticed_from_past_writes(remote: CommandLine) -> None:
+    remote.branch = "main"
+    remote.source(*make_tags("xyz"), name="restored")
+    remote.sync()
+    branches = remote.sandbox.store.branches
+    backup = copy.deepcopy(branches["main"])
+    remote.source(*make_tags("xy"), name="restored")
+    remote.sync("--prune")
+    branches["main"] = backup
+    assert "1 deleted object came back" in remote.expect(0, *PLAN, "--prune")
+
+
+def test_example_workflow_shows_a_plan_and_then_applies_it(remote: CommandLine, service: Service) -> None:
+    jobs = yaml.safe_load((ROOT / "examples/ci/github-workflow.yml").read_text())["jobs"]
+    shutil.copytree(ROOT / "examples/documents/network", remote.folder / "network")
+    summary = remote.folder / "summary.md"
+    for job, role in (("plan", Role.AUDITOR), ("apply", Role.OPERATOR)):
+        assert remote.mutations() == 0
+        script = f'apply-ledger() {{ {shlex.join(PROGRAM)} "$@"; }}\n' + jobs[job]["steps"][-1]["run"]
+        variables = {"APPLY_LEDGER_TOKEN": service.tokens[role], "GITHUB_STEP_SUMMARY": str(summary)}
+        subprocess.run(["bash", "-ec", script], cwd=remote.folder, env=remote.environment | variables, check=True)
+    assert "DcimDevice" in summary.read_text()
+    assert remote.mutations() > 0
+
+
+def test_oversized_upload_is_not_taken_for_an_outage(remote: CommandLine) -> None:
+    planned = remote.plan()
+    (Path(planned["run_dir"]) / "A/BuiltinTag.parquet").write_bytes(bytes(30_000_000))
+    assert "api.max_upload_bytes" in remote.expect(1, "commit", *reviewed(planned))
 
 
 def test_auditor_plans_but_cannot_commit(remote: CommandLine, service: Service) -> None:

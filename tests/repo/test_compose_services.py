@@ -73,6 +73,7 @@ class Stack:
         environment = {key: self._localize(value) for key, value in service["environment"].items()}
         if "PGHOST" in environment:
             environment["PGHOST"] = self.replacements["PGHOST"]
+        environment["PYTHONPATH"] = str(ROOT)
         environment["HOME"] = str(self.folder)
         environment["PATH"] = os.pathsep.join([str(get_binaries("18")), os.environ["PATH"]])
         command = [*entrypoint, *map(self._localize, arguments)]

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from typing import Protocol
 
-from pydantic import Field
+from pydantic import BaseModel, Field
 
 from ledger.app.destinations import Target
 from ledger.app.runs.dry_run import DryRunResult
@@ -27,7 +27,7 @@ from ledger.store.syncs import PassSummary, SyncTarget
 from producers.planner.request import LedgerState
 
 
-class StateQuery(View):
+class StateQuery(BaseModel, frozen=True):
     """The source that is about to be planned, and what the planner has found at its destination's address."""
 
     source: SourceName
@@ -42,7 +42,7 @@ class SourceStatus(View):
     waiting_runs: tuple[str, ...] = ()
 
 
-class PassRecord(View):
+class PassRecord(BaseModel, frozen=True):
     """What a pass stores as the status of its sync. ``Ledger.record_pass`` describes the fields."""
 
     is_idle: bool = False
@@ -106,8 +106,11 @@ class Backend(Protocol):
     async def submit(self, commit: PlanCommit, destination: DestinationSettings) -> Receipt:
         """Make a plan in ``cache_dir`` available to the writer, and send its commit. Repeating this is safe (G7)."""
 
-    async def is_consumed(self, receipt: Receipt) -> bool:
-        """Return whether a published commit is in the inbox. Raise ``RefusalError`` if the intake has refused it."""
+    async def is_consumed(self, binding: DestinationBinding, run_id: str, message: str, body: bytes | None) -> bool:
+        """Return whether a published commit is in the inbox. Raise ``RefusalError`` if the intake has refused it.
+
+        ``message`` is its ``topic/partition/offset``, and ``body`` what was published there.
+        """
 
     async def wait_for_run(
         self,

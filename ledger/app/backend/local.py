@@ -112,15 +112,15 @@ class LocalBackend:
         await share_plan(self.context, commit)
         return await send_commit(self.context, commit, destination)
 
-    async def is_consumed(self, receipt: Receipt) -> bool:
+    async def is_consumed(self, binding: DestinationBinding, run_id: str, message: str, body: bytes | None) -> bool:
         ledger = await self.context.get_ledger()
-        row = await ledger.get_binding(receipt.binding)
-        if row is not None and await ledger.get_run_commit(row.id, receipt.run_id) is not None:
+        row = await ledger.get_binding(binding)
+        if row is not None and await ledger.get_run_commit(row.id, run_id) is not None:
             return True
-        topic, partition, offset = str(receipt.message).split("/")
+        topic, partition, offset = message.split("/")
         location = MessageLocation(topic, int(partition), int(offset))
-        if reason := await ledger.get_message_refusal(location, receipt.message_body):
-            subject = f"the commit of run {receipt.run_id} (message {location})"
+        if reason := await ledger.get_message_refusal(location, body):
+            subject = f"the commit of run {run_id} (message {location})"
             raise RefusalError(
                 f"The intake refused {subject}.",
                 checked=subject,

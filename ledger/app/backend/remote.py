@@ -133,8 +133,8 @@ class RemoteBackend:
         files = await asyncio.to_thread(read_run_files, self._context.settings.cache_dir, commit)
         return {"commit": commit.canonical_bytes(), **files}
 
-    async def is_consumed(self, receipt: Receipt) -> bool:
-        return await self._call("intake", bool, receipt=receipt, location=receipt.message, body=receipt.message_body)
+    async def is_consumed(self, binding: DestinationBinding, run_id: str, message: str, body: bytes | None) -> bool:
+        return await self._call("intake", bool, binding=binding, run_id=run_id, message=message, body=body)
 
     async def wait_for_run(
         self,

@@ -23,7 +23,7 @@ from ledger.kafka.messages import decode_commit, encode_commit
 from ledger.plan.describe import short_repr
 from ledger.plan.errors import raise_for_findings
 from ledger.plan.files import is_run_file, write_run_files
-from ledger.plan.manifest import decode_manifest
+from ledger.plan.manifest import decode_manifest, parse_manifest
 from ledger.plan.read import RawPlanArtifact
 from ledger.plan.verify import verify_plan
 from producers.commit import read_run_files
@@ -109,8 +109,9 @@ async def _unpack(commit: PlanCommit, files: Mapping[str, bytes]) -> AsyncIterat
 
 
 def _verify(commit: PlanCommit, raw: RawPlanArtifact) -> None:
+    # This comes first, because an invalid manifest could have the same snapshot read any number of times.
+    planned_source = parse_manifest(decode_manifest(raw.manifest_bytes)).source
     raise_for_findings(verify_plan(artifact=raw, run_id=commit.run_id, config_version=commit.config_version))
-    planned_source = decode_manifest(raw.manifest_bytes).get("source")
     if planned_source not in (None, commit.source):
         raise UsageError(
             f"The plan is of source {short_repr(planned_source)}, but its commit names '{commit.source}'.",

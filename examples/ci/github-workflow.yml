@@ -1,0 +1,74 @@
+# Plans a document for each pull request, and applies it after the merge. Copy this file to .github/workflows/ in the
+# repository that has the document, here the folder network/. See docs/how-to/producers.md.
+#
+# Variables:  APPLY_LEDGER_PACKAGE   what pip installs, in the server's version: the URL of a wheel, or git+https://...@TAG
+#             APPLY_LEDGER_SERVER, INFRAHUB_ADDRESS
+# Secrets:    INFRAHUB_READ_TOKEN    a token that can only read Infrahub
+#             LEDGER_PLAN_TOKEN      apply-ledger token create network-plan --role auditor
+#             LEDGER_APPLY_TOKEN     apply-ledger token create network --role operator --source network
+#
+# Keep LEDGER_APPLY_TOKEN in the environment "infrahub", and limit that to the branch main. A pull request can change
+# this file, and could otherwise use the token.
+name: Infrahub
+
+on:
+  pull_request:
+    paths: [network/**]
+  push:
+    branches: [main]
+    paths: [network/**]
+
+permissions:
+  contents: read
+
+defaults:
+  run:
+    shell: bash # sets pipefail
+
+env:
+  PACKAGE: ${{ vars.APPLY_LEDGER_PACKAGE }}
+  APPLY_LEDGER_SERVER: ${{ vars.APPLY_LEDGER_SERVER }}
+  INFRAHUB_ADDRESS: ${{ vars.INFRAHUB_ADDRESS }}
+  INFRAHUB_API_TOKEN: ${{ secrets.INFRAHUB_READ_TOKEN }}
+
+jobs:
+  plan:
+    if: github.event_name == 'pull_request'
+    runs-on: ubuntu-latest
+    steps:
+      - uses: actions/checkout@v4
+      - run: pipx install "$PACKAGE"
+      - name: Show the plan in the job's summary
+        env:
+          APPLY_LEDGER_TOKEN: ${{ secrets.LEDGER_PLAN_TOKEN }}
+          INFRAHUB_SYNC_CACHE_DIR: ${{ runner.temp }}/runs
+        run: |
+          apply-ledger plan --document network --name network
+          # There is a second plan if some changes are held.
+          for plan in "$INFRAHUB_SYNC_CACHE_DIR"/network/*/plan; do
+            apply-ledger show "$(basename "${plan%/plan}")" --detail --output markdown >> "$GITHUB_STEP_SUMMARY"
+          done
+
+  apply:
+    if: github.event_name == 'push'
+    runs-on: ubuntu-latest
+    environment: infrahub
+    concurrency: infrahub
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          ref: main # Repeating an old job must not bring back an old document.
+      - run: pipx install "$PACKAGE"
+      # This plans again, because Infrahub and main may have changed since the review. Deletes wait for a decision.
+      - name: Apply the merged document
+        env:
+          APPLY_LEDGER_TOKEN: ${{ secrets.LEDGER_APPLY_TOKEN }}
+        run: |
+          status=0
+          apply-ledger sync --document network --name network --yes --wait-timeout 3600 \
+            --reason "$GITHUB_REPOSITORY@$(git rev-parse HEAD)" || status=$?
+          if [ "$status" = 7 ]; then
+            echo "::warning::Some changes wait for a decision at $APPLY_LEDGER_SERVER"
+          else
+            exit "$status"
+          fi

@@ -1,0 +1,199 @@
+"""Uploads are untrusted, prove who has committed, and are removed when no writer needs them."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import AsyncIterator
+from dataclasses import dataclass
+from typing import Any
+
+import httpx
+import pytest
+from pydantic import SecretStr
+
+from consumers.intake import Intake
+from ledger import Policy, Target
+from ledger.app.runs.submit import prepare_commit
+from ledger.app.runs.uploads import remove_expired_uploads
+from ledger.app.settings import ApiSettings
+from ledger.app.tokens import Role, create_token, parse_token_id
+from ledger.core.principal import Principal
+from ledger.events.commit import PlanCommit
+from ledger.kafka.messages import encode_commit
+from ledger.store.inbox import MessageLocation
+from producers.commit import read_run_files
+from tests.schedules.conftest import context, site  # noqa: F401
+from tests.schedules.installation import Installation
+from tests.support.ledgers.store import connection_to
+from tests.support.servers.s3_server import s3_server
+from tests.support.web.api import BASE, Served, served
+
+pytestmark = pytest.mark.slow
+
+LIMIT = 1024**2
+
+
+@dataclass
+class Uploader:
+    """Sends plans to the API of an installation that does not have their files."""
+
+    site: Installation
+    server: Served
+    dsn: str
+
+    async def plan(self) -> tuple[PlanCommit, dict[str, bytes]]:
+        plan = await self.site.app.plan("config.yml")
+        commit, _ = prepare_commit(
+            self.site.context, plan.run, expected_checksum=None, reason="", policy=Policy(), target=Target()
+        )
+        files = read_run_files(self.site.context.settings.cache_dir, commit)
+        shutil.rmtree(plan.run_dir)
+        return commit, files
+
+    async def send(self, commit: PlanCommit, files: dict[str, bytes], **options: Any) -> httpx.Response:
+        async with self.server.client() as client:
+            return await client.post(f"{BASE}/uploads", files={"commit": commit.canonical_bytes(), **files}, **options)
+
+    async def list_kept(self, *, days_later: int = 0) -> list[str]:
+        """Return the runs that have an upload after a worker has removed the expired ones."""
+        async with connection_to(self.dsn) as connection:
+            await connection.execute(
+                f"update ledger.upload set uploaded_at = uploaded_at - interval '{days_later} days'"
+            )
+            await remove_expired_uploads(self.site.context)
+            return [row["run_id"] for row in await connection.fetch("select run_id from ledger.upload order by id")]
+
+
+@pytest.fixture
+async def uploader(site: Installation, private_dsns: dict[str, str]) -> AsyncIterator[Uploader]:  # noqa: F811
+    settings = site.context.settings.model_copy(update={"api": ApiSettings(max_upload_bytes=LIMIT)})
+    async with served(private_dsns, commands=site.context, settings=settings) as server:
+        yield Uploader(site, server, private_dsns["admin"])
+
+
+WILL_PUBLISH = {"will_publish": True}
+
+
+async def test_invalid_uploads_store_nothing(uploader: Uploader) -> None:
+    commit, files = await uploader.plan()
+    for changed_files, status in [
+        ({"../escape": b""}, 422),
+        ({"A/../../escape": b""}, 422),
+        ({"plan/operations.jsonl": b"{}\n"}, 409),
+        ({"plan/manifest.json": b"[" * 100_000}, 409),
+        ({"A/BuiltinTag.parquet": b"x"}, 409),
+        ({"A/large": bytes(LIMIT)}, 413),
+    ]:
+        assert (await uploader.send(commit, files | changed_files)).status_code == status, list(changed_files)
+    changed_commits: list[tuple[dict[str, Any], int]] = [
+        ({"artifact": f"other/{commit.run_id}"}, 422),
+        ({"artifact": f"other/{commit.run_id}", "source": "other"}, 422),
+        ({"artifact_digest": "0" * 64}, 409),
+        ({"commit_id": "chosen"}, 409),
+        ({"binding": commit.binding.model_copy(update={"url": "http://elsewhere"})}, 409),
+    ]
+    for changes, status in changed_commits:
+        assert (await uploader.send(commit.model_copy(update=changes), files)).status_code == status, changes
+    assert await uploader.list_kept() == []
+    assert (await uploader.send(commit, files | {"A/unlisted": bytes(LIMIT * 3 // 4)})).status_code == 200
+
+
+async def test_body_is_not_read_without_the_role(uploader: Uploader) -> None:
+    read = []
+
+    async def stream() -> AsyncIterator[bytes]:
+        read.append(True)
+        yield b"{}"
+
+    for role, path, status in [
+        (None, "uploads", 401),
+        (Role.AUDITOR, "uploads", 403),
+        (None, "producer/state", 401),
+        (Role.READER, "producer/state", 403),
+        (Role.READER, "producer/dry-run", 403),
+    ]:
+        async with uploader.server.client(role) as client:
+            response = await client.post(
+                f"{BASE}/{path}", content=stream(), headers={"Content-Type": "application/json"}
+            )
+        assert (response.status_code, read) == (status, [])
+
+
+async def test_only_an_operator_of_the_source_changes_anything(uploader: Uploader) -> None:
+    commit, files = await uploader.plan()
+    assert (await uploader.send(commit, files)).is_success
+    rival = await create_token(uploader.site.context, "rival", Role.OPERATOR, sources=["other"])
+    body = commit.model_dump(mode="json") | {"key": "1", "reason": "x", "checksum": commit.plan_checksum, "record": {}}
+    for token in (rival.text, uploader.server.tokens[Role.AUDITOR]):
+        headers = {"Authorization": f"Bearer {token}"}
+        assert (await uploader.send(commit, files, headers=headers)).status_code == 403
+        async with uploader.server.client() as client:
+            for path in ("resume", "release", "pass"):
+                assert (await client.post(f"{BASE}/producer/{path}", json=body, headers=headers)).status_code == 403
+
+
+async def test_only_an_equal_message_has_the_identity_of_its_uploader(uploader: Uploader) -> None:
+    settings, ledger = uploader.site.context.settings, await uploader.site.context.get_ledger()
+    commits = []
+    for _ in range(3):
+        commit, files = await uploader.plan()
+        commits.append(commit.attribute_to(Principal(name="boss", proof="sign_in")))
+        assert (await uploader.send(commits[-1], files, params=WILL_PUBLISH)).json()["result"]["receipt"] is None
+
+    async def publish(commit: PlanCommit) -> str:
+        await Intake(settings.kafka, ledger, settings.declares).handle(
+            encode_commit(commit), MessageLocation("t", 0, 0)
+        )
+        return str((await uploader.site.app.get_run(commit.run_id)).committer)
+
+    assert await publish(commits[0]) == "the operator (token)"
+    assert await publish(commits[1].model_copy(update={"policy": Policy(allow_deletes=True)})) == "boss (claimed)"
+    await ledger.revoke_token(str(parse_token_id(uploader.server.tokens[Role.OPERATOR])))
+    assert await publish(commits[2]) == "boss (claimed)"
+
+
+async def test_upload_stays_for_as_long_as_its_run_may_be_applied(
+    uploader: Uploader, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    plans = [await uploader.plan() for _ in range(4)]
+    applied, stale, unpublished, queued = (commit.run_id for commit, _ in plans)
+    await uploader.send(*plans[0])
+    await uploader.send(*plans[1])
+    await uploader.send(*plans[2], params=WILL_PUBLISH)
+    monkeypatch.setattr("ledger.app.runs.uploads.MAX_UNCOMMITTED_UPLOADS", 1)
+    assert (await uploader.send(*plans[3])).status_code == 409
+    assert await uploader.list_kept() == [applied, stale, unpublished]
+
+    assert (await uploader.site.app.wait(stale)).state == "refused"
+    assert await uploader.list_kept(days_later=29) == [stale, unpublished]
+    assert await uploader.list_kept(days_later=2) == [stale]
+    await uploader.send(*plans[3])
+    assert await uploader.list_kept(days_later=31) == [queued]
+
+
+async def test_object_store_takes_the_files_until_they_are_applied(
+    uploader: Uploader, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    installation = uploader.site.context
+    with s3_server() as s3:
+        for name, value in s3.environment.items():
+            monkeypatch.setenv(name, value)
+        store = s3.new_store("runs")
+        installation.settings = installation.settings.model_copy(update={"artifact_store": str(store)})
+        commit, files = await uploader.plan()
+        await uploader.send(commit, files)
+        assert not await (await installation.get_ledger()).has_uploaded_files(commit)
+        assert (await uploader.site.app.wait(commit.run_id)).applied == 3
+        assert await uploader.list_kept() == []
+        assert not store.has_run(commit.artifact)
+
+
+async def test_scheduled_plan_is_applied_without_its_directory(uploader: Uploader) -> None:
+    installation = uploader.site
+    await installation.sync()
+    installation.write("ab")
+    waiting = str((await installation.sync()).waiting_run)
+    shutil.rmtree(installation.cli.folder / "runs")
+    assert await uploader.list_kept(days_later=31) == [waiting]
+    await installation.app.approve(waiting, reason="CHG-1", token=SecretStr(uploader.server.tokens[Role.APPROVER]))
+    assert (await installation.app.wait(waiting)).deleted == 1
