@@ -2,7 +2,7 @@
 .DEFAULT_GOAL := help
 SHELL := /bin/bash
 .SHELLFLAGS := -eu -o pipefail -c
-.PHONY: help demo demo-kafka dashboard sandbox test test-full lint docs live faults soak mutants bench lock clean
+.PHONY: help demo demo-kafka dashboard sandbox test test-full lint docs live keycloak faults soak mutants bench lock clean
 
 BIN := .venv/bin
 PRODUCT := $(BIN)/.installed-product
@@ -67,6 +67,12 @@ docs: $(TOOLS) ## regenerate the reference pages, and build the site in .state/s
 
 live: $(TOOLS) ## run the tests on a real Infrahub, which is installed and started for them
 	@bash scripts/live.sh test $(PYTEST_ARGS)
+
+keycloak: $(TOOLS) ## sign in to the dashboard in Chromium, through a real Keycloak
+	@bash scripts/require.sh chromium keycloak
+	@KEYCLOAK_HOME=.venv/keycloak $(BIN)/python -m pytest tests/web/test_sign_in.py -m browser \
+		--basetemp .venv/keycloak/test -o tmp_path_retention_policy=all
+	@echo "The screenshots are in .venv/keycloak/test."
 
 faults: N = 100
 faults: SEED = 1

@@ -59,6 +59,7 @@ nav:
       - how-to/proposed-changes.md
       - how-to/notifications.md
       - how-to/dashboard.md
+      - how-to/sign-in.md
       - how-to/conflicts-and-drift.md
       - how-to/audit.md
   - Concepts:

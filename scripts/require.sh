@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Install the system packages that some tests need, unless they are present.
-# Usage: require.sh [postgresql-15] [kafka] [chromium] [promtool] [compose] [infrahub]
+# Usage: require.sh [postgresql-15] [kafka] [chromium] [promtool] [compose] [infrahub] [keycloak]
 set -eu
 cd "$(dirname "$0")/.."
 
@@ -32,6 +32,15 @@ require_kafka() {
         install openjdk-17-jre-headless maven
     fi
     hash kcat jq uuidgen 2>/dev/null || install kcat jq uuid-runtime
+}
+
+# Like Kafka, it needs Java and comes from Maven.
+require_keycloak() {
+    [ ! -x .venv/keycloak/bin/kc.sh ] || return 0
+    require_kafka
+    mvn --quiet dependency:copy -Dartifact=org.keycloak:keycloak-quarkus-dist:26.7.3:tar.gz -DoutputDirectory=.venv/keycloak
+    tar --extract --file .venv/keycloak/*.tar.gz --directory .venv/keycloak --strip-components 1
+    rm .venv/keycloak/*.tar.gz
 }
 
 require_chromium() {

@@ -11,12 +11,14 @@ import tomllib
 from collections.abc import Mapping
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any, Literal, Self, get_args
+from typing import Annotated, Any, Literal, Self, get_args
+from urllib.parse import urlsplit
 from zoneinfo import ZoneInfo
 
 from cronsim import CronSim, CronSimError
 from platformdirs.unix import Unix
 from pydantic import (
+    AfterValidator,
     AliasChoices,
     BaseModel,
     ConfigDict,
@@ -43,7 +45,7 @@ from producers.run_directory import CACHE_VARIABLE, get_cache_root
 PREFIX = "APPLY_LEDGER_"
 FILE_NAME = "apply-ledger.toml"
 
-_SECRET_KEYS = ("token", "dsn", "admin_dsn", "approver_token")
+_SECRET_KEYS = ("token", "dsn", "admin_dsn", "sign_in_dsn", "oidc_client_secret", "approver_token")
 _REPEATED_TABLES = ("destination", "sync", "notification")
 Subject = Literal[
     "approval_needed",
@@ -236,6 +238,33 @@ class ApiSettings(BaseModel):
     host_names: tuple[str, ...] = Field(default=(), description="Accepted values of the Host header; any if empty.")
 
 
+def _require_https(url: str) -> str:
+    parts = urlsplit(url)
+    is_local = parts.scheme == "http" and parts.hostname in ("localhost", "127.0.0.1", "::1")
+    if not parts.hostname or not (parts.scheme == "https" or is_local):
+        raise ValueError("expected an https:// URL")
+    return url
+
+
+ProviderUrl = Annotated[str, AfterValidator(_require_https)]
+"""An address of an identity provider. Only one on this host may do without TLS."""
+
+
+class OidcSettings(BaseModel):
+    """The ``[oidc]`` table of the settings file."""
+
+    model_config = ConfigDict(extra="forbid", frozen=True)
+
+    issuer: ProviderUrl
+    client_id: str = Field(min_length=1)
+    roles: dict[Literal["reader", "auditor", "operator", "approver"], tuple[str, ...]] = Field(
+        min_length=1, description="The groups that have each role."
+    )
+    scopes: tuple[str, ...] = Field(default=("profile",), description="The scopes to request besides `openid`.")
+    name_claim: str = "preferred_username"
+    groups_claim: str = "groups"
+
+
 class Settings(BaseSettings):
     """The settings of an installation. Use :func:`load_settings` to include the settings file.
 
@@ -251,6 +280,8 @@ class Settings(BaseSettings):
     token: SecretStr | None = None
     dsn: SecretStr | None = None
     admin_dsn: SecretStr | None = None
+    sign_in_dsn: SecretStr | None = None
+    oidc_client_secret: SecretStr | None = None
     approver_token: SecretStr | None = None
     dashboard_url: str = "http://127.0.0.1:8400"
     data_dir: Path | None = None
@@ -265,6 +296,7 @@ class Settings(BaseSettings):
     writer: WriterTimeouts = WriterTimeouts()
     kafka: KafkaSettings = KafkaSettings()
     api: ApiSettings = ApiSettings()
+    oidc: OidcSettings | None = None
     require_reason: bool = False
     log_level: LogLevel = "warning"
     destination: tuple[DestinationSettings, ...] = ()
@@ -401,6 +433,7 @@ _TABLES: Mapping[str, type[BaseModel]] = {
     "writer": WriterTimeouts,
     "kafka": KafkaSettings,
     "api": ApiSettings,
+    "oidc": OidcSettings,
     "destination": DestinationSettings,
     "sync": SyncSettings,
     "notification": NotificationSettings,

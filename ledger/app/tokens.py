@@ -119,33 +119,25 @@ def parse_token_id(text: str) -> str | None:
     return match[1] if match else None
 
 
-class TokenVerifier:
-    """Resolves tokens to callers. Nothing is cached, so revoking a token takes effect immediately."""
+def is_valid_name(name: str) -> bool:
+    """Return whether a token can have this name."""
+    return bool(name.strip()) and name.isprintable() and len(name.encode()) <= 128
 
-    def __init__(self, store: TokenQueries) -> None:
-        self._store = store
 
-    async def verify(self, token: str) -> Caller | None:
-        """Return the owner of a token, or None if it is invalid, expired or revoked."""
-        token_id = parse_token_id(token)
-        stored = None if token_id is None else await self._store.get_token(token_id)
-        if stored is None or not stored.active or not hmac.compare_digest(hash_token(token), stored.digest):
-            return None
-        caller = await self._admit(stored)
-        return replace(caller, secret=SecretStr(token)) if Role.APPROVER in caller.roles else caller
+async def verify_token(store: TokenQueries, token: str) -> Caller | None:
+    """Return the owner of a token, or None if it is invalid, expired or revoked.
 
-    async def get_caller(self, token_id: str) -> Caller | None:
-        """Return the owner of a previously verified token, or None if it is no longer active."""
-        stored = await self._store.get_token(token_id)
-        if stored is None or not stored.active:
-            return None
-        return await self._admit(stored)
-
-    async def _admit(self, token: StoredToken) -> Caller:
-        with suppress(LedgerPermissionError):  # The server's database login may be read-only.
-            await self._store.record_token_use(token.token_id)
-        sources = None if token.sources is None else frozenset(token.sources)
-        return Caller(token.principal, frozenset(map(Role, token.roles)), sources)
+    Nothing is cached, so revoking a token takes effect immediately.
+    """
+    token_id = parse_token_id(token)
+    stored = None if token_id is None else await store.get_token(token_id)
+    if stored is None or not stored.active or not hmac.compare_digest(hash_token(token), stored.digest):
+        return None
+    with suppress(LedgerPermissionError):  # The server's database login may be read-only.
+        await store.record_token_use(stored.parent_id or stored.token_id)
+    roles = frozenset(map(Role, stored.roles))
+    sources = None if stored.sources is None else frozenset(stored.sources)
+    return Caller(stored.principal, roles, sources, secret=SecretStr(token) if Role.APPROVER in roles else None)
 
 
 async def create_token(
@@ -160,7 +152,7 @@ async def create_token(
         ApplyLedgerError: An active token has this name, or the role is approver and the database login is not the
             administrator's.
     """
-    if not name.strip() or not name.isprintable() or len(name.encode()) > 128:
+    if not is_valid_name(name):
         raise UsageError("A token name must be 1 to 128 bytes of printable text.", next_action="choose another name")
     try:
         TypeAdapter(list[SourceName]).validate_python(sources)
@@ -204,6 +196,6 @@ async def revoke_token(context: Context, id_or_name: str) -> list[StoredToken]:
 
 
 async def list_tokens(context: Context) -> list[StoredToken]:
-    """Return all tokens, including revoked and expired ones, oldest first."""
+    """Return the current sign-ins and all created tokens, including revoked and expired ones, oldest first."""
     ledger = await context.get_existing_ledger()
     return await ledger.list_tokens()

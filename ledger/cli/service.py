@@ -255,6 +255,8 @@ async def _run_server(
         if local:
             access = "can read the ledger" if read_only else "has the operator role"
             reporter.warning(f"Authentication is disabled: every user of this machine {access}.")
+        elif settings.oidc is not None:
+            stderr.print(f"People sign in at {settings.dashboard_url}/login, through {settings.oidc.issuer}.")
         else:
             stderr.print("Log in with a token. To create one, run this in another terminal:")
             stderr.print("  apply-ledger token create NAME --role operator  # or reader, or approver")

@@ -99,5 +99,26 @@ class TokenQueries:
         return None if row is None else StoredToken(**row)
 
     async def list_tokens(self) -> list[StoredToken]:
-        """Return all tokens, oldest first."""
+        """Return the tokens that were created by name and those of current sign-ins, oldest first."""
         return [StoredToken(**row) for row in await self._session.fetch_all("api_tokens")]
+
+    async def can_sign_in(self) -> bool:
+        """Return whether this login has the role ``ledger_sign_in``, which :meth:`sign_in` needs."""
+        return bool(await self._session.fetch_value("can_sign_in"))
+
+    async def sign_in(
+        self, token_id: str, *, digest: bytes, name: str, subject: str, roles: Sequence[str], seconds: float
+    ) -> None:
+        """Store the token of a person who has signed in. It lasts for ``seconds``, and at most 30 days."""
+        await self._session.fetch_value("sign_in", token_id, digest, name, subject, roles, seconds)
+
+    async def begin_session(self, token_id: str, *, digest: bytes, parent: str, seconds: float) -> bool:
+        """Store a token that has the rights of the whole token ``parent``, and ends with it at the latest.
+
+        Return False if ``parent`` is not active, or is a session itself.
+        """
+        return bool(await self._session.fetch_value("begin_session", parent, token_id, digest, seconds))
+
+    async def end_session(self, token: str) -> None:
+        """Revoke a whole token if it came from :meth:`sign_in` or :meth:`begin_session`."""
+        await self._session.fetch_value("end_session", token)

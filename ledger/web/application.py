@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import time
 import traceback
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager, nullcontext
 from functools import partial
 from importlib.metadata import version
 
@@ -22,13 +22,16 @@ from starlette.staticfiles import StaticFiles
 from ledger.app.context import Context
 from ledger.app.planning.review_pages import Reviews
 from ledger.app.settings import ApiSettings, Settings
-from ledger.app.tokens import TokenVerifier, redact_tokens
-from ledger.core.errors import ApplyLedgerError
+from ledger.app.tokens import redact_tokens
+from ledger.core.errors import ApplyLedgerError, ConfigurationError
 from ledger.database.embedded import Dsns
 from ledger.store.ledger import Ledger
+from ledger.store.tokens import TokenQueries
 from ledger.web import api, dashboard
 from ledger.web.auth import Authenticator, get_authenticator, reject_cross_site_writes
+from ledger.web.dashboard.login import SignIn
 from ledger.web.dashboard.rendering import render_error_page
+from ledger.web.oidc import OidcClient
 from ledger.web.parameters import reject_repeated_input
 from ledger.web.problems import build_problem, render_problem
 from ledger.web.service import WebService
@@ -77,8 +80,9 @@ async def open_app(
     async with (
         await open_ledger(dsns.reader, connections=8) as ledger,
         await open_ledger(dsns.writer, connections=4) as writer,
+        nullcontext() if local else _open_sign_in(settings, dsns, writer, open_ledger) as sign_in,
     ):
-        app = create_app(settings.api, None if local else TokenVerifier(writer))
+        app = create_app(settings.api, None if local else writer, sign_in)
         app.state.service = WebService(
             settings=settings,
             ledger=ledger,
@@ -89,7 +93,35 @@ async def open_app(
         yield app
 
 
-def create_app(settings: ApiSettings, tokens: TokenVerifier | None) -> FastAPI:
+@asynccontextmanager
+async def _open_sign_in(
+    settings: Settings, dsns: Dsns, writer: Ledger, open_ledger: Callable[..., Awaitable[Ledger]]
+) -> AsyncIterator[SignIn | None]:
+    if settings.oidc is None:
+        yield None
+        return
+    if settings.oidc_client_secret is None:
+        raise ConfigurationError(
+            "Signing in needs the client's secret, but APPLY_LEDGER_OIDC_CLIENT_SECRET is not set.",
+            next_action="set it, or APPLY_LEDGER_OIDC_CLIENT_SECRET_FILE, for `serve`",
+        )
+    advice = "run `create role NAME login in role ledger_sign_in`, and set APPLY_LEDGER_SIGN_IN_DSN for `serve` only"
+    if settings.sign_in_dsn is None and settings.dsn is not None:
+        raise ConfigurationError("Signing in needs a database login of its own.", next_action=advice)
+    if await writer.can_sign_in():
+        raise ConfigurationError(
+            "The login of APPLY_LEDGER_DSN has the role ledger_sign_in, so whoever commits could also approve.",
+            next_action="use a login for it that is no superuser and has only ledger_writer",
+        )
+    # The embedded database separates no duties.
+    dsn = settings.sign_in_dsn.get_secret_value() if settings.sign_in_dsn else dsns.admin
+    async with await open_ledger(dsn, connections=1) as tokens:
+        if not await tokens.can_sign_in():
+            raise ConfigurationError("The login for signing in lacks the role ledger_sign_in.", next_action=advice)
+        yield SignIn(OidcClient(settings.oidc, settings.oidc_client_secret, settings.dashboard_url), tokens)
+
+
+def create_app(settings: ApiSettings, tokens: TokenQueries | None, sign_in: SignIn | None = None) -> FastAPI:
     """Create the application, which needs ``state.service`` to serve requests. Without ``tokens``, it is local."""
     app = FastAPI(
         title="apply-ledger",
@@ -103,6 +135,7 @@ def create_app(settings: ApiSettings, tokens: TokenVerifier | None) -> FastAPI:
     )
     app.state.settings = settings
     app.state.authenticator = Authenticator(tokens, settings)
+    app.state.sign_in = sign_in
 
     app.include_router(api.router)
     app.include_router(dashboard.router, include_in_schema=False)

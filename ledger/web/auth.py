@@ -1,8 +1,8 @@
 """Who is calling, and what they may do.
 
-API clients send a bearer token. Dashboard users exchange a token for a session cookie, which is a random ID. Sessions
-are kept only in memory, so access to the database or a backup is not enough to forge one. The token is checked on every
-request, so revoking it also ends its sessions.
+There is one kind of credential. API clients send a token as a header. The dashboard's cookie holds a session, which is
+an expiring token that a person gets by signing in, or in exchange for another token. The database has only digests, so
+reading it is not enough to forge one. It is asked on every request, so all API processes agree.
 """
 
 from __future__ import annotations
@@ -12,75 +12,20 @@ import hmac
 import secrets
 import time
 from collections import Counter
-from dataclasses import dataclass, field, replace
 from typing import Annotated, Any
 
 from fastapi import Depends, Form, HTTPException, Request
 from fastapi.security import HTTPAuthorizationCredentials, HTTPBearer
-from pydantic import SecretStr
 
 from ledger.app.settings import ApiSettings
-from ledger.app.tokens import Caller, Permission, Role, TokenVerifier
+from ledger.app.tokens import Caller, Permission, Role, generate_token, parse_token_id, verify_token
 from ledger.core.errors import ForbiddenError
 from ledger.core.principal import Principal
+from ledger.store.tokens import TokenQueries
 from ledger.web.problems import UnauthenticatedError
 
 LOCAL_CALLER = Caller(Principal(name="local"), frozenset({Role.OPERATOR}))
 MAX_FAILURES_PER_MINUTE = 30
-MAX_SESSIONS_PER_TOKEN = 20
-
-
-@dataclass(frozen=True, slots=True)
-class DashboardSession:
-    """A login to the dashboard.
-
-    Attributes:
-        token_id: The token that was used to log in. None in local mode.
-        expires_at: The end of the session, on the monotonic clock.
-        secret: An approver's token, which the database requires for each decision.
-        csrf_token: The value that every form must include.
-    """
-
-    token_id: str | None
-    expires_at: float
-    secret: SecretStr | None = None
-    csrf_token: str = field(default_factory=lambda: secrets.token_urlsafe(32), repr=False)
-
-
-class Sessions:
-    """An in-memory session store. A session expires ``lifetime`` seconds after the login, regardless of activity."""
-
-    def __init__(self, lifetime: float) -> None:
-        self.lifetime = lifetime
-        self._by_digest: dict[bytes, DashboardSession] = {}
-
-    def begin(self, caller: Caller) -> str:
-        """Start a session and return its cookie value. A token with too many sessions loses its oldest one."""
-        now = time.monotonic()
-        self._by_digest = {key: session for key, session in self._by_digest.items() if session.expires_at > now}
-        own_keys = [key for key, session in self._by_digest.items() if session.token_id == caller.token_id]
-        if len(own_keys) >= MAX_SESSIONS_PER_TOKEN:
-            del self._by_digest[own_keys[0]]
-
-        cookie = secrets.token_urlsafe(32)
-        self._by_digest[_hash_cookie(cookie)] = DashboardSession(caller.token_id, now + self.lifetime, caller.secret)
-        return cookie
-
-    def find(self, cookie: str) -> DashboardSession | None:
-        """Return the session of a cookie, or None if it is unknown or has expired."""
-        session = self._by_digest.get(_hash_cookie(cookie))
-        if session is None or session.expires_at <= time.monotonic():
-            return None
-        return session
-
-    def end(self, cookie: str) -> None:
-        """End a session if it exists."""
-        self._by_digest.pop(_hash_cookie(cookie), None)
-
-
-def _hash_cookie(cookie: str) -> bytes:
-    # Looking up a digest takes a time that reveals nothing about valid cookies.
-    return hashlib.sha256(cookie.encode(errors="replace")).digest()
 
 
 class LoginThrottle:
@@ -104,12 +49,12 @@ class LoginThrottle:
 class Authenticator:
     """Identifies the caller of a request. Without ``tokens``, it is in local mode, and every client is an operator."""
 
-    def __init__(self, tokens: TokenVerifier | None, settings: ApiSettings) -> None:
-        self.sessions = Sessions(settings.session_hours * 3600)
+    def __init__(self, tokens: TokenQueries | None, settings: ApiSettings) -> None:
+        self.session_seconds = settings.session_hours * 3600
         self._tokens = tokens
         self._behind_tls_proxy = settings.secure_cookies
         self._throttle = LoginThrottle()
-        self._local_session = DashboardSession(token_id=None, expires_at=float("inf"))
+        self._local_secret = secrets.token_urlsafe(32)
 
     def is_secure(self, request: Request) -> bool:
         """Return whether the client is connected over TLS."""
@@ -130,23 +75,41 @@ class Authenticator:
         """
         if self._tokens is None:
             return LOCAL_CALLER
-        caller = await self._tokens.verify(token)
+        caller = await verify_token(self._tokens, token)
         if caller is None:
             self._throttle.record_failure(request.client.host if request.client else "unknown")
             raise _build_authentication_error()
         return caller
 
-    async def find_login(self, request: Request) -> tuple[Caller, DashboardSession] | None:
-        """Return the user and session of the request's cookie, or None if nobody is logged in."""
+    async def find_login(self, request: Request) -> Caller | None:
+        """Return the user of the request's cookie, or None if nobody is logged in."""
         if self._tokens is None:
-            return LOCAL_CALLER, self._local_session
-        session = self.sessions.find(self.get_cookie(request))
-        if session is None or session.token_id is None:
-            return None
-        caller = await self._tokens.get_caller(session.token_id)
-        if caller is None:
-            return None
-        return replace(caller, secret=session.secret), session
+            return LOCAL_CALLER
+        return await verify_token(self._tokens, self.get_cookie(request))
+
+    def get_csrf_token(self, request: Request) -> str:
+        """Return the value that the session's forms must include. The stored digest of the session does not tell it."""
+        secret = self._local_secret if self._tokens is None else self.get_cookie(request)
+        return hashlib.sha256(f"csrf:{secret}".encode()).hexdigest()
+
+    async def begin_session(self, request: Request, token: str) -> str:
+        """Exchange a token that may read for the cookie value of a session, or raise ``UnauthenticatedError``."""
+        caller = await self.check_token(request, token)
+        if self._tokens is None:
+            return ""
+        session = generate_token()
+        has_begun = caller.has(Permission.READ) and await self._tokens.begin_session(
+            session.token_id, digest=session.digest, parent=token, seconds=self.session_seconds
+        )
+        if not has_begun:
+            raise _build_authentication_error()
+        return session.text
+
+    async def end_session(self, request: Request) -> None:
+        """Revoke the session of the request's cookie, if there is one."""
+        cookie = self.get_cookie(request)
+        if self._tokens is not None and parse_token_id(cookie) is not None:
+            await self._tokens.end_session(cookie)
 
 
 def _build_authentication_error() -> UnauthenticatedError:
@@ -176,29 +139,35 @@ async def authenticate_api(request: Request, bearer: _Bearer) -> None:
     """Identify the caller by a bearer token. So that the dashboard can link to the API, a session may read too."""
     authenticator = get_authenticator(request)
     if bearer is None and request.method == "GET" and not is_cross_site(request):
-        login = await authenticator.find_login(request)
-        if login is not None:
-            request.state.caller, _ = login
+        caller = await authenticator.find_login(request)
+        if caller is not None:
+            request.state.caller = caller
             return
     request.state.caller = await authenticator.check_token(request, bearer.credentials if bearer else "")
 
 
 async def authenticate_page(request: Request) -> None:
     """Identify the user of a page by the session cookie."""
-    login = await get_authenticator(request).find_login(request)
-    if login is None:
+    authenticator = get_authenticator(request)
+    caller = await authenticator.find_login(request)
+    if caller is None:
         raise _build_authentication_error()
-    request.state.caller, request.state.session = login
+    request.state.caller = caller
+    request.state.csrf_token = authenticator.get_csrf_token(request)
 
 
 def check_permission(caller: Caller, permission: Permission) -> None:
-    """Raise ``ForbiddenError`` unless the caller's role has a permission."""
+    """Raise ``ForbiddenError`` unless one of the caller's roles has a permission."""
     if not caller.has(permission):
         roles = " or ".join(permission.value)
         held = " and ".join(sorted(caller.roles))
+        if caller.principal.proof == "sign_in":
+            advice = "ask to join a group that has this role, then sign in again"
+        else:
+            advice = "create a token with the required role: `apply-ledger token create NAME --role ROLE`"
         raise ForbiddenError(
             f"This request needs the role {roles}, but {caller.principal.name} has the role {held}.",
-            next_action="create a token with the required role: `apply-ledger token create NAME --role ROLE`",
+            next_action=advice,
         )
 
 
@@ -237,8 +206,7 @@ async def reject_cross_site_writes(request: Request) -> None:
 
 
 async def _check_csrf_token(request: Request, csrf_token: Annotated[str, Form()] = "") -> None:
-    session: DashboardSession = request.state.session
-    if not hmac.compare_digest(session.csrf_token.encode(), csrf_token.encode(errors="replace")):
+    if not hmac.compare_digest(request.state.csrf_token.encode(), csrf_token.encode(errors="replace")):
         raise ForbiddenError(
             "This form has expired or belongs to a different session.",
             next_action="reload the page and submit the form again",

@@ -20,7 +20,28 @@ select token_id, name, roles, sources, subject, parent_id, digest, created_at, c
 from ledger.api_token where token_id = $1;
 
 -- name: api_tokens
--- All tokens, oldest first.
+-- The tokens that were created by name, and those of the people who are signed in, oldest first.
 select token_id, name, roles, sources, subject, parent_id, digest, created_at, created_by, expires_at, revoked_at,
        last_used_at, revoked_at is null and (expires_at is null or expires_at > clock_timestamp()) as active
-from ledger.api_token order by created_at, token_id;
+from ledger.api_token
+where parent_id is null and (subject is null or revoked_at is null and expires_at > clock_timestamp())
+order by created_at, token_id;
+
+-- name: sign_in
+-- action: record the sign-in
+-- Store the token of a person who has signed in.
+select ledger.sign_in($1, $2, $3, $4, $5, $6);
+
+-- name: can_sign_in
+-- Whether this login can issue such tokens.
+select pg_has_role('ledger_sign_in', 'usage');
+
+-- name: begin_session
+-- action: begin the session
+-- Exchange the whole token $1 for a session.
+select ledger.begin_session($1, $2, $3, $4);
+
+-- name: end_session
+-- action: end the session
+-- Revoke the session whose whole token is $1.
+select ledger.end_session($1);

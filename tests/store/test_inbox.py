@@ -254,3 +254,18 @@ async def test_committer_needs_an_actor_and_a_reason_that_fit_an_event(dsns: dic
         for body in (*JUNK, *(valid | change for change in changes), valid):
             sqlstate = await try_statement(connection, SUBMIT_CHECKED, binding_id, "stop", RUN, json.dumps(body))
             assert (sqlstate == SUCCESS) == (body is valid)
+
+
+@pytest.mark.parametrize(
+    ("role", "via", "proof"),
+    [("committer", None, "database_login"), ("writer", None, "database_login"), ("writer", "commits/0/7", "claim")],
+)
+async def test_login_proves_its_own_name_but_not_for_a_message(
+    dsns: dict[str, str], binding_id: int, commit: PlanCommit, role: str, via: str | None, proof: str
+) -> None:
+    login = f"ledger_{role}"
+    async with await Ledger.open(dsns[role], allow_unsafe_fsync=True) as ledger:
+        await ledger.submit_commit(binding_id, commit.attribute_to(Principal(name=login, via=via)))
+        await ledger.submit_stop(binding_id, run_id=RUN, principal=Principal(name=login, via=via), reason="")
+        commands = await ledger.list_open_commands(binding_id)
+    assert [(command.principal.proof, command.principal.via) for command in commands] == [(proof, via or login)] * 2

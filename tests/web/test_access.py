@@ -10,12 +10,11 @@ import structlog
 from fastapi.routing import APIRoute
 
 from ledger.app.settings import ApiSettings, Settings
-from ledger.app.tokens import Caller, Role, generate_token
+from ledger.app.tokens import Caller, Role, generate_token, verify_token
 from ledger.core.principal import Principal
 from ledger.store.ledger import Ledger
 from ledger.web import dashboard
 from ledger.web.application import MAX_BODY_BYTES, SECURITY_HEADERS
-from ledger.web.auth import MAX_SESSIONS_PER_TOKEN, Sessions
 from tests.support.web.api import BASE, Served, served
 from tests.support.web.visitors import visitor
 from tests.web.conftest import SHARED_LOOP, WritableSite
@@ -184,19 +183,50 @@ async def test_session_can_only_read_the_api_from_the_same_site(writable: Writab
     assert {cross_site.status_code, command.status_code} <= {401, 429}
 
 
-async def test_sessions_expire_and_are_limited_per_token() -> None:
-    ada, bob = (
-        Caller(Principal(name="ada", via="a"), frozenset({Role.READER})),
-        Caller(Principal(name="bob", via="b"), frozenset({Role.READER})),
-    )
-    expiring = Sessions(lifetime=0)
-    assert expiring.find(expiring.begin(ada)) is None
+async def _begin_session(ledger: Ledger, parent: str, seconds: float = 3600) -> str:
+    session = generate_token()
+    await ledger.begin_session(session.token_id, digest=session.digest, parent=parent, seconds=seconds)
+    return session.text
 
-    sessions = Sessions(lifetime=3600)
-    other = sessions.begin(bob)
-    oldest, *newer = [sessions.begin(ada) for _ in range(MAX_SESSIONS_PER_TOKEN + 1)]
-    assert sessions.find(oldest) is None
-    assert all(sessions.find(cookie) for cookie in (other, *newer))
+
+async def test_sessions_expire_and_are_limited_per_token(site: Served, scenario_dsns: dict[str, str]) -> None:
+    ledger = site.service.ledger
+    _, token = await _create_token(scenario_dsns, "busy")
+    assert await verify_token(ledger, await _begin_session(ledger, token, seconds=0)) is None
+
+    other = await _begin_session(ledger, site.tokens[Role.READER])
+    oldest, *newer = [await _begin_session(ledger, token) for _ in range(21)]
+    assert await verify_token(ledger, oldest) is None
+    for session in (other, *newer):
+        assert await verify_token(ledger, session)
+
+
+async def test_session_has_no_more_rights_or_time_than_its_token(site: Served) -> None:
+    ledger, token = site.service.projector, generate_token()
+    expires_at = await ledger.create_token(
+        token.token_id, name="bound", role="operator", digest=token.digest, seconds=600, sources=["netbox"]
+    )
+    session = await _begin_session(ledger, token.text)
+    principal = Principal(name="bound", proof="token", via=token.token_id)
+    assert await verify_token(ledger, session) == Caller(principal, frozenset({Role.OPERATOR}), frozenset({"netbox"}))
+    stored = await ledger.get_token(session[4:20])
+    assert stored is not None
+    assert stored.expires_at == expires_at
+    for parent in (session, token.token_id, token.digest.hex()):
+        assert await verify_token(ledger, await _begin_session(ledger, parent)) is None
+
+
+async def test_session_works_and_ends_on_another_server(site: Served, scenario_dsns: dict[str, str]) -> None:
+    read_only = scenario_dsns | {"writer": scenario_dsns["reader"]}
+    async with (
+        served(read_only, tokens=site.tokens) as other_site,
+        visitor(site, Role.READER) as user,
+        visitor(other_site, None) as elsewhere,
+    ):
+        elsewhere.client.cookies = user.client.cookies
+        assert (await elsewhere.get("/runs")).status_code == 200
+        await elsewhere.send("/logout", await user.form("/status"))
+        assert (await user.get("/runs")).status_code == 303
 
 
 async def test_failed_logins_are_throttled_but_valid_token_is_not(

@@ -54,6 +54,13 @@ class Site:
         await self.admin.create_token(token.token_id, name=name, role=role, digest=token.digest, seconds=seconds)
         return token.text
 
+    async def sign_in(self, name: str, subject: str) -> str:
+        token = generate_token()
+        await self.admin.sign_in(
+            token.token_id, digest=token.digest, name=name, subject=subject, roles=["operator", "approver"], seconds=600
+        )
+        return token.text
+
     def plan(self, run: str, host: str = "a", **fields: Any) -> PlanCommit:
         root, binding = self.pipeline.root, self.pipeline.binding
         run_dir = save(root, run, [create("LabHost", {"name": host}, {"name": host})], binding=binding)
@@ -273,3 +280,17 @@ async def test_bound_approver_decides_only_for_its_sources(site: Site) -> None:
             await site.decide(commit, state, token=tokens["other"].text)
     await site.decide(commit, token=tokens[commit.source].text)
     assert await site.drain() == "run.applied"
+
+
+@pytest.mark.parametrize("subject", ["issuer#1", None], ids=["signed in", "by name"])
+async def test_renaming_oneself_makes_no_second_person(site: Site, subject: str | None) -> None:
+    await site.sign_in("ada", "issuer#1")
+    commit = await site.request(actor="ada", subject=subject)
+    with pytest.raises(errors.DecisionForbiddenError, match="own commit"):
+        await site.decide(commit, token=await site.sign_in("countess", "issuer#1"))
+
+    token = await site.sign_in("joan", "issuer#2")
+    await site.decide(commit, token=token)
+    run = await site.ledger.get_run(1, "run")
+    assert run is not None
+    assert run.approver == Principal(name="joan", proof="sign_in", via=token[4:20], subject="issuer#2")

@@ -1,18 +1,37 @@
-"""Login and logout."""
+"""Login with a token or through an identity provider, and logout."""
 
 from __future__ import annotations
 
+import secrets
+from dataclasses import asdict, dataclass
 from typing import Annotated
 
+import structlog
 from fastapi import APIRouter, Depends, Form, Query, Request
 from starlette.responses import RedirectResponse, Response
 
-from ledger.app.tokens import Permission
+from ledger.app.tokens import generate_token
+from ledger.core.errors import ForbiddenError, NotFoundError, UnavailableError
+from ledger.store.tokens import TokenQueries
 from ledger.web.auth import CSRF_CHECK, authenticate_page, get_authenticator
 from ledger.web.dashboard.rendering import render, sanitize_local_url
+from ledger.web.oidc import CALLBACK_PATH, OidcClient
 from ledger.web.problems import UnauthenticatedError
 
+_ATTEMPT_SECONDS = 15 * 60
+"""How long a person may take at the identity provider."""
+
+_log = structlog.get_logger(__name__)
+
 router = APIRouter()
+
+
+@dataclass(frozen=True, slots=True)
+class SignIn:
+    """The identity provider, and the separate database login that issues tokens to the people whom it identifies."""
+
+    client: OidcClient
+    tokens: TokenQueries
 
 
 @router.get("/login")
@@ -21,7 +40,7 @@ async def show_login(request: Request, next_url: Annotated[str, Query(alias="nex
     next_url = sanitize_local_url(next_url)
     if await get_authenticator(request).find_login(request) is not None:
         return RedirectResponse(next_url, status_code=303)
-    return _render_form(request, next_url, invalid_token=False)
+    return _render_form(request, next_url)
 
 
 @router.post("/login")
@@ -32,38 +51,98 @@ async def log_in(
     authenticator = get_authenticator(request)
     next_url = sanitize_local_url(next_url)
     try:
-        caller = await authenticator.check_token(request, token.strip())
+        session = await authenticator.begin_session(request, token.strip())
     except UnauthenticatedError:
-        return _render_form(request, next_url, invalid_token=True)
-    if not caller.has(Permission.READ):
-        return _render_form(request, next_url, invalid_token=True)
-
-    sessions = authenticator.sessions
-    sessions.end(authenticator.get_cookie(request))
+        problem = "This token is not valid. It may be mistyped, revoked or expired."
+        return _render_form(request, next_url, status=401, problem=problem)
+    await authenticator.end_session(request)
     response = RedirectResponse(next_url, status_code=303)
-    _set_cookie(request, response, sessions.begin(caller), max_age=int(sessions.lifetime))
+    _set_cookie(request, response, session, max_age=int(authenticator.session_seconds))
+    return response
+
+
+@router.get("/login/oidc")
+async def begin_sign_in(request: Request, next_url: Annotated[str, Query(alias="next")] = "/") -> Response:
+    """Send the browser to the identity provider."""
+    next_url = sanitize_local_url(next_url)
+    browser_secret = secrets.token_urlsafe(32)
+    try:
+        url = await _get_sign_in(request).client.build_authorization_url(browser_secret)
+    except UnavailableError as error:
+        return _render_failure(request, next_url, error)
+    response = RedirectResponse(url, status_code=303)
+    _set_attempt_cookie(request, response, f"{browser_secret}:{next_url}", max_age=_ATTEMPT_SECONDS)
+    return response
+
+
+@router.get(CALLBACK_PATH)
+async def finish_sign_in(request: Request, state: str = "", code: str = "") -> Response:
+    """Give a session to the person whom the identity provider has sent back."""
+    sign_in = _get_sign_in(request)
+    browser_secret, _, next_url = request.cookies.get(_get_attempt_cookie_name(request), "").partition(":")
+    next_url = sanitize_local_url(next_url)
+    try:
+        person = await sign_in.client.identify(browser_secret, state=state, code=code)
+    except (ForbiddenError, UnavailableError) as error:
+        return _render_failure(request, next_url, error)
+
+    session = generate_token()
+    seconds = get_authenticator(request).session_seconds
+    await sign_in.tokens.sign_in(session.token_id, digest=session.digest, seconds=seconds, **asdict(person))
+    # A redirect would still count as coming from the provider's site, so the browser would withhold the new cookie.
+    response = render(request, "signed_in.html", title="Signed in", next_url=next_url)
+    _set_cookie(request, response, session.text, max_age=int(seconds))
+    _set_attempt_cookie(request, response, "", max_age=0)
     return response
 
 
 @router.post("/logout", dependencies=[Depends(authenticate_page), CSRF_CHECK])
 async def log_out(request: Request) -> Response:
-    """End the session."""
-    authenticator = get_authenticator(request)
-    authenticator.sessions.end(authenticator.get_cookie(request))
+    """Revoke the session."""
+    await get_authenticator(request).end_session(request)
     response = RedirectResponse("/login", status_code=303)
     _set_cookie(request, response, "", max_age=0)
     return response
 
 
-def _render_form(request: Request, next_url: str, *, invalid_token: bool) -> Response:
+def _get_sign_in(request: Request) -> SignIn:
+    sign_in: SignIn | None = request.app.state.sign_in
+    if sign_in is None:
+        raise NotFoundError("This server has no identity provider.", next_action="log in with a token")
+    return sign_in
+
+
+def _render_failure(request: Request, next_url: str, error: ForbiddenError | UnavailableError) -> Response:
+    _log.warning("sign-in failed", error=error.message)
+    status = 403 if isinstance(error, ForbiddenError) else 503
+    return _render_form(request, next_url, status=status, problem=f"{error.message} Next: {error.next_action}.")
+
+
+def _render_form(request: Request, next_url: str, *, status: int = 200, problem: str = "") -> Response:
     return render(
         request,
         "login.html",
         title="Log in",
-        status=401 if invalid_token else 200,
+        status=status,
         next_url=next_url,
-        invalid_token=invalid_token,
-        seconds=get_authenticator(request).sessions.lifetime,
+        problem=problem,
+        has_provider=request.app.state.sign_in is not None,
+        seconds=get_authenticator(request).session_seconds,
+    )
+
+
+def _get_attempt_cookie_name(request: Request) -> str:
+    return f"{get_authenticator(request).get_cookie_name(request)}-sign-in"
+
+
+def _set_attempt_cookie(request: Request, response: Response, value: str, *, max_age: int) -> None:
+    response.set_cookie(
+        _get_attempt_cookie_name(request),
+        value,
+        max_age=max_age,
+        secure=get_authenticator(request).is_secure(request),
+        httponly=True,
+        samesite="lax",  # The browser must send it when it returns from the provider.
     )
 
 

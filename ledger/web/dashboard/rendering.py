@@ -96,13 +96,12 @@ def render(
     """
     if fragment is not None and is_refresh(request):
         template = fragment
-    session = getattr(request.state, "session", None)
     frame = Frame(
         title=title,
         current=current,
         url=sanitize_local_url(_get_request_url(request)),
         caller=getattr(request.state, "caller", None),
-        csrf_token=session.csrf_token if session else "",
+        csrf_token=getattr(request.state, "csrf_token", ""),
         accepts_commands=request.app.state.service.commands is not None,
         now=datetime.now(UTC),
     )

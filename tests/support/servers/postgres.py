@@ -30,7 +30,7 @@ from tests.support.servers.sessions import keep_sessions
 
 Version = Literal["15", "18"]
 PASSWORD = "test-only"
-ROLES = {name: f"ledger_{name}" for name in ("writer", "projector", "reader", "committer")}
+ROLES = {name: f"ledger_{name}" for name in ("writer", "projector", "reader", "committer", "sign_in")}
 _FAST = {"fsync": "off", "full_page_writes": "off", "autovacuum": "off", "shared_buffers": "32MB"}
 _DURABLE = {"recovery_init_sync_method": "syncfs"}
 """Production settings, with a faster file sync during crash recovery."""

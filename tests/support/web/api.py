@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
@@ -69,9 +70,9 @@ async def served(
 
 
 @asynccontextmanager
-async def listening(server: Served) -> AsyncIterator[str]:
+async def listening(server: Served, listener: socket.socket | None = None) -> AsyncIterator[str]:
     """Serve on a real port and yield the URL."""
-    listener = listen("127.0.0.1", 0, local=True)
+    listener = listener or listen("127.0.0.1", 0, local=True)
     stop = asyncio.Event()
     task = asyncio.create_task(serve_until(stop, server.app, listener, shutdown_timeout=5))
     try:
