@@ -16,6 +16,7 @@ from consumers.writer.recovery.checks import check_leftover_writes
 from ledger.app.planning.revert import RevertedRun, save_revert_plan
 from ledger.audit.history import get_blame, get_history
 from ledger.audit.verify import verify_binding
+from ledger.core.exit_codes import ExitCode
 from ledger.events.catalog import WriteObserved, new_outcome
 from ledger.events.commit import Policy
 from ledger.infrahub.errors import DestinationReadError
@@ -113,6 +114,21 @@ async def test_seen_write_counts_as_applied_once_and_keeps_the_summary(lab: Lab,
     resumed = await get_run(lab, run_id)
     assert (resumed.title, resumed.applied) == (run.title, 1)
     assert await list_repeats(run_id) == [False, True]
+
+
+@pytest.mark.parametrize("action", ["create", "update"])
+async def test_resume_does_not_repeat_a_seen_write_that_a_person_has_undone(lab: Lab, action: str) -> None:
+    run_id = await interrupt(lab, AFTER[action], LOST_RESPONSE)
+    assert await check(lab) == ["seen"]
+    if action == "create":
+        lab.pipeline.sandbox.store.delete(lab.find("c").id)
+    else:
+        lab.edit("b", note="old")
+    sent = len(lab.pipeline.mutations())
+
+    resumed = await lab.pipeline.resume(run_id, POLICY)
+
+    assert (resumed.exit_code, len(lab.pipeline.mutations())) == (ExitCode.STALE, sent)
 
 
 @pytest.mark.rules("G5")

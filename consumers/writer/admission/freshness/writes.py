@@ -124,13 +124,22 @@ class WriteCheck:
         """Return whether the run has sent the operation, and does not know whether it was written."""
         return operation.operation_id in self._history.in_doubt
 
+    def _was_seen(self, operation: PlannedOperation) -> bool:
+        """Return whether a check has seen its effect. If that is gone now, sending it again would undo an edit."""
+        return operation.operation_id in self._history.seen
+
+    def _was_update_seen(self, operation: PlannedOperation, name: str) -> bool:
+        return operation.action == "update" and name in operation.field_values and self._was_seen(operation)
+
     # What would be written, and where
 
     async def _list_writes(self, lookup: NodeLookup, operations: Sequence[PlannedOperation]) -> list[_Write]:
         existing = await self._match_creates(lookup, [item for item in operations if item.action == "create"])
         writes = []
         for operation in operations:
-            if operation.action == "create":
+            if self._was_seen(operation):
+                node_id = self._history.seen[operation.operation_id].node_id
+            elif operation.action == "create":
                 node_id = existing.get(operation.operation_id)
             elif operation.created_by is None:
                 node_id = operation.destination_id
@@ -176,7 +185,8 @@ class WriteCheck:
 
     def _check_existence(self, writes: Sequence[_Write], nodes: Mapping[str, ObservedObject]) -> Iterator[Finding]:
         for operation, _, node_id in writes:
-            if operation.action == "update" and node_id not in nodes:
+            must_exist = operation.action == "update" or self._was_seen(operation)
+            if must_exist and node_id not in nodes:
                 yield report_missing(self._format(operation), node_id)
             if operation.action == "create" and node_id in nodes:
                 cannot_be_upserted = self._schema.kinds[operation.kind].keyed_by_constraint_alone
@@ -213,7 +223,9 @@ class WriteCheck:
             return  # The plan does not know what a template supplies.
         for name, desired in sorted(write.desired.items()):
             observed = self._observations.get_comparable_value(operation.destination_id, name, desired)
-            if not lookup.matches(node, name, observed):
+            if self._was_update_seen(operation, name):
+                yield _SuspectField(operation, node, name, desired, [operation.field_values[name], desired])
+            elif not lookup.matches(node, name, observed):
                 accepted = [observed, desired, *self._own_writes.get_intermediate_values(operation, name)]
                 yield _SuspectField(operation, node, name, desired, accepted)
 
@@ -263,10 +275,14 @@ class WriteCheck:
         if operation.action == "create":
             message = f"{label} has been created since planning, with another {name}."
             observed = "no object"
+        expected = f"{observed} (observed) or {desired} (desired)"
+        if self._was_update_seen(operation, name):
+            message = f"The {name} of {label} has changed since this run wrote it."
+            expected = f"{desired} (desired)"
         return report_stale(
             message,
             checked=f"{name} of {label}",
-            expected=f"{observed} (observed) or {desired} (desired)",
+            expected=expected,
             found=f"{found} (current)",
         )
 
