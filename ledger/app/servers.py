@@ -53,7 +53,7 @@ async def add_server(
     change = await ledger.find_unrepaired_change(binding_id, source, history)
     server = ServerRecord(deployment_id=history.deployment_id, changes=len(history.changes))
     state = replace(state, server=server, destination_change=change.reason if change else None)
-    if history.is_in_doubt:  # The open proposals are on the other server, so this plan neither awaits nor closes them.
+    if history.is_unaccepted:  # Open proposals are on the other server, so this plan neither awaits nor closes them.
         state = replace(state, proposal=None, proposed=(), proposed_claims={})
     if not is_default_branch:  # A branch rightly has old update times, and nodes that were deleted after the fork.
         return state

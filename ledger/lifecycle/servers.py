@@ -1,9 +1,9 @@
 """Which server a log is about, and how often that has changed (ADR 0047).
 
 A *change* is another server at the address, or a restore. Suppose that a log has identified server A, then a restore of
-A, and then server B. It has two changes, and plans that know of fewer are refused. B is *in doubt* until a plan for it
-is approved or has started. If A answers again before that, the address was only misdirected, and the second change no
-longer counts.
+A, and then server B. It has two changes, and plans that know of fewer are refused. B is *unaccepted* until a plan for
+it is approved or has started. If A answers again before that, the address was only misdirected, and the second change
+no longer counts.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ class ServerChange:
     Attributes:
         reason: A clause that completes "The plan is held, because ...".
         position, recorded_at: Those of its event. None if it is not recorded yet.
-        replaced_id: The server before a replacement, for as long as the new one is in doubt.
+        replaced_id: The server before a replacement, for as long as the new one is unaccepted.
     """
 
     reason: str
@@ -43,7 +43,7 @@ class ServerHistory:
     changes: tuple[ServerChange, ...] = ()
 
     @property
-    def is_in_doubt(self) -> bool:
+    def is_unaccepted(self) -> bool:
         """Whether the present server has replaced another one, and may still turn out to be the wrong one."""
         return bool(self.changes) and self.changes[-1].replaced_id is not None
 

@@ -47,12 +47,12 @@ class ServerQueries:
                 history = history.with_run()
         return history
 
-    async def is_server_in_doubt(self, url: str, deployment_id: str | None) -> bool:
+    async def is_server_unaccepted(self, url: str, deployment_id: str | None) -> bool:
         """Return whether the logs of this name know a server, and none of them has accepted the one that answers."""
         rows = await self._session.fetch_all("identifying_bindings", url)
         for row in rows:
             history = await self.read_server_history(row["id"])
-            if not history.with_server(deployment_id).is_in_doubt:
+            if not history.with_server(deployment_id).is_unaccepted:
                 return False
         return bool(rows)
 

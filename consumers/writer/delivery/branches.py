@@ -8,7 +8,7 @@ Infrahub does not tell us about these endings, so planners and writers call :fun
 the ledger. If somebody has merged ``week1``, that call appends ``branch.closed`` to the log of ``main``. It takes the
 lease of ``main`` for a moment, or waits for the process that holds it.
 
-A server that is in doubt (``ledger.lifecycle.servers``) has never had our branches, so nothing ends for lack of them.
+An unaccepted server (``ledger.lifecycle.servers``) has never had our branches, so nothing ends for lack of them.
 """
 
 from __future__ import annotations
@@ -93,7 +93,7 @@ def require_writable(branch: Branch) -> None:
 
 
 async def _require_no_open_life(session: WriterSession, branch: Branch) -> None:
-    """Refuse a branch whose namesake is still open, which it is only while the server is in doubt."""
+    """Refuse a branch whose namesake is still open, which it is only while the server is unaccepted."""
     lives = await session.ledger.list_open_lives(session.binding.url)
     if any(life.binding_id == session.binding_id for life in lives):
         raise RefusalError(
@@ -192,14 +192,14 @@ async def _find_next_ending(ledger: Ledger, branches: BranchClient, own_branch_i
     proposal_ending = await _find_proposal_ending(ledger, branches) if own_branch_id is None else None
     branch_ending = await _find_branch_ending(ledger, branches, own_branch_id)
     ending = branch_ending or proposal_ending
-    if ending is None or await is_server_in_doubt(ledger, branches):
+    if ending is None or await is_server_unaccepted(ledger, branches):
         return None
     return ending
 
 
-async def is_server_in_doubt(ledger: Ledger, branches: BranchClient) -> bool:
+async def is_server_unaccepted(ledger: Ledger, branches: BranchClient) -> bool:
     """Return whether another server answers than the one that the ledger knows, and nobody has accepted it yet."""
-    return await ledger.is_server_in_doubt(branches.binding.url, await branches.read_deployment_id())
+    return await ledger.is_server_unaccepted(branches.binding.url, await branches.read_deployment_id())
 
 
 async def _try_recording(ending: _Ending, claim: BranchClaimer | None) -> bool:

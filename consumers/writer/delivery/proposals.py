@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 
 import structlog
 
-from consumers.writer.delivery.branches import is_server_in_doubt, record_deletion, record_endings
+from consumers.writer.delivery.branches import is_server_unaccepted, record_deletion, record_endings
 from consumers.writer.lease import LeaseLostError
 from consumers.writer.session import WriterSession
 from consumers.writer.settings import Failpoint
@@ -113,7 +113,7 @@ async def remove_expired_branches(session: WriterSession) -> None:
         is_server_ready = False
         try:
             async with session.open_branches() as branches:
-                if await is_server_in_doubt(session.ledger, branches):
+                if await is_server_unaccepted(session.ledger, branches):
                     return
                 await record_endings(session.ledger, branches, session.claim_branch)  # A deletion would hide a merge.
                 is_server_ready = True
