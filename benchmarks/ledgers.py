@@ -68,7 +68,7 @@ async def record_inventory(dsns: Dsns, binding: DestinationBinding, *, makers: i
     """Fill an empty ledger with ``makers * size * passes`` applied operations, and their projections.
 
     Each run writes ``size`` objects: a manufacturer and its device types, such as ``maker 3 / model 7``. The first
-    pass creates all objects, and each later one changes their descriptions.
+    pass creates all objects, and each later one changes their descriptions a day later.
     """
     async with (
         await Ledger.open(dsns.writer) as ledger,
@@ -105,6 +105,7 @@ async def _copy_rows(admin: Any, table: str, copies: int, head: int) -> None:
     )
     columns = [row["column_name"] for row in rows]
     changes = {name: f"{name} + shift" for name in columns if name.endswith("position")}
+    changes["recorded_at"] = "recorded_at + copy * interval '24 hours'"
     changes |= {"run_id": _RUN_ID, **_COPIED_COLUMNS[table]}
     await admin.execute(f"""
         insert into ledger.{table} ({", ".join(columns)})

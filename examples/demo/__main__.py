@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import shutil
 import time
 from pathlib import Path
 
@@ -16,6 +17,7 @@ from examples.demo.environment import (
     print_line,
     print_step,
     require,
+    run_cli,
     start_installation,
 )
 from ledger import Application, ApplyLedgerError, ConfigSource, Plan, PlanOptions
@@ -188,6 +190,20 @@ async def verify(app: Application) -> None:
     )
 
 
+def write_report(state: Path) -> None:
+    print_step("11. Sign an export, and write the auditor's report from it alone")
+    export, path = state.resolve() / "export", state / "report.html"
+    for leftover in (export, state / "keys"):
+        shutil.rmtree(leftover, ignore_errors=True)
+    run_cli("checkpoint", "key", "new", "demo")
+    run_cli("export", str(export))
+    report = run_cli("history", "--export", str(export), "--output", "html")
+    require("grace (token)" in report, "the report does not show the approval.")
+    require("It covers the whole period" in report, "the signature does not cover the report.")
+    path.write_text(report, encoding="utf-8")
+    print_line(f"Every change, with its reason and its approver: {path}")
+
+
 async def run_demo(sandbox: Sandbox, settings_file: Path) -> None:
     add_setting(settings_file, APPROVAL)
     async with Application.open() as app:
@@ -208,6 +224,7 @@ def main() -> None:
     with start_installation(state) as sandbox:
         logging.basicConfig(filename=state / "demo.log", filemode="w")
         asyncio.run(run_demo(sandbox, state / "apply-ledger.toml"))
+        write_report(state)
     print_step(f"Done in {time.monotonic() - started_at:.0f} s. Run `make dashboard` to browse this ledger.")
 
 

@@ -209,7 +209,11 @@ async def select_bindings_in_use(ledger: Ledger, url: str | None, branch: str | 
 
 async def select_binding(ledger: Ledger, url: str | None, branch: str | None) -> BindingRow:
     """Return the only result of :func:`select_bindings_in_use`, or raise ``UsageError``."""
-    rows = await select_bindings_in_use(ledger, url, branch)
+    return require_one_binding(await select_bindings_in_use(ledger, url, branch))
+
+
+def require_one_binding(rows: list[BindingRow]) -> BindingRow:
+    """Return the only one of the selected bindings, or raise ``UsageError``."""
     if not rows:
         raise UsageError("The ledger has no destinations yet.", next_action="commit a plan first")
     if len(rows) > 1:

@@ -7,12 +7,13 @@ timestamp can be ambiguous. A position never is.
 from __future__ import annotations
 
 import re
-from datetime import UTC, datetime
+from datetime import UTC, datetime, time
 
 from ledger.core.errors import UsageError
 from ledger.database.log import BindingRow
 from ledger.store.ledger import Ledger
 
+_DATE = re.compile(r"\d{4}-(\d\d-\d\d|W\d\d-\d)")
 _WHOLE_SECONDS = re.compile(r"[T ]\d\d:\d\d:\d\d(?![.,\d])")
 _COMPACT_DATE = re.compile(r"20\d\d[01]\d[0-3]\d")
 
@@ -21,13 +22,13 @@ Bound = int | datetime
 
 
 def parse_bound(text: str, *, option: str, upper: bool = False) -> Bound:
-    """Parse a position or an ISO 8601 timestamp, which defaults to UTC. A date alone is the start of that day.
+    """Parse a position or an ISO 8601 timestamp, which defaults to UTC.
 
     Args:
         text: The value to parse.
         option: The option's name, for the error message.
-        upper: Whether this is an upper bound. If so, a time without fractions includes that whole second, so that a
-            time copied from a table includes its event.
+        upper: Whether this is an upper bound. If so, a date includes that whole day. A time without fractions includes
+            that whole second, so that a time copied from a table includes its event.
 
     Raises:
         UsageError: ``text`` is neither a position nor a timestamp.
@@ -36,7 +37,9 @@ def parse_bound(text: str, *, option: str, upper: bool = False) -> Bound:
         return int(text)
     try:
         timestamp = datetime.fromisoformat(text)
-        if upper and _WHOLE_SECONDS.search(text):
+        if upper and _DATE.fullmatch(text):
+            timestamp = datetime.combine(timestamp, time.max)
+        elif upper and _WHOLE_SECONDS.search(text):
             timestamp = timestamp.replace(microsecond=999_999)
         if timestamp.tzinfo is None:
             timestamp = timestamp.replace(tzinfo=UTC)

@@ -1,4 +1,4 @@
-"""The Parquet tables of an export. ``docs/how-to/audit.md`` has example queries."""
+"""The Parquet tables of an export. ``docs/how-to/audit.md`` has an example query."""
 
 from __future__ import annotations
 

@@ -1,23 +1,48 @@
-"""The commands that show the past of one object: ``history`` and ``blame``."""
+"""The commands that show what was written, by whom and why: ``history`` and ``blame``."""
 
 from __future__ import annotations
 
 import shlex
 from collections import Counter
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from enum import StrEnum
+from itertools import groupby
+from pathlib import Path
 from typing import Annotated, Any, TypeVar
 
 import typer
 
 from ledger.app.context import Context
 from ledger.app.reports import history as queries
+from ledger.app.reports.history import ExportInput, SelectedHistory
 from ledger.audit.bounds import parse_bound
+from ledger.audit.changes import ChangeFilter, FieldChange, iter_pages, stream_csv
 from ledger.audit.history import Blame, FieldBlame, History, HistoryEntry, ValueChange
 from ledger.audit.lookup import AmbiguousNameError
 from ledger.cli.invocation import call_app
-from ledger.cli.options import BranchOption, OutputOption, UrlOption
-from ledger.cli.output import OutputFormat, format_time, print_line, print_table, stderr, write_document, write_records
-from ledger.core.text import escape_text
+from ledger.cli.options import (
+    BranchOption,
+    OptionGroup,
+    OutputOption,
+    UrlOption,
+    build_unused_option_error,
+    require_with,
+    with_option_groups,
+)
+from ledger.cli.output import (
+    OutputFormat,
+    format_time,
+    get_stdout,
+    print_line,
+    print_table,
+    stderr,
+    write_document,
+    write_record_line,
+    write_records,
+    write_stream_header,
+)
+from ledger.core.text import escape_json, escape_text
 from ledger.events.catalog import EFFECT_LABELS
 from ledger.plan.canonical import same_bytes
 from ledger.plan.describe import format_object, format_value
@@ -25,19 +50,15 @@ from ledger.store.history import Node
 
 Result = TypeVar("Result", History, Blame)
 
-ObjectArgument = Annotated[
-    list[str],
-    typer.Argument(
-        metavar="[KIND] NAME",
-        help='A present or former name, such as sw1 or "Juniper / MX80", a node id, or FIELD=VALUE pairs.',
-    ),
-]
+_OBJECT_HELP = 'A present or former name, such as sw1 or "Juniper / MX80", a node id, or FIELD=VALUE pairs.'
+ObjectArgument = Annotated[list[str], typer.Argument(metavar="[KIND] NAME", help=_OBJECT_HELP)]
 AtOption = Annotated[
     str | None, typer.Option("--at", metavar="WHEN", help="Show the object as of an event position or a time.")
 ]
 
 MAX_CANDIDATES = 10
 HISTORY_COLUMNS = ("position", "recorded_at", "outcome", "action", "source", "actor", "run_id", "reason", "changes")
+CHANGE_COLUMNS = ("time", "action", "kind", "name", "changes")
 BLAME_COLUMNS = ("field", "value", "owner", "position", "recorded_at", "source", "actor", "run_id", "reason")
 OPTIONAL_COLUMNS = ("in_doubt", "approver", "merged_at")
 """Columns that are shown only if a row has a value."""
@@ -46,23 +67,75 @@ SPARE_COLUMNS = ("merged_at", "position", "source", "run_id", "action")
 FOLDED_COLUMNS = ("field", "value", "changes", "reason", "in_doubt")
 
 
+class HistoryFormat(StrEnum):
+    """The formats of ``history``, which has two more than other commands."""
+
+    TABLE = "table"
+    JSON = "json"
+    NDJSON = "ndjson"
+    CSV = "csv"
+    HTML = "html"
+
+
+def _build_filter(
+    start: Annotated[str | None, typer.Option("--from", metavar="WHEN", help="The start of the period.")] = None,
+    end: Annotated[str | None, typer.Option("--to", metavar="WHEN", help="Its end. A date includes that day.")] = None,
+    source: Annotated[str | None, typer.Option("--source", help="Only the runs of this source.")] = None,
+    kind: Annotated[str | None, typer.Option("--kind", help="Only the objects of this kind.")] = None,
+    actor: Annotated[
+        str | None, typer.Option("--actor", help="Only the runs that this name committed, approved or released.")
+    ] = None,
+) -> ChangeFilter:
+    return ChangeFilter(
+        start=None if start is None else parse_bound(start, option="--from"),
+        end=None if end is None else parse_bound(end, option="--to", upper=True),
+        source=source,
+        kind=kind,
+        actor=actor,
+    )
+
+
+def _select_export(
+    folder: Annotated[Path | None, typer.Option("--export", help="Verify this export, and read only it.")] = None,
+    key: Annotated[list[str] | None, typer.Option("--key", help="With --export: as for verify.")] = None,
+    checkpoint: Annotated[list[Path] | None, typer.Option("--checkpoint", help="With --export: as for verify.")] = None,
+    accept_unsigned: Annotated[bool, typer.Option("--accept-unsigned", help="With --export: as for verify.")] = False,
+) -> ExportInput | None:
+    return None if folder is None else ExportInput(folder, checkpoint or [], key or [], accept_unsigned)
+
+
+@with_option_groups
 def history(
     context: typer.Context,
-    terms: ObjectArgument,
+    where: Annotated[ChangeFilter, OptionGroup(_build_filter)],
+    export: Annotated[ExportInput | None, OptionGroup(_select_export)],
+    terms: Annotated[list[str] | None, typer.Argument(metavar="[[KIND] NAME]", help=_OBJECT_HELP)] = None,
     url: UrlOption = None,
     branch: BranchOption = None,
-    output: OutputOption = OutputFormat.TABLE,
+    output: Annotated[
+        HistoryFormat, typer.Option("--output", "-o", help="Format of the data on stdout. html is the audit report.")
+    ] = HistoryFormat.TABLE,
 ) -> None:
-    """Show every attempt to write one object.
+    """Show what was written, by whom, why, and who approved it.
+
+    For one object, the table and the JSON formats also have the attempts that wrote nothing. WHEN is an event position,
+    or an ISO 8601 date or time (UTC by default).
 
     Old and new values come from the stored plans. Infrahub is asked only whether an open branch has been merged.
     """
-    histories = _look_up(context, "history", lambda app: queries.history(app, *terms, url=url, branch=branch))
-    if output is OutputFormat.TABLE:
-        for item in histories:
-            _print_history(item)
-    else:
-        _write_json(histories, output, stream="history", items="entries")
+    for option in ("--key", "--checkpoint", "--accept-unsigned"):
+        require_with(context, option, "--export")
+    if export is not None and (url or branch):
+        raise build_unused_option_error("--url" if url else "--branch", "with --export")
+    if terms:
+        where = where.with_object(terms)
+
+    async def write(app: Context) -> None:
+        async with queries.open_history(app, where, url=url, branch=branch, export=export) as selected:
+            await _write_history(selected, output)
+
+    with _listing_candidates("history"):
+        call_app(context, write)
 
 
 def blame(
@@ -78,7 +151,9 @@ def blame(
     A field is in doubt if a later write has an unknown outcome.
     """
     bound = None if at is None else parse_bound(at, option="--at", upper=True)
-    blames = _look_up(context, "blame", lambda app: queries.blame(app, *terms, url=url, branch=branch, at=bound))
+    with _listing_candidates("blame"):
+        blames = call_app(context, lambda app: queries.blame(app, *terms, url=url, branch=branch, at=bound))
+    _note_shared_name(blames)
     if output is OutputFormat.TABLE:
         for item in blames:
             _print_blame(item)
@@ -86,16 +161,98 @@ def blame(
         _write_json(blames, output, stream="blame", items="fields")
 
 
-def _look_up(context: typer.Context, command: str, query: Callable[[Context], Awaitable[list[Result]]]) -> list[Result]:
+async def _write_history(selected: SelectedHistory, output: HistoryFormat) -> None:
+    if output is HistoryFormat.HTML:
+        await _write_file(selected.stream_report())
+    elif output is HistoryFormat.CSV:
+        await _write_file(stream_csv(selected.ledger, selected.selections))
+    elif selected.where.selector is not None:
+        _write_attempts(await selected.list_attempts(selected.where.selector), OutputFormat(output))
+    elif output is HistoryFormat.TABLE:
+        await _print_changes(iter_pages(selected.ledger, selected.selections))
+    elif output is HistoryFormat.JSON:
+        await _write_file(_stream_array(iter_pages(selected.ledger, selected.selections)))
+    else:
+        write_stream_header("changes")
+        async for page in iter_pages(selected.ledger, selected.selections):
+            for change in page:
+                write_record_line(change.model_dump(mode="json"))
+
+
+async def _write_file(chunks: AsyncIterator[str]) -> None:
+    async for chunk in chunks:
+        get_stdout().write(chunk)
+
+
+async def _stream_array(pages: AsyncIterator[list[FieldChange]]) -> AsyncIterator[str]:
+    yield "["
+    separator = "\n"
+    async for page in pages:
+        for change in page:
+            yield separator + escape_json(change.model_dump_json(indent=2))
+            separator = ",\n"
+    yield "\n]\n"
+
+
+async def _print_changes(pages: AsyncIterator[list[FieldChange]]) -> None:
+    """Print a table under each run, because its people and its reason would not fit into every row."""
+    previous = None
+    async for page in pages:
+        for run, group in groupby(page, lambda change: change.logged_run):
+            changes = list(group)
+            if run != previous:
+                _print_origin(changes[0])
+            previous = run
+            print_table([_describe_change(change) for change in changes], CHANGE_COLUMNS, folded=("name", "changes"))
+            print_line("")
+    if previous is None:
+        print_line("No run has written anything that this selects.")
+
+
+def _print_origin(change: FieldChange) -> None:
+    print_line(f"Run {change.run_id} of source {change.source} on {change.url} [{change.branch}]", "bold")
+    print_line(f"Committed by {change.committer}")
+    if change.approver:
+        print_line(f"Approved by {change.approver}")
+    if change.releaser:
+        print_line(f"Released by {change.releaser}")
+    if change.reason:
+        print_line(f"Reason: {change.reason}")
+    _print_merges([change])
+
+
+def _describe_change(change: FieldChange) -> dict[str, Any]:
+    return {
+        "time": format_time(change.time),
+        "action": change.action if change.confirmed else f"{change.action} (in doubt)",
+        "kind": change.kind,
+        "name": change.name,
+        "changes": _format_change(change.field or "all fields", change),
+    }
+
+
+def _write_attempts(histories: Sequence[History], output: OutputFormat) -> None:
+    _note_shared_name(histories)
+    if output is OutputFormat.TABLE:
+        for item in histories:
+            _print_history(item)
+    else:
+        _write_json(histories, output, stream="history", items="entries")
+
+
+@contextmanager
+def _listing_candidates(command: str) -> Iterator[None]:
     try:
-        results = call_app(context, query)
+        yield
     except AmbiguousNameError as error:
         _print_candidates(command, error.candidates)
         raise
+
+
+def _note_shared_name(results: Sequence[Result]) -> None:
     has_several_on_one_binding = len({item.node.binding_id for item in results}) < len(results)
     if has_several_on_one_binding:
         stderr.print("Several objects have had this name; the latest is first. Pass a node id to select one.")
-    return results
 
 
 def _print_candidates(command: str, candidates: Sequence[Node]) -> None:
@@ -134,7 +291,7 @@ def _print_history(item: History) -> None:
     )
     effective = [entry for entry in entries if entry.outcome in ("applied", "unknown")]
     if not entries:
-        print_line("No run has had to write this object.")
+        print_line("No selected run has had to write this object.")
     elif effective and effective[-1].action == "delete":
         _print_deletion(effective[-1])
     _print_approvals(entries)
@@ -188,7 +345,7 @@ def _print_approvals(entries: Sequence[HistoryEntry]) -> None:
         print_line(f"Run {run_id} was {verb} by {signoff.principal} at {format_time(signoff.at)}: {signoff.reason}")
 
 
-def _print_merges(entries: Sequence[HistoryEntry]) -> None:
+def _print_merges(entries: Sequence[HistoryEntry | FieldChange]) -> None:
     merges = {entry.run_id: entry.merge for entry in entries if entry.merge}
     for run_id, merge in merges.items():
         actor = f" by the Infrahub account {merge.merged_by}" if merge.merged_by else ""
@@ -232,7 +389,7 @@ def _format_changes(entry: HistoryEntry) -> str | None:
     return ", ".join(_format_change(name, change) for name, change in entry.changes.items()) or entry.error
 
 
-def _format_change(name: str, change: ValueChange) -> str:
+def _format_change(name: str, change: ValueChange | FieldChange) -> str:
     new = format_value(change.new)
     if not change.is_old_known:
         return f"{name}: {new}"

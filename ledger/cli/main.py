@@ -67,7 +67,7 @@ SECTIONS = {
         LazyCommand("ownership", "ownership:ownership", "Release or transfer everything that a source claims."),
     ),
     "Audit": (
-        LazyCommand("history", "history:history", "Show every recorded change to an object."),
+        LazyCommand("history", "history:history", "Show what was written, by whom and why."),
         LazyCommand("blame", "history:blame", "Show which run last set each field of an object."),
         LazyCommand("conflicts", "ownership:conflicts", "List the fields on which sources disagree."),
         LazyCommand("drift", "ownership:drift", "List the values that were changed outside the ledger."),

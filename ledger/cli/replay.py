@@ -51,7 +51,7 @@ IdentityOption = Annotated[
 ]
 AfterOption = Annotated[int, typer.Option("--after", min=0, help="Only the events after this position.")]
 FromOption = Annotated[str | None, typer.Option("--from", metavar="WHEN", help="The first event to list.")]
-ToOption = Annotated[str | None, typer.Option("--to", metavar="WHEN", help="The last event to list.")]
+ToOption = Annotated[str | None, typer.Option("--to", metavar="WHEN", help="The last event or day to list.")]
 StateOption = Annotated[bool, typer.Option("--state", help="Show the state of each object instead of events.")]
 StateAtOption = Annotated[str | None, typer.Option("--at", metavar="WHEN", help="The last event for --state.")]
 DiffOption = Annotated[

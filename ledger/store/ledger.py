@@ -8,6 +8,7 @@ from ledger.database.connections import PooledSession, Timeouts
 from ledger.events.catalog import PolicyChanged
 from ledger.store.approvals import ApprovalQueries
 from ledger.store.branches import BranchQueries
+from ledger.store.changes import ChangeQueries
 from ledger.store.history import HistoryQueries
 from ledger.store.inbox import InboxQueries
 from ledger.store.ownership import OwnershipQueries
@@ -35,6 +36,7 @@ class Ledger(
     SourceQueries,
     SnapshotQueries,
     HistoryQueries,
+    ChangeQueries,
     OwnershipQueries,
     ServerQueries,
     TokenQueries,

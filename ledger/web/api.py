@@ -25,6 +25,7 @@ from ledger.app.runs.submit import Receipt
 from ledger.app.sync import schedules
 from ledger.app.tokens import Permission
 from ledger.audit import history, lookup
+from ledger.audit.changes import FieldChange, resolve_filter
 from ledger.audit.history import Blame, History
 from ledger.audit.verify import VerifyReport
 from ledger.core.errors import ApplyLedgerError, NotFoundError, UsageError
@@ -47,6 +48,7 @@ from ledger.web.pagination import (
     UtcDatetime,
     build_page,
     decode_cursor,
+    paginate_changes,
     paginate_list,
     paginate_operations,
     paginate_runs,
@@ -58,6 +60,7 @@ from ledger.web.parameters import (
     ApiQuery,
     BindingFilter,
     BindingId,
+    ChangeParameters,
     CommitRequest,
     DecisionRequest,
     EventPosition,
@@ -246,6 +249,10 @@ class HistoryQuery(ApiQuery):
     limit: int = Field(default=50, ge=1, le=MAX_ITEMS)
 
 
+class ChangesQuery(ChangeParameters, Pagination):
+    """One page of the changes of a destination."""
+
+
 class BlameQuery(ApiQuery):
     """The time of a blame."""
 
@@ -286,6 +293,16 @@ async def find_objects(service: Service, query: Annotated[ObjectQuery, Query()])
     except NotFoundError:
         nodes = []
     return nodes[: query.limit]
+
+
+@_objects.get("/bindings/{binding_id}/history", dependencies=[CAN_AUDIT])
+async def list_changes(
+    service: Service, binding_id: BindingId, query: Annotated[ChangesQuery, Query()]
+) -> Page[FieldChange]:
+    """Return each written field with its run and its people, oldest first, like `apply-ledger history`."""
+    where = query.to_filter()
+    [selection] = await resolve_filter(service.ledger, [await service.get_binding_row(binding_id)], where)
+    return await paginate_changes(service.ledger, where, selection, query.cursor, query.limit)
 
 
 @_objects.get("/bindings/{binding_id}/objects/{object_key}/history", dependencies=[CAN_AUDIT])

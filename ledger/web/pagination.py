@@ -16,9 +16,11 @@ from typing import Annotated, Any, Generic, TypeVar
 
 from pydantic import AfterValidator, AwareDatetime, Field
 
+from ledger.audit.changes import ChangeFilter, FieldChange, list_changes
 from ledger.core.errors import UsageError
 from ledger.core.models import View
 from ledger.lifecycle.run import Run
+from ledger.store.changes import ChangeKey, Selection
 from ledger.store.ledger import Ledger
 from ledger.store.runs import Operation, OperationFilter, RunFilter
 
@@ -84,6 +86,16 @@ async def paginate_operations(
     after = decode_cursor(cursor, scope, (int,))[0] if cursor else -1
     operations = await ledger.list_operations(run, filters, after=after, limit=limit + 1)
     return build_page(operations, limit, scope, lambda operation: (operation.ordinal,))
+
+
+async def paginate_changes(
+    ledger: Ledger, where: ChangeFilter, selection: Selection, cursor: str | None, limit: int
+) -> Page[FieldChange]:
+    """Return a page of ``selection``, oldest first. The cursor belongs to ``where``, so it outlasts new events."""
+    scope = ["changes", selection.binding.id, *astuple(where)]
+    after = ChangeKey(*decode_cursor(cursor, scope, (int, int, str, str))) if cursor else None
+    changes = await list_changes(ledger, selection, after=after, limit=limit + 1)
+    return build_page(changes, limit, scope, lambda change: change.key)
 
 
 def encode_cursor(scope: Sequence[Any], parts: Sequence[Part]) -> str:

@@ -13,6 +13,8 @@ from pydantic import BaseModel, ConfigDict, Field
 
 from ledger.app.runs.decisions import MAX_DECISION_REASON
 from ledger.app.tokens import redact_tokens
+from ledger.audit.bounds import parse_bound
+from ledger.audit.changes import ChangeFilter
 from ledger.core.errors import UsageError
 from ledger.events.commit import Policy, PolicyChanges
 
@@ -56,6 +58,35 @@ class Pagination(ApiQuery):
 
     cursor: Cursor = None
     limit: int = Field(default=50, ge=1, le=MAX_PAGE_SIZE, description="The maximum number of items.")
+
+
+class ChangeParameters(BaseModel):
+    """The filters of ``apply-ledger history``."""
+
+    start: str | None = Field(
+        default=None,
+        alias="from",
+        max_length=64,
+        description="A position, or an ISO 8601 date or time (UTC by default).",
+    )
+    to: str | None = Field(default=None, max_length=64, description="The same, for the end. A date includes that day.")
+    source: SourceName | None = None
+    kind: KindName | None = None
+    actor: str | None = Field(default=None, max_length=1024, description="Who committed, approved or released the run.")
+    object: str | None = Field(
+        default=None, max_length=MAX_IDENTITY_LENGTH, description="A present or former name, or a node ID."
+    )
+
+    def to_filter(self) -> ChangeFilter:
+        """Return the parsed filters, or raise ``UsageError``."""
+        where = ChangeFilter(
+            start=None if self.start is None else parse_bound(self.start, option="'from'"),
+            end=None if self.to is None else parse_bound(self.to, option="'to'", upper=True),
+            source=self.source,
+            kind=self.kind,
+            actor=self.actor,
+        )
+        return where if self.object is None else where.with_object([self.object])
 
 
 async def reject_repeated_input(request: Request) -> None:

@@ -26,5 +26,4 @@ where e.position > (select start_position from ledger.present_life where binding
 alter table ledger.operation add column effect text, add column observed_position bigint,
     add column is_repeat boolean not null default false;
 
-create index field_write_unconfirmed on ledger.field_write (binding_id, position) where not confirmed;
 create index run_by_early_end on ledger.run (ended_at) where state in ('interrupted', 'failed');

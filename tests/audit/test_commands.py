@@ -25,6 +25,35 @@ def apply_source(cli: CommandLine, description: str, reason: str) -> None:
 
 
 @pytest.mark.slow
+def test_history_of_a_period_is_the_same_from_a_verified_export(cli: CommandLine) -> None:
+    apply_source(cli, "warm", "first import")
+    apply_source(cli, "hot", "summer")
+    branch = ("--branch", cli.branch)
+    last = run_json(cli, "history", *branch)[-1]
+    period = ("--from", last["time"], "--to", last["time"][:10])
+
+    table = cli.run("history", *period, *branch).stdout
+    assert ('description: "warm" → "hot"' in table, "summer" in table, "first import" in table) == (True, True, False)
+    _, line = cli.run("history", *period, *branch, "--output", "ndjson").stdout.splitlines()
+    assert json.loads(line) == last
+    [red] = run_json(cli, "history", "red", *period, *branch)
+    assert [entry["reason"] for entry in red["entries"]] == ["summer"]
+
+    [key] = run_json(cli, "checkpoint", "key", "new", "audit")
+    assert cli.run("export", "evidence", *branch).returncode == 0
+    offline = {"APPLY_LEDGER_DATA_DIR": "nowhere", "APPLY_LEDGER_CHECKPOINT_KEYS": "nowhere"}
+    from_export = ("history", *period, "--export", "evidence", "--key", key["key"])
+    assert cli.run(*from_export, **offline).stdout == table
+    report = cli.run(*from_export, "--output", "html", **offline).stdout
+    assert ("passed verification" in report, "It covers the whole period" in report) == (True, True)
+
+    events = cli.folder / "evidence" / "events.ndjson"
+    events.write_text(events.read_text().replace("summer", "winter"))
+    failed = cli.run(*from_export, "--output", "csv", **offline)
+    assert (failed.returncode, failed.stdout) == (9, "")
+
+
+@pytest.mark.slow
 @pytest.mark.rules("C40", "C47")
 def test_history_blame_and_replay_show_who_changed_what(cli: CommandLine) -> None:
     apply_source(cli, "warm", "first import")

@@ -9,7 +9,6 @@ import shutil
 import sys
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
 import duckdb
 import pyarrow.parquet as pq
@@ -170,26 +169,12 @@ def read_code_block(page: str, title: str) -> str:
     return str(code)
 
 
-@pytest.mark.parametrize(
-    ("title", "columns", "expected"),
-    [
-        (
-            "who-changed",
-            "actor, old, new",
-            [("ada", None, "a"), ("bob", "a", "warm"), ("bob", "a", "warm"), ("ada", "warm", "a")],
-        ),
-        ("failures-of-a-month", "error", [("ReadTimeout",), ("PeerNotFoundError",), ("ReadTimeout",)]),
-        ("written-by-a-source", "writes", [(1,)] * 3),
-        ("written-while-x-was-the-writer", "action", [("create",)] * 3 + [("update",)]),
-        ("never-attempted", "run_id, identity", [("run-doubt", '{"name":"blue"}')]),
-    ],
-)
-def test_documented_query_answers_its_question(
-    signed: Path, monkeypatch: pytest.MonkeyPatch, title: str, columns: str, expected: list[Any]
-) -> None:
-    query = read_code_block("how-to/audit.md", title).replace("2026-11-01", "2000-01-01").replace("2026-12", "2999-12")
+def test_documented_query_lists_the_failures(signed: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    query = read_code_block("how-to/audit.md", "failures-of-a-month")
+    query = query.replace("2026-11-01", "2000-01-01").replace("2026-12", "2999-12")
     monkeypatch.chdir(signed / "export")
-    assert duckdb.sql(query).project(columns).fetchall() == expected
+    errors = duckdb.sql(query).project("error").fetchall()
+    assert errors == [("ReadTimeout",), ("PeerNotFoundError",), ("ReadTimeout",)]
 
 
 def run_documented_verifier(export: Path, key: PublicKey, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -19,6 +19,7 @@ from ledger import load_settings
 from ledger.app.context import Context
 from ledger.app.reports.audit import rebuild_projections, verify
 from ledger.app.tokens import Role, create_token
+from tests.schedules.month.audit import WriteRecord, require_same_history_in_export
 from tests.schedules.month.delivery import Delivery, build_schedules
 from tests.schedules.month.history import History
 from tests.schedules.month.model import Model
@@ -56,6 +57,7 @@ async def test_month_harms_no_object_and_ends_equal_to_the_model(
     rng, clock = random.Random(seed), Clock()
     model = Model(rng, seed)
     log: list[str] = []
+    record = WriteRecord(monkeypatch)
     accept_test_cluster(monkeypatch)
     monkeypatch.setattr(hashlib, "scrypt", cache(hashlib.scrypt))  # It is slow on purpose.
     parse_yaml = cache(yaml.load)  # Each pass reads its configuration several times.
@@ -85,3 +87,6 @@ async def test_month_harms_no_object_and_ends_equal_to_the_model(
                 verification = await verify(context, log_only=True)  # The rebuild compares the tables.
                 assert [report.problems for report in verification.reports if not report.is_intact] == []
                 assert [binding for binding in await rebuild_projections(context) if not binding.equal] == []
+                await record.require_same_history(context)
+                if seed == 1:
+                    await require_same_history_in_export(context, tmp_path / "export")

@@ -34,9 +34,10 @@ PAGES = {
     "object-reversed": f"/bindings/1/objects/{OBJECT_PAGES[REVERSED]}",
     "object-endless": f"/bindings/1/objects/{OBJECT_PAGES[ENDLESS]}",
     "object-reference": f"/bindings/1/objects/{SITE_PAGE}",
+    "history": "/history",
     "conflicts": "/conflicts",
     "status": "/status",
 }
 
-EMPTY_PAGES = ("home", "search", "runs", "plans", "objects", "conflicts", "status")
+EMPTY_PAGES = ("home", "search", "runs", "plans", "objects", "history", "conflicts", "status")
 """The pages that exist in an empty ledger."""

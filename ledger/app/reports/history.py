@@ -5,19 +5,34 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from contextlib import asynccontextmanager
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any, NamedTuple
 
 from ledger.app.context import Context
-from ledger.app.lookup import find_run_binding, parse_run_id, select_binding, select_bindings, select_bindings_in_use
+from ledger.app.lookup import (
+    find_run_binding,
+    parse_run_id,
+    require_one_binding,
+    select_binding,
+    select_bindings,
+    select_bindings_in_use,
+)
+from ledger.app.reports.audit import open_exported
 from ledger.app.runs.branches import try_noticing_endings
 from ledger.audit.bounds import Bound, resolve_lower_bound, resolve_upper_bound
-from ledger.audit.history import Blame, History, get_blame, get_history
+from ledger.audit.changes import ChangeFilter, resolve_filter
+from ledger.audit.history import Blame, History, HistoryEntry, get_blame, get_history
 from ledger.audit.lookup import Identity, ObjectSelector, find_nodes, parse_selector, require_known_kind
+from ledger.audit.report import stream_report
 from ledger.audit.state import ObjectState, StateChange, get_state, list_state_changes, list_states
+from ledger.audit.verify import VerifyReport
+from ledger.core.text import format_count
 from ledger.database.log import BindingRow
 from ledger.events.catalog import StoredEvent
+from ledger.store.changes import Selection
 from ledger.store.history import Node, Order
 from ledger.store.ledger import Ledger
 
@@ -70,6 +85,90 @@ class ChangeRecord:
     def to_dict(self) -> dict[str, Any]:
         """Return the record as a flat JSON object."""
         return {"url": self.url, "branch": self.branch, "from": self.start, "to": self.end, **self.change.to_dict()}
+
+
+@dataclass(frozen=True, slots=True)
+class ExportInput:
+    """An export to read instead of the database, with the arguments of its verification."""
+
+    folder: Path
+    checkpoints: Sequence[Path] = ()
+    keys: Sequence[str] = ()
+    accept_unsigned: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class SelectedHistory:
+    """What a filter selects in each binding of a ledger. Only an export has a ``verification``."""
+
+    ledger: Ledger
+    where: ChangeFilter
+    selections: list[Selection]
+    verification: VerifyReport | None = None
+
+    def stream_report(self) -> AsyncIterator[str]:
+        """Yield the HTML of the audit report. Raise ``UsageError`` unless exactly one binding is selected."""
+        require_one_binding([selection.binding for selection in self.selections])
+        return stream_report(self.ledger, self.where, self.selections[0], self.verification)
+
+    async def list_attempts(self, selector: ObjectSelector) -> list[History]:
+        """Return the selected attempts to write an object, including those that wrote nothing."""
+        selections = {selection.binding.id: selection for selection in self.selections}
+        histories = []
+        for node in await find_nodes(self.ledger, list(selections), selector):
+            whole = await get_history(self.ledger, node)
+            entries = [entry for entry in whole.entries if _is_selected(selections[node.binding_id], entry)]
+            histories.append(whole.model_copy(update={"entries": entries}))
+        return histories
+
+
+def _is_selected(selection: Selection, entry: HistoryEntry) -> bool:
+    deciders = [signoff.principal for signoff in (entry.approval, entry.release) if signoff]
+    is_in_period = selection.after < entry.position <= selection.until
+    return is_in_period and selection.includes_run(entry.source, entry.committer, *deciders)
+
+
+@asynccontextmanager
+async def open_history(
+    context: Context,
+    where: ChangeFilter,
+    *,
+    url: str | None = None,
+    branch: str | None = None,
+    export: ExportInput | None = None,
+) -> AsyncIterator[SelectedHistory]:
+    """Select changes in the ledger, or in an export after verifying it.
+
+    Raises:
+        NotFoundError: There is no such object, kind, source or person.
+        TamperingError: The export has failed its verification.
+    """
+    if export is not None:
+        async with open_exported(
+            context,
+            export.folder,
+            checkpoints=export.checkpoints,
+            keys=export.keys,
+            accept_unsigned=export.accept_unsigned,
+        ) as (verification, ledger):
+            [report] = verification.reports
+            context.reporter.info(" ".join(["The export has passed verification.", *report.describe_proof()]))
+            for limit in report.describe_limits():
+                context.reporter.warning(limit)
+            rows = await select_bindings(ledger, report.url, report.branch)
+            yield SelectedHistory(ledger, where, await resolve_filter(ledger, rows, where), report)
+        return
+
+    ledger = await context.get_existing_ledger()
+    await try_noticing_endings(context, url)
+    rows = await select_bindings_in_use(ledger, url, branch)
+    await ledger.catch_up()  # Also the tables of merged branches, which have their operations.
+    selections = await resolve_filter(ledger, rows, where)
+    if lag := sum(selection.lag for selection in selections):
+        context.reporter.warning(
+            f"This history lacks the last {format_count(lag, 'event')}, which the ledger's tables do not include yet."
+        )
+    yield SelectedHistory(ledger, where, selections)
 
 
 async def history(

@@ -24,8 +24,10 @@
     The person who merges and closes Proposed Changes in Infrahub.
 ``proposals``
     The same loop with delivery by Proposed Change, and the invariants that this adds.
+``audit``
+    The comparison of ``history`` with what the sandbox has written, at the end of the month.
 """
 
 import pytest
 
-pytest.register_assert_rewrite("tests.schedules.month.proposals")
+pytest.register_assert_rewrite("tests.schedules.month.audit", "tests.schedules.month.proposals")

@@ -35,7 +35,7 @@ from ledger.events.catalog import (
 from ledger.events.commit import PlanCommit, Policy, commit_id, format_utc
 from ledger.plan.canonical import canonical_json_bytes, canonical_operation_id, object_key
 from ledger.plan.coverage import is_changed, summarise_coverage
-from ledger.plan.holds import Hold
+from ledger.plan.holds import Hold, HoldCause
 from ledger.plan.manifest import artifact_digest, encode_checksum_body, plan_checksum
 from ledger.plan.model import PlannedOperation
 from ledger.store.inbox import CommandState
@@ -192,13 +192,13 @@ class Recorder:
             self.binding_id, run_id=plan.run_id, principal=Principal(name=by), reason=reason, policy=Policy()
         )
 
-    async def requested(self, plan: RecordedPlan) -> AppendResult:
+    async def requested(self, plan: RecordedPlan, cause: HoldCause = "approval_rule") -> AppendResult:
         """Append ``approval.requested``."""
         body = ApprovalRequested(
             plan_checksum=plan.checksum,
             source=plan.source,
-            holds=[Hold(cause="approval_rule", reason="it is risky")],
-            needs_approver=True,
+            holds=[Hold(cause=cause, reason="it is risky")],
+            needs_approver=cause == "approval_rule",
             fingerprint="f" * 64,
             policy=Policy(),
             created_at="2026-01-01T00:00:00+00:00",

@@ -1,0 +1,287 @@
+"""What was written in a period, by whom, why and with whose approval, as one row for each field (ADR 0054).
+
+For example, a run changes the serial of ``sw1`` on a branch on Monday, and the branch is merged on Tuesday. The default
+branch then has one change, whose ``written_at`` is Monday and whose ``time`` is Tuesday. A period is a range of
+positions in one log, so that change belongs to Tuesday, and the merge adds nothing to a report of Monday.
+"""
+
+from __future__ import annotations
+
+import csv
+import io
+import json
+import re
+from collections.abc import AsyncIterator, Collection, Iterable, Sequence
+from dataclasses import dataclass, replace
+from datetime import datetime
+from typing import Any, Self
+
+from pydantic import Field
+
+from ledger.audit.bounds import Bound, resolve_lower_bound, resolve_upper_bound
+from ledger.audit.lookup import Identity, ObjectSelector, find_nodes, parse_selector, require_known_kind
+from ledger.core.errors import NotFoundError, TamperingError, UsageError
+from ledger.core.models import Position, View
+from ledger.core.principal import Principal
+from ledger.core.text import escape_text, with_close_match
+from ledger.database.connections import Record
+from ledger.database.log import BindingRow
+from ledger.events.commit import format_utc
+from ledger.lifecycle.run import Run
+from ledger.plan.describe import format_value
+from ledger.plan.records import asserted_fields
+from ledger.store.changes import ChangeKey, LoggedRun, Selection
+from ledger.store.history import Action, Node, RecordedMerge
+from ledger.store.ledger import Ledger
+from ledger.store.runs import RunFilter
+
+PAGE_SIZE = 2000
+
+
+@dataclass(frozen=True, slots=True)
+class ChangeFilter:
+    """The changes that a user asks for. A change must match every field that is set.
+
+    Attributes:
+        start, end: The first and the last position or time.
+        actor: The name of a run's committer, approver or releaser, whether it is proven or claimed.
+        selector: The object.
+    """
+
+    start: Bound | None = None
+    end: Bound | None = None
+    source: str | None = None
+    kind: str | None = None
+    actor: str | None = None
+    selector: ObjectSelector | None = None
+
+    def with_object(self, terms: Sequence[str | Identity]) -> Self:
+        """Return the filter for the object that ``terms`` name, as in ``parse_selector``. ``kind`` helps to find it."""
+        selector = parse_selector(terms)
+        if self.kind is not None and selector.kind not in (None, self.kind):
+            raise UsageError("The object has another kind than the filter.", next_action="give only one kind")
+        return replace(self, selector=replace(selector, kind=selector.kind or self.kind))
+
+
+class FieldChange(View):
+    """One field that a run has written, or may have written."""
+
+    time: datetime = Field(description="When the write was recorded or, if it was made on a branch, its merge.")
+    action: Action = Field(description="`unlink` means that a peer of the object was deleted.")
+    kind: str
+    name: str = Field(description="As the operation named the object. Its latest name if a delete only reached it.")
+    field: str | None = Field(description="Null for an unconfirmed create, which has all of its fields in `new`.")
+    old: Any = Field(description="The value that the plan observed.")
+    new: Any
+    is_old_known: bool
+    peer_ids: list[str | None] | None = Field(description="The node ID of each peer in `new`, where known.")
+    confirmed: bool = Field(description="False if it is not known whether the write had an effect.")
+    source: str
+    run_id: str
+    reason: str
+    committer: Principal
+    approver: Principal | None
+    releaser: Principal | None = Field(description="Who released a guard. That is not an approval.")
+    merge: RecordedMerge | None
+    written_at: datetime
+    node_id: str | None
+    node_key: str = Field(description="Identifies the object in URLs.")
+    url: str
+    branch: str
+    position: Position = Field(description="The event of the outcome or, for a write on a branch, of its merge.")
+    branch_position: Position = Field(description="The event of the outcome in the log of that branch, or 0.")
+    run_binding_id: int = Field(description="The binding to which the run was committed.")
+    log_binding_id: int = Field(description="The binding whose log has the outcome.")
+
+    @property
+    def logged_run(self) -> LoggedRun:
+        """Its run. The id alone is ambiguous, because a plan can be committed to several branches."""
+        return LoggedRun(self.log_binding_id, self.run_id)
+
+    @property
+    def key(self) -> ChangeKey:
+        """Its place in the history."""
+        return ChangeKey(self.position, self.branch_position, self.node_key, self.field or "")
+
+
+async def resolve_filter(ledger: Ledger, bindings: Sequence[BindingRow], where: ChangeFilter) -> list[Selection]:
+    """Return what a filter selects in each binding, as far as the tables include its log.
+
+    Raises:
+        NotFoundError: The ledger has no such object, kind, source or person. A typo must not look like a quiet month.
+        UsageError: The period ends before it starts.
+    """
+    binding_ids = [binding.id for binding in bindings]
+    _require_order(where.start, where.end)
+    await require_known_kind(ledger, binding_ids, where.kind)
+    if where.source is not None:
+        _require_known("of the source", where.source, await ledger.list_run_sources())
+    if where.actor is not None:
+        _require_known("by", where.actor, await ledger.list_run_people())
+    node_keys = None
+    if where.selector is not None:
+        node_keys = await _list_node_keys(ledger, await find_nodes(ledger, binding_ids, where.selector))
+
+    selections = []
+    for binding in bindings:
+        after = await resolve_lower_bound(ledger, binding, where.start)
+        end = await resolve_upper_bound(ledger, binding, where.end)
+        until = min(end, await ledger.get_projected_position(binding.id))
+        lag = max(end - max(until, after), 0)
+        selections.append(Selection(binding, after, until, lag, where.source, where.kind, node_keys, where.actor))
+    return selections
+
+
+def _require_order(start: Bound | None, end: Bound | None) -> None:
+    are_positions_reversed = isinstance(start, int) and isinstance(end, int) and start > end
+    are_times_reversed = isinstance(start, datetime) and isinstance(end, datetime) and start > end
+    if are_positions_reversed or are_times_reversed:
+        raise UsageError("The period ends before it starts.", next_action="swap its start and its end")
+
+
+def _require_known(relation: str, name: str, known: Collection[str]) -> None:
+    if name not in known:
+        raise NotFoundError(
+            f"The ledger has no run {relation} {with_close_match(name, known)}.",
+            next_action="check the name in the list of runs",
+        )
+
+
+async def _list_node_keys(ledger: Ledger, nodes: Iterable[Node]) -> list[str]:
+    keys = []
+    for node in nodes:
+        names = await ledger.list_node_names(node.binding_id, [node.key])
+        keys += [node.key, *(name.object_key.hex() for name in names)]
+    return keys
+
+
+async def list_changes(
+    ledger: Ledger, selection: Selection, *, after: ChangeKey | None = None, limit: int = PAGE_SIZE
+) -> list[FieldChange]:
+    """Return the selected changes that follow a key, oldest first.
+
+    Raises:
+        TamperingError: The tables contradict each other.
+    """
+    rows = await ledger.list_change_rows(selection, after, limit)
+    if not rows:
+        return []
+    runs = await load_runs(ledger, {LoggedRun(row["log_id"], row["run_id"]) for row in rows})
+    merge_positions = {row["position"] for row in rows if row["branch_position"]}
+    merges = {merge.position: merge for merge in await ledger.list_merges(selection.binding.id, merge_positions)}
+    origins = {logged: _describe_origin(run, selection.binding) for logged, run in runs.items()}
+    changes = []
+    for row in rows:
+        origin = origins[LoggedRun(row["log_id"], row["run_id"])]
+        changes.append(FieldChange(**_decode_row(row), **origin, merge=merges.get(row["position"])))
+    return changes
+
+
+async def iter_pages(ledger: Ledger, selections: Iterable[Selection]) -> AsyncIterator[list[FieldChange]]:
+    """Yield all selected changes in pages that are not empty, oldest first within each binding."""
+    for selection in selections:
+        after = None
+        while page := await list_changes(ledger, selection, after=after, limit=PAGE_SIZE):
+            yield page
+            after = page[-1].key
+
+
+async def load_runs(ledger: Ledger, wanted: Collection[LoggedRun]) -> dict[LoggedRun, Run]:
+    """Return runs with their decisions, even if those are in another log. Raise ``TamperingError`` if one is gone."""
+    found = await ledger.list_runs(RunFilter(run_ids=[logged.run_id for logged in wanted]), limit=None)
+    runs = {LoggedRun(run.outcome_binding_id, run.run_id): run for run in found}
+    for logged in wanted:
+        if logged not in runs:
+            raise _build_missing_row_error(f"run {logged.run_id}")
+    return {logged: runs[logged] for logged in wanted}
+
+
+def _describe_origin(run: Run, binding: BindingRow) -> dict[str, Any]:
+    return {
+        "source": run.source,
+        "reason": run.reason,
+        "committer": run.committer,
+        "approver": run.approver,
+        "releaser": run.releaser,
+        "run_binding_id": run.binding_id,
+        "log_binding_id": run.outcome_binding_id,
+        "url": binding.url,
+        "branch": binding.branch,
+    }
+
+
+def _decode_row(row: Record) -> dict[str, Any]:
+    if row["kind"] is None:
+        raise _build_missing_row_error(f"node {row['node_id']}")
+    values = dict(row.items())
+    values["is_old_known"] = row["old"] is not None
+    values["old"] = None if row["old"] is None else json.loads(row["old"])
+    values["new"] = json.loads(row["new"])
+    if row["node_id"] is None:  # An unconfirmed create comes with the line of its plan.
+        values["field"] = None
+        values["new"] = asserted_fields(values["new"])
+    return values
+
+
+def _build_missing_row_error(subject: str) -> TamperingError:
+    return TamperingError(f"The ledger's tables lack the {subject}.", next_action="run `apply-ledger verify`")
+
+
+# CSV
+
+# fmt: off
+CSV_COLUMNS = (
+    "time", "action", "kind", "name", "field", "old", "new", "confirmed", "source", "run_id", "reason",
+    "committer", "committer_proof", "approver", "approver_proof", "releaser", "releaser_proof",
+    "proposal_url", "merged_branch", "merged_by", "merged_at", "written_at", "node_id", "url", "branch", "position",
+)
+# fmt: on
+_FORMULA = re.compile(r"""[ "]*[-+=@－＋＝＠]""")
+
+
+async def stream_csv(ledger: Ledger, selections: Iterable[Selection]) -> AsyncIterator[str]:
+    """Yield the selected changes as CSV, in which a spreadsheet takes no cell for a formula."""
+    yield _encode_csv([CSV_COLUMNS])
+    async for page in iter_pages(ledger, selections):
+        yield _encode_csv(_list_cells(change) for change in page)
+
+
+def _list_cells(change: FieldChange) -> list[Any]:
+    cells = vars(change) | {
+        "old": format_value(change.old, limit=None) if change.is_old_known else None,
+        "new": format_value(change.new, limit=None),
+        "confirmed": "yes" if change.confirmed else "no",
+    }
+    for role in ("committer", "approver", "releaser"):
+        if principal := cells[role]:
+            cells[role] = principal.name
+            cells[f"{role}_proof"] = principal.proof
+    if merge := change.merge:
+        cells["proposal_url"] = merge.proposal_url
+        cells["merged_branch"] = merge.branch
+        cells["merged_by"] = merge.merged_by
+        cells["merged_at"] = merge.merged_at
+    return [cells.get(column) for column in CSV_COLUMNS]
+
+
+def _encode_csv(rows: Iterable[Sequence[Any]]) -> str:
+    buffer = io.StringIO()
+    writer = csv.writer(buffer, quoting=csv.QUOTE_ALL)
+    for row in rows:
+        writer.writerow([_format_cell(value) for value in row])
+    return buffer.getvalue()
+
+
+def _format_cell(value: Any) -> str:
+    if value is None:
+        return ""
+    if isinstance(value, datetime):
+        return format_utc(value)
+    text = escape_text(str(value))
+    if ";" in text:  # In many locales, a spreadsheet starts a new cell there, whatever the quotes say.
+        return ";".join(_defuse_formula(part) for part in text.split(";"))
+    return _defuse_formula(text)
+
+
+def _defuse_formula(text: str) -> str:
+    return f"'{text}" if _FORMULA.match(text) else text

@@ -1,0 +1,80 @@
+"""Queries for the changes of a period. They read the projection tables as of their cursor."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from ledger.core.principal import Principal
+from ledger.database.connections import Record, Session
+from ledger.database.log import BindingRow
+
+
+@dataclass(frozen=True, slots=True)
+class Selection:
+    """Some changes of one binding. A filter that is None selects all.
+
+    Attributes:
+        after, until: The position before the first selected event, and that of the last.
+        lag: The number of events after ``until`` that were asked for, but that the tables do not include yet.
+        node_keys: The node ids of the selected objects, and the object keys of their names in hex.
+        actor: The name of a run's committer, approver or releaser.
+    """
+
+    binding: BindingRow
+    after: int
+    until: int
+    lag: int = 0
+    source: str | None = None
+    kind: str | None = None
+    node_keys: Sequence[str] | None = None
+    actor: str | None = None
+
+    def includes_run(self, source: str, *people: Principal | None) -> bool:
+        """Return whether a run of this source, with this committer, approver and releaser, is selected."""
+        names = [principal.name for principal in people if principal]
+        return self.source in (None, source) and self.actor in (None, *names)
+
+
+class ChangeKey(NamedTuple):
+    """The place of a change in the history of a binding."""
+
+    position: int
+    branch_position: int = 0
+    node_key: str = ""
+    field: str = ""
+
+
+class LoggedRun(NamedTuple):
+    """The id of a run, with the binding whose log has its outcomes."""
+
+    log_id: int
+    run_id: str
+
+
+class ChangeQueries:
+    """The methods of ``Ledger`` behind the history of a period."""
+
+    _session: Session
+
+    async def list_change_rows(self, selection: Selection, after: ChangeKey | None, limit: int) -> list[Record]:
+        """Return the rows of the query ``field_changes`` that follow a key, oldest first."""
+        start = ChangeKey(selection.after + 1)
+        key = max(after or start, start)
+        filters = (selection.source, selection.kind, selection.node_keys, selection.actor)
+        return await self._session.fetch_all(
+            "field_changes", selection.binding.id, *key, selection.until, *filters, limit
+        )
+
+    async def list_started_runs(self, binding_id: int, after: int, until: int) -> list[LoggedRun]:
+        """Return the runs that started, resumed or were merged after one position and up to another."""
+        return [LoggedRun(*row) for row in await self._session.fetch_all("started_runs", binding_id, after, until)]
+
+    async def list_run_sources(self) -> list[str]:
+        """Return the sources of all runs, sorted."""
+        return [row["source"] for row in await self._session.fetch_all("run_sources")]
+
+    async def list_run_people(self) -> list[str]:
+        """Return the names of all who have committed, approved or released a run, sorted."""
+        return [row["name"] for row in await self._session.fetch_all("run_people")]

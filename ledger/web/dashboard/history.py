@@ -1,0 +1,89 @@
+"""The page with the changes of a period, and its downloads."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from typing import Annotated, Literal
+
+from fastapi import APIRouter, Query, Request
+from starlette.responses import Response, StreamingResponse
+
+from ledger.app.lookup import select_bindings_in_use
+from ledger.audit.changes import resolve_filter, stream_csv
+from ledger.audit.report import stream_report
+from ledger.core.errors import NotFoundError, UsageError
+from ledger.web.auth import CAN_AUDIT
+from ledger.web.dashboard.rendering import PageQuery, render
+from ledger.web.pagination import paginate_changes
+from ledger.web.parameters import BindingFilter, BindingId, ChangeParameters, Cursor
+from ledger.web.service import Service
+
+router = APIRouter(dependencies=[CAN_AUDIT])
+
+CHANGES_PER_PAGE = 100
+_BYTE_ORDER_MARK = "\ufeff"
+"""Without it, Excel does not read a file as UTF-8."""
+
+
+class HistoryPageQuery(ChangeParameters, PageQuery):
+    """Filters of the history. The default destination is the oldest one in use."""
+
+    binding: BindingFilter = None
+    cursor: Cursor = None
+
+
+class DownloadQuery(ChangeParameters, PageQuery):
+    """Filters and format of a download."""
+
+    output: Literal["csv", "html"] = "csv"
+
+
+@router.get("/history")
+async def show_history(request: Request, service: Service, query: Annotated[HistoryPageQuery, Query()]) -> Response:
+    """Show the selected changes of one destination, oldest first."""
+    ledger = service.ledger
+    bindings = {row.id: row for row in await select_bindings_in_use(ledger, None, None)}
+    if query.binding is not None:
+        bindings[query.binding] = await service.get_binding_row(query.binding)
+    binding_id = query.binding or min(bindings, default=None)
+    selection, page, error = None, None, None
+    if binding_id is not None:
+        try:
+            where = query.to_filter()
+            [selection] = await resolve_filter(ledger, [bindings[binding_id]], where)
+            page = await paginate_changes(ledger, where, selection, query.cursor, CHANGES_PER_PAGE)
+        except (NotFoundError, UsageError) as mistake:  # Keep the form, so that a typo can be corrected.
+            error = mistake
+    return render(
+        request,
+        "history.html",
+        title="History",
+        current="/history",
+        status=422 if error else 200,
+        bindings=bindings,
+        binding_id=binding_id,
+        query=query,
+        filters=query.model_dump(exclude={"binding", "cursor"}, exclude_none=True, by_alias=True),
+        selection=selection,
+        page=page,
+        error=error,
+    )
+
+
+@router.get("/bindings/{binding_id}/history/download")
+async def download_history(
+    service: Service, binding_id: BindingId, query: Annotated[DownloadQuery, Query()]
+) -> Response:
+    """Send all selected changes as CSV, or as the audit report."""
+    ledger, where = service.ledger, query.to_filter()
+    [selection] = await resolve_filter(ledger, [await service.get_binding_row(binding_id)], where)
+    chunks = stream_csv(ledger, [selection]) if query.output == "csv" else stream_report(ledger, where, selection)
+    first = await anext(chunks)  # An error up to here still gets its page.
+
+    async def send() -> AsyncIterator[str]:
+        yield _BYTE_ORDER_MARK + first
+        async for chunk in chunks:
+            yield chunk
+
+    headers = {"Content-Disposition": f'attachment; filename="history.{query.output}"'}
+    return StreamingResponse(send(), media_type=f"text/{query.output}", headers=headers)

@@ -1,0 +1,93 @@
+-- The changes of a period, for `history` and its report (ADR 0054).
+
+-- name: field_changes
+-- Up to $11 written fields of binding $1, after the key ($2, $3, $4, $5) and up to position $6. Each filter may be
+-- null: the source $7, the kind $8, the node keys $9 and the person $10.
+--
+-- A merged write has the position of its merge. Its run and its operation are in the rows of its branch, `log_id`.
+with run_of_person as (
+    -- A proposed run is decided on the default branch, and writes to a branch of its own.
+    select b.id as log_id, r.run_id
+    from ledger.run r
+    join ledger.binding b on (b.url, b.branch) = (r.url, coalesce(r.details #>> '{proposal,branch}', r.branch))
+    where $10::text in (r.actor, r.approved_by, r.released_by)
+), write as (
+    select w.position, w.branch_position, w.node_id as node_key, w.field, w.node_id, log.id as log_id, w.run_id,
+           w.recorded_at, w.action, w.old, w.new, w.peer_ids, w.confirmed
+    from ledger.field_write w
+    cross join lateral (
+        select case w.branch_position when 0 then $1::bigint else (
+            select branch_binding_id from ledger.merge where binding_id = $1 and position = w.position) end as id
+    ) log
+    where w.binding_id = $1 and (w.position, w.branch_position, w.node_id, w.field) > ($2, $3, $4, $5)
+      and w.position <= $6
+      and ($7::text is null or w.source = $7)
+      and ($8::text is null or $8 = (select kind from ledger.node where binding_id = $1 and node_id = w.node_id))
+      and ($9::text[] is null or w.node_id = any ($9))
+      and ($10 is null or (log.id, w.run_id) in (select * from run_of_person))
+      -- A write that was sent again, although its effect had been seen, is no second change.
+      and (log.id, coalesce(nullif(w.branch_position, 0), w.position)) not in (
+          select binding_id, position from ledger.operation where is_repeat)
+    -- This is the order of an index. The subquery makes the planner follow it, even without statistics.
+    order by w.position, w.branch_position
+    fetch first (select $11::bigint) rows with ties
+), unknown_create as (
+    -- It has no node, and so no rows in field_write. One row without a field stands for the whole object.
+    select place.position, place.branch_position, encode(o.object_key, 'hex') as node_key, '' as field, o.node_id,
+           o.binding_id as log_id, o.run_id, o.recorded_at, o.action, null::jsonb as old, p.line::jsonb as new,
+           null::text[] as peer_ids, false as confirmed
+    from ledger.operation o
+    cross join lateral (
+        select o.position, 0::bigint as branch_position
+        where o.binding_id = $1
+          and o.position > all (select position from ledger.event where binding_id = $1 and kind = 'branch.opened')
+        union all
+        select position, o.position from ledger.merge
+        where binding_id = $1 and branch_binding_id = o.binding_id and o.binding_id <> $1
+          and o.position between opened_position and head_position
+    ) place
+    cross join lateral (
+        select line from ledger.artifact a join ledger.plan_operation using (plan_checksum)
+        where (a.binding_id, a.run_id, ordinal) = (o.binding_id, o.run_id, o.ordinal) limit 1
+    ) p
+    where o.outcome = 'unknown' and o.node_id is null
+      and (place.position, place.branch_position, encode(o.object_key, 'hex')) > ($2, $3, $4) and place.position <= $6
+      and ($7 is null or o.source = $7)
+      and ($8 is null or o.kind = $8)
+      and ($9 is null or encode(o.object_key, 'hex') = any ($9))
+      and ($10 is null or (o.binding_id, o.run_id) in (select * from run_of_person))
+      and not exists (
+          select from ledger.field_write
+          where (binding_id, position, branch_position) = ($1, place.position, place.branch_position) offset 0)
+), page as (
+    select * from write union all select * from unknown_create
+    order by position, branch_position, node_key, field
+    limit $11
+)
+select c.position, c.branch_position, c.node_key, c.field, c.node_id, c.log_id, c.run_id, c.action, c.old, c.new,
+       c.peer_ids, c.confirmed, c.recorded_at as written_at, object.kind, object.name,
+       case c.branch_position when 0 then c.recorded_at else (
+           select recorded_at from ledger.event where binding_id = $1 and position = c.position) end as time
+from page c
+left join lateral (
+    -- The operation has the name of that time, but does not name the other objects that a delete has reached.
+    select kind, name from ledger.operation
+    where (binding_id, position) = (c.log_id, coalesce(nullif(c.branch_position, 0), c.position))
+      and node_id is not distinct from c.node_id
+    union all
+    select kind, name from ledger.node where binding_id = $1 and node_id = c.node_id
+    limit 1
+) object on true
+order by c.position, c.branch_position, c.node_key, c.field;
+
+-- name: started_runs
+-- The runs that started or resumed on binding $1, or were merged into it, at positions ($2, $3].
+select distinct log_binding_id as log_id, run_id from ledger.effective_event
+where binding_id = $1 and position > $2 and position <= $3 and kind in ('run.started', 'run.resumed');
+
+-- name: run_sources
+select distinct source from ledger.run order by source;
+
+-- name: run_people
+select distinct name from ledger.run, unnest(array[actor, approved_by, released_by]) as name
+where name is not null order by name;

@@ -1,0 +1,229 @@
+"""The history of a period, its CSV and the audit report."""
+
+from __future__ import annotations
+
+import csv
+import html
+import io
+import json
+import re
+from datetime import timedelta
+from pathlib import Path
+
+import pytest
+from pydantic import SecretStr
+
+from ledger.app.tokens import generate_token
+from ledger.audit import changes
+from ledger.audit.bounds import parse_bound
+from ledger.audit.changes import ChangeFilter, FieldChange, iter_pages, resolve_filter, stream_csv
+from ledger.audit.checkpoint import publish_checkpoint
+from ledger.audit.keys import KeyFolder
+from ledger.audit.report import stream_report
+from ledger.core.errors import NotFoundError, UsageError
+from ledger.core.principal import Principal
+from ledger.events.catalog import EventKind, LossAccepted, PolicyChanged, Precedence
+from ledger.plan.holds import HoldCause
+from ledger.store.changes import Selection
+from ledger.store.ledger import Ledger
+from tests.projections.tags import Tags, claim, delete_tags
+from tests.support.ledgers.audit_scenario import commit, make_covered_plan, tag
+from tests.support.ledgers.branches import close_branch, open_branch
+from tests.support.ledgers.recorded_runs import BINDING, Recorder
+from tests.support.ledgers.tampering import edit
+from tests.support.plans.operations import create
+
+ALL = ChangeFilter()
+
+
+@pytest.fixture(autouse=True)
+def _small_pages(monkeypatch: pytest.MonkeyPatch) -> None:
+    """End pages in the middle of writes."""
+    monkeypatch.setattr(changes, "PAGE_SIZE", 2)
+
+
+async def select(ledger: Ledger, where: ChangeFilter) -> list[Selection]:
+    await ledger.catch_up()
+    return await resolve_filter(ledger, (await ledger.list_bindings())[:1], where)
+
+
+async def read(ledger: Ledger, where: ChangeFilter = ALL) -> list[FieldChange]:
+    return [change async for page in iter_pages(ledger, await select(ledger, where)) for change in page]
+
+
+async def read_report(ledger: Ledger, where: ChangeFilter = ALL) -> dict[str, str]:
+    """Return the text of each section of exceptions by its id, and that of the whole report under "all"."""
+    [selection] = await select(ledger, where)
+    document = "".join([chunk async for chunk in stream_report(ledger, where, selection)])
+    assert not re.search(r"<script|<img|<link|\u202e", document)
+    parts = [("all", document), *re.findall(r'<section id="(\w+)">(.*?)</section>', document, re.DOTALL)]
+    return {name: " ".join(html.unescape(re.sub(r"<[^>]*>", " ", part)).split()) for name, part in parts}
+
+
+@pytest.mark.rules("G5")
+async def test_changes_are_what_was_or_may_have_been_written(projected: Ledger) -> None:
+    found = await read(projected)
+    descriptions = [item for item in found if item.field == "description"]
+    assert [(item.name, item.old, item.new, item.confirmed, str(item.committer)) for item in descriptions[2:]] == [
+        ("red", "a", "warm", False, "bob (claimed)"),
+        ("red", "a", "warm", True, "bob (claimed)"),
+        ("red", "warm", "a", False, "ada (claimed)"),
+    ]
+    assert [item.key for item in found] == sorted({item.key for item in found})
+    assert len(found) == 14
+
+
+async def test_filters_select_by_period_source_person_and_object(projected: Ledger) -> None:
+    found = await read(projected)
+    update = [item for item in found if item.run_id == "run-update"]
+    assert await read(projected, ChangeFilter(update[0].time, update[-1].time)) == update
+    assert await read(projected, ChangeFilter(source="library")) == update
+    assert await read(projected, ChangeFilter(actor="bob")) == update
+    assert await read(projected, ChangeFilter(actor="bob", source="netbox")) == []
+    assert await read(projected, ALL.with_object(["blue"])) == [item for item in found if item.name == "blue"]
+
+
+async def test_date_at_the_end_of_a_period_includes_that_day(projected: Ledger) -> None:
+    found = await read(projected)
+    for day, expected in [(found[-1].time, found), (found[0].time - timedelta(days=1), [])]:
+        end = parse_bound(f"{day:%Y-%m-%d}", option="--to", upper=True)
+        assert await read(projected, ChangeFilter(end=end)) == expected
+
+
+async def test_mistaken_filter_is_no_empty_history(projected: Ledger) -> None:
+    for where in (ChangeFilter(source="netbx"), ChangeFilter(actor="Bob"), ChangeFilter(kind="BuiltinTags")):
+        with pytest.raises(NotFoundError, match="did you mean"):
+            await read(projected, where)
+    with pytest.raises(UsageError, match="ends before it starts"):
+        await read(projected, ChangeFilter(9, 3))
+
+
+@pytest.mark.rules("G5")
+async def test_unconfirmed_create_is_listed_although_it_has_no_node(recording: Recorder) -> None:
+    tags, ledger = Tags(recording), recording.ledger
+    await tags.run("a", tag("red", note="new"), last="unknown")
+    await tags.run("a", tag("red"), create("LocationSite", {"name": "ams"}, {"name": "ams"}))
+    await tags.run("a", tag("red"), last="unknown")
+    found = await read(ledger, ALL.with_object(["red"]))
+    assert [(item.field, item.new, item.confirmed) for item in found] == [
+        (None, {"name": "red", "note": "new"}, False),
+        ("name", "red", True),
+        ("name", "red", False),
+    ]
+    assert [item.name for item in await read(ledger, ChangeFilter(kind="LocationSite"))] == ["ams"]
+
+
+async def test_write_on_a_branch_belongs_to_the_period_of_its_merge(recording: Recorder) -> None:
+    ledger, binding = recording.ledger, BINDING.with_branch("week1")
+    binding_id = await ledger.register_binding(binding)
+    lease = await recording.writer.claim(binding_id, owner="tests", ttl=60, settle=0, host="host")
+    branch = Tags(Recorder(ledger, recording.writer, binding_id, lease, binding))
+    for name, merged in [("never", False), ("red", True)]:
+        await open_branch(branch.recording, recording)
+        await branch.run("a", tag(name))
+        await branch.run("a", tag(f"{name}-lost"), last="unknown")
+        await close_branch(branch.recording, recording, merged=merged)
+
+    red, lost = await read(ledger)
+    assert [(item.name, item.merge and item.merge.merged_by) for item in (red, lost)] == [
+        ("red", "grace"),
+        ("red-lost", "grace"),
+    ]
+    assert await read(ledger, ChangeFilter(end=lost.written_at)) == []
+    assert await read(ledger, ChangeFilter(red.time, red.time, actor=red.committer.name)) == [red, lost]
+
+
+async def test_hostile_text_is_no_formula_in_csv_and_no_markup_in_the_report(recording: Recorder) -> None:
+    ledger = recording.ledger
+    plan = make_covered_plan("run-1", "a", [tag("=1+1", note="<script>\n=2", size=-3)])
+    await commit(recording, plan, actor="@ada", reason=" +3;=4\r\n-5\u202e<img>")
+    await recording.started(plan)
+    await recording.outcome(plan, 0, "applied")
+
+    text = "".join([chunk async for chunk in stream_csv(ledger, await select(ledger, ALL))])
+    for delimiter in ",;":
+        cells = [cell for row in csv.reader(io.StringIO(text), delimiter=delimiter) for cell in row]
+        assert [cell for cell in cells if cell.lstrip().startswith(("=", "+", "-", "@"))] == []
+    _, note, _ = csv.DictReader(io.StringIO(text))
+    assert (note["name"], note["committer"], note["committer_proof"]) == ("'=1+1", "'@ada", "claim")
+    assert (note["old"], json.loads(note["new"])) == ("", "<script>\n=2")
+    assert "<script>" in (await read_report(ledger))["all"]
+
+
+async def test_report_counts_whole_writes_and_lists_those_in_doubt(projected: Ledger) -> None:
+    report = await read_report(projected)
+    assert "Total 3 3 0 0 14" in report["all"]
+    assert report.keys() == {"all", "claimed", "unknown"}
+    assert report["unknown"].count("update red") == 2
+    assert "ada" not in (await read_report(projected, ChangeFilter(source="library")))["claimed"]
+
+
+async def test_report_says_how_far_the_checkpoint_covers_it(
+    recording: Recorder, keys: KeyFolder, tmp_path: Path
+) -> None:
+    tags, ledger = Tags(recording), recording.ledger
+    await tags.run("a", tag("red"))
+    assert "Checkpoint None." in (await read_report(ledger))["all"]
+    [row] = await ledger.list_bindings()
+    await publish_checkpoint(ledger, row, keys, tmp_path)
+    assert re.search(rf"{row.head_hash.hex()} key audit:\w+ It covers", (await read_report(ledger))["all"])
+    await tags.run("a", tag("blue"))
+    assert "It does not cover" in (await read_report(ledger))["all"]
+
+
+async def test_report_says_that_the_tables_are_behind(recording: Recorder, private_dsns: dict[str, str]) -> None:
+    await Tags(recording).run("a", tag("red"))
+    async with await Ledger.open(private_dsns["reader"], allow_unsafe_fsync=True) as reader:
+        assert "This report is incomplete" in (await read_report(reader))["all"]
+
+
+async def test_report_lists_exceptions_that_wrote_nothing(recording: Recorder, private_dsns: dict[str, str]) -> None:
+    tags, ledger = Tags(recording), recording.ledger
+
+    async def limit_deletes(limit: int) -> int:
+        policy = PolicyChanged(precedence=Precedence(), max_deletes=limit)
+        event = recording.build_event("policy.changed", policy, key=limit)
+        return (await recording.writer.append(recording.lease, [event])).last_position
+
+    start = await limit_deletes(5) + 1
+    await tags.run("a", tag("red", color="1"), tag("blue"))
+    await tags.run("b", claims=[claim("red", color="2", forced=["color"])])
+    end = await limit_deletes(500)
+    await edit(private_dsns, "update ledger.event_kind set by_writer = true where kind = 'loss.accepted'")
+    loss = LossAccepted(head_position=99, head_hash="ab" * 32, principal=Principal(name="eve"), reason="failover")
+    await recording.writer.append(recording.lease, [recording.build_event("loss.accepted", loss, key=0)])
+
+    report = await read_report(ledger, ChangeFilter(start, end))
+    assert re.search("Run tags-2 of b.* red BuiltinTag color", report["forced"])
+    assert re.findall(r"max_deletes \d+ \d+", report["policy"]) == ["max_deletes 5 500"]
+    assert "eve (claimed) failover" in report["losses"]
+    assert "forced" not in await read_report(ledger, ALL.with_object(["blue"]))
+
+
+async def test_released_delete_is_an_exception_and_an_approved_one_is_not(
+    recording: Recorder, private_dsns: dict[str, str]
+) -> None:
+    ledger, token = recording.ledger, generate_token()
+    async with await Ledger.open(private_dsns["admin"], allow_unsafe_fsync=True) as admin:
+        await admin.create_token(token.token_id, name="grace", role="approver", digest=token.digest, seconds=None)
+
+    async def delete(name: str, cause: HoldCause, by: SecretStr | Principal) -> None:
+        plan = make_covered_plan(f"run-{name}", "a", [delete_tags(name, f"{name}-child")])
+        await recording.commit(plan)
+        await recording.requested(plan, cause)
+        await ledger.decide_plan(1, plan.run_id, EventKind.PLAN_APPROVED, plan.checksum, reason="fine", by=by)
+        await recording.started(plan)
+        await recording.outcome(plan, 0, "applied")
+        await recording.ended(plan, "run.applied")
+
+    await delete("red", "approval_rule", SecretStr(token.text))
+    await delete("blue", "mass_delete", Principal(name="grace"))
+
+    approved, _, released, _ = await read(ledger, ChangeFilter(actor="grace"))
+    assert (str(approved.approver), approved.releaser) == ("grace (token)", None)
+    assert (released.approver, str(released.releaser)) == (None, "grace (claimed)")
+    report = await read_report(ledger)
+    assert "Deletes without a second person 2 Released guards 1" in report["all"]
+    assert "blue BuiltinTag blue-child BuiltinTag" in report["deletes"]
+    assert "Released by grace (claimed) it is risky fine" in report["guards"]
+    assert "grace releaser" in report["claimed"]
