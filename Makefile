@@ -49,7 +49,7 @@ test: $(TOOLS) ## run the quick tests (PYTEST_ARGS="tests/writer -x")
 
 test-full: $(TOOLS) ## add the Kafka, browser, PostgreSQL 15, promtool and slow tests, and measure coverage
 	@rm -rf $(STATE)
-	@bash scripts/require.sh postgresql-15 kafka chromium promtool compose
+	@bash scripts/require.sh postgresql-15 pgbouncer kafka chromium promtool compose
 	@$(BIN)/coverage erase
 	@$(RUN) -m coverage run $(PYTEST) -m "not (live or live_crash)"
 	@$(BIN)/coverage combine --quiet

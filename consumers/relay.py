@@ -3,6 +3,9 @@
 The ledger stores a cursor per binding, which advances after the brokers have acknowledged a batch. One relay at a time
 claims a cursor. A relay that wakes from a freeze can publish duplicates, but has lost its claim, so it cannot move the
 cursor and no event is skipped. If the topic is re-created, the cursors return to the first event.
+
+A log that loses events takes its cursor back with it. So the relay also reads the end of the topic, and leaves a
+binding out while its log lacks the last event there (ADR 0053).
 """
 
 from __future__ import annotations
@@ -11,43 +14,59 @@ import asyncio
 import uuid
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from datetime import UTC, datetime
 
-from aiokafka import AIOKafkaProducer
+import structlog
+from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
+from pydantic import AwareDatetime, BaseModel, Field, ValidationError
 
+from ledger.audit.witness import Witness
+from ledger.core.binding import DestinationBinding
 from ledger.core.cancellation import run_shielded
 from ledger.core.errors import UnavailableError
-from ledger.database.errors import FencedError, LeaseHeldError
+from ledger.database.errors import FencedError, IntegrityError, LeaseHeldError, LostEventsError
+from ledger.database.log import BindingRow
 from ledger.events.catalog import StoredEvent
-from ledger.kafka.client import call_brokers, open_producer
-from ledger.kafka.messages import encode_event
+from ledger.kafka.client import call_brokers, open_producer, open_reader
+from ledger.kafka.messages import encode_event, encode_key
 from ledger.kafka.settings import KafkaSettings
 from ledger.kafka.topics import fetch_topic_id
 from ledger.store.ledger import Ledger
+from ledger.store.losses import KnownHead
 from ledger.store.workers import RelayClaim
+
+_log = structlog.get_logger(__name__)
 
 _BATCH_SIZE = 500
 _POLL_INTERVAL = 0.5
+_END_LENGTH = 5000
+"""The number of messages at the end of each partition in which the relay looks for a binding's last event."""
 
 
 class Relay:
     """Publishes the events of all bindings. Several relays can run at the same time."""
 
-    def __init__(self, settings: KafkaSettings, ledger: Ledger) -> None:
+    def __init__(self, settings: KafkaSettings, ledger: Ledger, witness: Witness | None = None) -> None:
         self._settings = settings
         self._ledger = ledger
+        self._witness = witness or Witness()
+        self._losses: dict[DestinationBinding, str] = {}
 
-    async def run(self, on_ready: Callable[[], None]) -> None:
-        """Publish new events until cancelled. Call ``on_ready`` after each successful pass over the bindings.
+    async def run(self, on_ready: Callable[[str], None]) -> None:
+        """Publish new events until cancelled.
+
+        After each pass over the bindings, ``on_ready`` gets the reasons why some were left out, or "".
 
         Raises:
             UnavailableError: The brokers or the ledger are unavailable, or the topic is missing or was re-created.
         """
-        async with open_producer(self._settings) as producer:
+        async with open_producer(self._settings) as producer, open_reader(self._settings) as consumer:
             topic_id = await self._fetch_topic_id(producer)
-            cursors: dict[int, int] = {}  # The last position seen of each binding's cursor.
+            topic_end = _TopicEnd(self._settings, producer, consumer)
+            cursors: dict[int, bytes] = {}  # The hash of the event at each binding's cursor, as last seen.
             while True:
-                has_advanced = await self._publish_new_events(producer, topic_id, cursors)
-                on_ready()
+                has_advanced = await self._publish_new_events(producer, topic_id, topic_end, cursors)
+                on_ready(" ".join(self._losses.values()))
                 if not has_advanced:
                     await asyncio.sleep(_POLL_INTERVAL)
                 if await self._fetch_topic_id(producer) != topic_id:
@@ -57,32 +76,52 @@ class Relay:
                         next_action="wait until the relay has published all events again",
                     )
 
-    async def _publish_new_events(self, producer: AIOKafkaProducer, topic_id: str, cursors: dict[int, int]) -> bool:
+    async def _publish_new_events(
+        self, producer: AIOKafkaProducer, topic_id: str, topic_end: _TopicEnd, cursors: dict[int, bytes]
+    ) -> bool:
         """Publish one batch of each binding that is behind, and return whether there was one."""
+        rows = await self._ledger.list_bindings()
+        behind = [row for row in rows if row.head_position and cursors.get(row.id) != row.head_hash]
+        if behind:
+            await topic_end.read()
         has_advanced = False
-        for binding in await self._ledger.list_bindings():
-            if cursors.get(binding.id, 0) >= binding.head_position:
-                continue
-            with suppress(LeaseHeldError, FencedError):  # Another relay is publishing this binding.
-                cursors[binding.id] = await self._publish_batch(producer, topic_id, binding.id)
+        for row in behind:
+            try:
+                cursors[row.id] = await self._publish_batch(producer, topic_id, topic_end, row)
+            except (LeaseHeldError, FencedError):
+                continue  # Another relay is publishing this binding.
+            except LostEventsError as error:
+                if self._losses.get(row.binding) != error.message:
+                    _log.error("events not relayed", error=str(error))
+                self._losses[row.binding] = error.message
+            else:
+                self._losses.pop(row.binding, None)
                 has_advanced = True
         return has_advanced
 
-    async def _publish_batch(self, producer: AIOKafkaProducer, topic_id: str, binding_id: int) -> int:
-        """Publish the events that follow a binding's cursor, and return its new position."""
+    async def _publish_batch(
+        self, producer: AIOKafkaProducer, topic_id: str, topic_end: _TopicEnd, row: BindingRow
+    ) -> bytes:
+        """Publish the events that follow a binding's cursor, and return the hash of the event at its new position."""
         ttl = 2 * self._settings.timeout  # If a send could outlast its claim, two relays could repeat it for ever.
-        claim = await self._ledger.claim_relay(binding_id, self._settings.events_topic, owner=uuid.uuid4().hex, ttl=ttl)
+        claim = await self._ledger.claim_relay(row.id, self._settings.events_topic, owner=uuid.uuid4().hex, ttl=ttl)
         try:
             position = claim.position
             if topic_id:  # Brokers before Kafka 2.8 have none. A new id returns the cursor to the first event.
                 position = await self._ledger.set_relay_topic(claim, topic_id)
-            batch = self._ledger.iter_events(binding_id, after=position, until=position + _BATCH_SIZE)
+            batch = self._ledger.iter_events(row.id, after=position, until=position + _BATCH_SIZE)
             events = [event async for event in batch]
+            # This follows the read, so that it also notices a failover just before it.
+            await self._witness.check(self._ledger, row.binding, topic_end.get_heads(row.binding))
             if not events:
-                return position
+                return row.head_hash
             await self._send(producer, events)
-            await self._ledger.advance_relay(claim, position=events[-1].position, hash_=events[-1].hash, ttl=ttl)
-            return events[-1].position
+            try:
+                await self._ledger.advance_relay(claim, position=events[-1].position, hash_=events[-1].hash, ttl=ttl)
+            except IntegrityError:
+                await self._witness.check(self._ledger, row.binding)  # The log may have lost what was just sent.
+                raise
+            return events[-1].hash
         finally:
             await self._release(claim)
 
@@ -107,3 +146,46 @@ class Relay:
         topic = self._settings.events_topic
         async with call_brokers(self._settings, f"look up '{topic}'"):
             return await fetch_topic_id(producer.client, topic)
+
+
+class _EventHeaders(BaseModel):
+    ledger_position: int = Field(gt=0, lt=2**63)
+    ledger_hash: str = Field(pattern="^[0-9a-f]{64}$")
+    ce_time: AwareDatetime = Field(gt=datetime(1970, 1, 1, tzinfo=UTC), lt=datetime(9999, 1, 1, tzinfo=UTC))
+
+
+class _TopicEnd:
+    """The last event of each binding on the event topic, whichever relay has published it."""
+
+    def __init__(self, settings: KafkaSettings, producer: AIOKafkaProducer, consumer: AIOKafkaConsumer) -> None:
+        self._settings = settings
+        self._producer = producer
+        self._consumer = consumer
+        self._last_by_key: dict[bytes | None, _EventHeaders] = {}
+
+    def get_heads(self, binding: DestinationBinding) -> list[KnownHead]:
+        """Return the binding's last event, if one has been read."""
+        last = self._last_by_key.get(encode_key(binding))
+        if last is None:
+            return []
+        return [KnownHead(binding, last.ledger_position, bytes.fromhex(last.ledger_hash), last.ce_time, "topic")]
+
+    async def read(self) -> None:
+        """Read the messages that were published since the last call."""
+        topic = self._settings.events_topic
+        async with call_brokers(self._settings, f"read the end of '{topic}'"):
+            partitions = {TopicPartition(topic, number) for number in await self._producer.partitions_for(topic)}
+            if partitions != self._consumer.assignment():
+                self._consumer.assign(list(partitions))
+            end_offsets = await self._consumer.end_offsets(list(partitions))
+            for partition, end in end_offsets.items():
+                if await self._consumer.position(partition) < end - _END_LENGTH:
+                    self._consumer.seek(partition, end - _END_LENGTH)
+                while await self._consumer.position(partition) < end:
+                    await self._read_batch(partition)
+
+    async def _read_batch(self, partition: TopicPartition) -> None:
+        batches = await self._consumer.getmany(partition, timeout_ms=round(_POLL_INTERVAL * 1000))
+        for record in batches.get(partition, ()):
+            with suppress(ValidationError):  # Something other than a relay has published this.
+                self._last_by_key[record.key] = _EventHeaders.model_validate(dict(record.headers))

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Install the system packages that some tests need, unless they are present.
-# Usage: require.sh [postgresql-15] [kafka] [chromium] [promtool] [compose] [infrahub] [keycloak]
+# Usage: require.sh [postgresql-15] [pgbouncer] [kafka] [chromium] [promtool] [compose] [infrahub] [keycloak]
 set -eu
 cd "$(dirname "$0")/.."
 
@@ -22,6 +22,10 @@ install() {
 # The oldest supported version. The other tests use the embedded one.
 require_postgresql_15() {
     [ -x /usr/lib/postgresql/15/bin/initdb ] || install postgresql-15
+}
+
+require_pgbouncer() {
+    command -v pgbouncer >/dev/null || [ -x /usr/sbin/pgbouncer ] || install pgbouncer
 }
 
 # Maven fetches the broker's jars. The documented way to commit by hand needs the three programs.

@@ -13,11 +13,13 @@ import asyncio
 import time
 from collections.abc import Coroutine, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from datetime import UTC, datetime
 from typing import Any, Self, TypeVar
 
 import structlog
 
 from consumers.writer.settings import Failpoint, WriterHooks, WriterSettings
+from ledger.core.binding import DestinationBinding
 from ledger.core.cancellation import run_shielded
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
@@ -25,6 +27,7 @@ from ledger.database.errors import FencedError, LedgerUnavailableError, SettlePe
 from ledger.database.log import InFlight, Lease
 from ledger.events.catalog import Body, NewEvent, new_event
 from ledger.store.inbox import CommandState
+from ledger.store.losses import KnownHead
 from ledger.store.writer import WriterStore
 
 _log = structlog.get_logger(__name__)
@@ -68,7 +71,11 @@ async def run_to_completion(work: Coroutine[Any, Any, _T]) -> _T:
 
 
 class LeaseKeeper:
-    """A context manager that renews a claimed lease, appends under it and releases it."""
+    """A context manager that renews a claimed lease, appends under it and releases it.
+
+    Attributes:
+        head: The last event that this writer has seen. An append fails if the log no longer has it.
+    """
 
     def __init__(
         self, store: WriterStore, lease: Lease, settings: WriterSettings, hooks: WriterHooks, *, claim_sent_at: float
@@ -77,6 +84,7 @@ class LeaseKeeper:
         self.lease = lease
         self.settings = settings
         self.hooks = hooks
+        self.head: KnownHead | None = None
         self._store = store
         self._store_lock = asyncio.Lock()
         self._deadline = claim_sent_at + settings.lease_ttl
@@ -120,15 +128,23 @@ class LeaseKeeper:
         Raises:
             LeaseLostError: The lease was already lost. Nothing was sent.
             FencedError: Another process has claimed the binding. Nothing was appended.
+            LostEventsError: The log has lost events. Nothing was appended.
             LedgerUnavailableError: The result of the append is unknown.
         """
         self.raise_if_lost()
         async with self._store_lock:
             self.hooks.on_failpoint(Failpoint.INSIDE_APPEND)
             with self._mark_lost_if_fenced():
-                await self._store.append(
-                    self.lease, events, in_flight=in_flight, settle=settle, close_commands=close_commands
+                appended = await self._store.append(
+                    self.lease,
+                    events,
+                    in_flight=in_flight,
+                    settle=settle,
+                    close_commands=close_commands,
+                    known_head=self.head,
                 )
+            binding = DestinationBinding(url=self.lease.url, branch=self.lease.branch)
+            self.head = KnownHead(binding, appended.last_position, appended.head_hash, datetime.now(UTC), "process")
         self.hooks.on_append(events)
         if settle is not None:
             self.extend_settle_period(settle)
@@ -144,7 +160,7 @@ class LeaseKeeper:
         self.raise_if_lost()
         async with self._store_lock:
             with self._mark_lost_if_fenced():
-                await self._store.append(self.lease, [], close_commands=[(inbox_id, "done")])
+                await self._store.append(self.lease, [], close_commands=[(inbox_id, "done")], known_head=self.head)
 
     async def renew_if_needed(self) -> None:
         """Renew the lease if half of the time in which a request may start has passed.

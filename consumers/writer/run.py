@@ -111,6 +111,7 @@ async def execute_command(session: WriterSession, command: RunCommand, signals: 
         ApplyLedgerError: One of the ``refusals.RETRY_LATER_ERRORS``. The command stays open.
         Exception: An unexpected error, after it was recorded.
     """
+    await session.check_log()
     outcome = None
     while outcome is None:
         # A merge can change objects, their owners and the branch itself, so the rest of the run is admitted again.

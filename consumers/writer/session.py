@@ -11,6 +11,7 @@ import structlog
 from consumers.writer.history import RunHistory, read_history
 from consumers.writer.lease import LeaseGuard, LeaseKeeper
 from consumers.writer.log import RunLog
+from ledger.audit.witness import Witness
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
 from ledger.infrahub.branches import BranchClient
@@ -35,11 +36,17 @@ class WriterSession:
     keeper: LeaseKeeper
     opener: DestinationOpener
     claim_branch: BranchClaimer
+    witness: Witness
 
     @property
     def binding_id(self) -> int:
         """The binding's id in the ledger."""
         return self.keeper.lease.binding_id
+
+    async def check_log(self) -> None:
+        """Raise ``LostEventsError`` if the log has lost events. Otherwise tie the next append to its present head."""
+        seen = [self.keeper.head] if self.keeper.head else []
+        self.keeper.head = await self.witness.check(self.ledger, self.binding, seen)
 
     async def read_history(self, run_id: str) -> RunHistory:
         """Return the recorded state of a run."""

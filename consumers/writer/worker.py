@@ -34,6 +34,7 @@ from ledger.database.errors import (
     LeaseHeldError,
     LedgerPermissionError,
     LedgerUnavailableError,
+    LostEventsError,
     StoreError,
 )
 from ledger.events.run_state import RunState
@@ -169,6 +170,9 @@ class _Supervisor:
                     await self._work(session, stop)
             except LeaseHeldError:
                 await wait_unless_stopped(stop, self.writer.settings.poll_interval)  # Another worker was first.
+            except LostEventsError as error:  # A claim now appends nothing, so the tries need not become rarer.
+                self._report(error)
+                await wait_unless_stopped(stop, self.writer.settings.poll_interval)
             except Exception as exception:  # noqa: BLE001 - one binding must not take down the others
                 self._report(exception)
                 if isinstance(exception, _PERMANENT_ERRORS):

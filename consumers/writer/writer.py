@@ -23,11 +23,12 @@ from consumers.writer.policy import needs_schema, record_policy
 from consumers.writer.run import RunOutcome, execute_command
 from consumers.writer.session import WriterSession
 from consumers.writer.settings import Failpoint, WriterHooks, WriterSettings
+from ledger.audit.witness import Witness
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError, RefusalError, UnavailableError
 from ledger.core.principal import WRITER, Principal
 from ledger.core.schema import DestinationSchema
-from ledger.database.errors import IntegrityError
+from ledger.database.errors import IntegrityError, LedgerUnavailableError, StoreError
 from ledger.database.log import InFlight
 from ledger.events.catalog import EventKind
 from ledger.events.commit import PlanCommit
@@ -49,6 +50,7 @@ class BindingWriter:
         opener: DestinationOpener,
         settings: WriterSettings,
         hooks: WriterHooks | None = None,
+        witness: Witness | None = None,
     ) -> None:
         """Set up the writer without connecting. ``dsn`` has the writer role, and ``opener`` opens the destination."""
         self.binding = binding.normalised()
@@ -56,6 +58,7 @@ class BindingWriter:
         self._dsn = dsn
         self._opener = opener
         self.hooks = hooks or WriterHooks()
+        self._witness = witness or Witness()
 
     @asynccontextmanager
     async def claim(self, held: Sequence[WriterSession] = ()) -> AsyncIterator[WriterSession]:
@@ -65,6 +68,7 @@ class BindingWriter:
 
         Raises:
             LeaseHeldError: Another writer holds the lease.
+            LostEventsError: The log has lost events, before the claim or since.
             ConfigurationError: The ledger records the destination under one of its aliases.
         """
         settings = self.settings
@@ -77,6 +81,7 @@ class BindingWriter:
             ) as store,
         ):
             await require_single_binding(ledger, self.binding, settings.aliases)
+            head = await self._witness.check(ledger, self.binding)
             binding_id = await ledger.register_binding(self.binding)
             self.hooks.on_failpoint(Failpoint.BEFORE_CLAIM)
             claim_sent_at = read_clock()
@@ -89,14 +94,16 @@ class BindingWriter:
             )
             self.hooks.on_failpoint(Failpoint.AFTER_CLAIM)
             async with LeaseKeeper(store, lease, settings, self.hooks, claim_sent_at=claim_sent_at) as keeper:
+                keeper.head = head
                 sessions = list(held)
                 claim_branch = partial(self.claim_branch, held=sessions)
-                session = WriterSession(self.binding, ledger, keeper, self._opener, claim_branch)
+                session = WriterSession(self.binding, ledger, keeper, self._opener, claim_branch, self._witness)
                 sessions.append(session)
-                if lease.in_flight is not None:
-                    await _take_over(session, lease.in_flight)
-                await session.update_projections()  # The previous writer may have died before it could.
-                yield session
+                async with _watch_for_loss(session):
+                    if lease.in_flight is not None:
+                        await _take_over(session, lease.in_flight)
+                    await session.update_projections()  # The previous writer may have died before it could.
+                    yield session
 
     def claim_branch(
         self, branch: str, held: Sequence[WriterSession] = ()
@@ -114,7 +121,9 @@ class BindingWriter:
         aliases = tuple(alias.with_branch(branch) for alias in self.settings.aliases)
         changes = {"aliases": aliases, "deliver": "direct", "covers_branches": False, "inherits_policy": True}
         settings = self.settings.model_copy(update=changes)
-        return BindingWriter(self._dsn, self.binding.with_branch(branch), self._opener, settings, self.hooks)
+        return BindingWriter(
+            self._dsn, self.binding.with_branch(branch), self._opener, settings, self.hooks, self._witness
+        )
 
     async def drain(
         self,
@@ -149,6 +158,21 @@ class BindingWriter:
                 await _require_files(session, commands[0])
                 await execute_command(session, commands[0], signals)
         return RunOutcome(run_id, run=None)
+
+
+@asynccontextmanager
+async def _watch_for_loss(session: WriterSession) -> AsyncIterator[None]:
+    """Report a loss of events during a session, and leave the session's last head with the witness."""
+    try:
+        yield
+    except LedgerUnavailableError:
+        raise
+    except StoreError:
+        await session.check_log()  # A loss can also show as a missing run, plan or lease.
+        raise
+    finally:
+        if session.keeper.head is not None:
+            await session.witness.remember(session.keeper.head)
 
 
 async def require_single_binding(

@@ -19,8 +19,10 @@ from urllib.parse import parse_qsl, urlencode, urlsplit
 import structlog
 
 from ledger.app.settings import Settings, load_settings
+from ledger.audit.witness import Witness
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, ForbiddenError
 from ledger.core.principal import Principal
+from ledger.database.connections import parse_hosts
 from ledger.database.embedded import Dsns, EmbeddedPostgres, get_default_data_dir
 from ledger.store.ledger import Ledger
 
@@ -78,6 +80,7 @@ class Context:
             destinations, and errors do not reveal local paths.
         traceparent: The W3C trace context that a commit continues.
         clock: Returns the current time, with a time zone. It dates plans and problems, and times the backoff.
+        witness: Notices that a log has lost events. All copies of a context share it.
     """
 
     def __init__(
@@ -95,6 +98,7 @@ class Context:
         self.remote = False
         self.traceparent = os.environ.get("TRACEPARENT")
         self.clock: Callable[[], datetime] = partial(datetime.now, UTC)
+        self.witness = Witness(settings.cache_dir / ".receipts", settings.checkpoint_dir)
         self._database = _Database(ledger)
 
     @classmethod
@@ -271,15 +275,13 @@ def redact_dsn(dsn: str) -> str:
     hidden = "an address that is not postgresql://USER@HOST:PORT/DATABASE"
     try:
         parts = urlsplit(dsn)
-        port = f":{parts.port}" if parts.port else ""
+        parse_hosts(dsn)
     except ValueError:
         return hidden
     if parts.scheme not in ("postgresql", "postgres") or "@" in parts.path + parts.query + parts.fragment:
         return hidden
     user = f"{parts.username}@" if parts.username else ""
-    host = parts.hostname or ""
-    if ":" in host:
-        host = f"[{host}]"
+    hosts = parts.netloc.rpartition("@")[2]
     public = {"host", "port", "dbname", "user", "sslmode"}
     query = urlencode([(name, value) for name, value in parse_qsl(parts.query) if name in public])
-    return f"{parts.scheme}://{user}{host}{port}{parts.path}?{query}".removesuffix("?")
+    return f"{parts.scheme}://{user}{hosts}{parts.path}?{query}".removesuffix("?")

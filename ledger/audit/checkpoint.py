@@ -7,8 +7,6 @@ because its head hash depends on every event up to its position. It says nothing
 from __future__ import annotations
 
 import asyncio
-import hashlib
-import re
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
@@ -18,6 +16,7 @@ import structlog
 from pydantic import ValidationError
 
 from ledger.audit.keys import KeyFolder, PublicKey
+from ledger.audit.witness import Witness, format_folder_name, get_signed_head, list_saved_heads
 from ledger.core.cancellation import wait_unless_stopped
 from ledger.core.errors import ApplyLedgerError, ConflictError, TamperingError, UsageError
 from ledger.database.log import BindingRow
@@ -121,7 +120,9 @@ def count_unsigned_events(row: BindingRow, last_checkpoint_event: StoredEvent | 
     return max(row.head_position - signed_position - 1, 0)
 
 
-async def publish_checkpoint(ledger: Ledger, row: BindingRow, keys: KeyFolder, folder: Path) -> PublishedCheckpoint:
+async def publish_checkpoint(
+    ledger: Ledger, row: BindingRow, keys: KeyFolder, folder: Path, witness: Witness | None = None
+) -> PublishedCheckpoint:
     """Sign the head of a binding, record the checkpoint in the log, and save it in a subfolder of ``folder``.
 
     Signing a rewritten log would make the rewrite look genuine. So the log must extend both the last checkpoint in the
@@ -129,17 +130,20 @@ async def publish_checkpoint(ledger: Ledger, row: BindingRow, keys: KeyFolder, f
 
     Raises:
         TamperingError: The log does not extend an earlier checkpoint, or its chain is broken since then.
+        LostEventsError: It lacks the last checkpoint in the folder, or a head that ``witness`` knows.
         ConflictError: The log is empty.
         ConfigurationError: There is no usable signing key.
     """
     if row.head_position == 0:
         raise ConflictError(f"The log of {row.binding} is empty.", next_action="commit a plan first")
-    subfolder = folder / _format_folder_name(row)
-    from_folder = await asyncio.to_thread(_read_last_saved, subfolder)
+    subfolder = folder / format_folder_name(row.binding)
+    from_folder = await _read_last_saved(ledger, row, folder)
     last_event = await ledger.get_last_checkpoint_event(row.id)
     from_log = _parse_trusted_checkpoint(last_event, keys)
     # Read the head last. Otherwise a checkpoint that another process has just published could be ahead of it.
     row = await ledger.get_binding_by_id(row.id) or row
+    if witness is not None:
+        await witness.check(ledger, row.binding, [get_signed_head(from_folder)] if from_folder else [])
 
     earlier = [checkpoint for checkpoint in (from_folder, from_log) if checkpoint is not None]
     for checkpoint in earlier:
@@ -157,7 +161,7 @@ async def publish_checkpoint(ledger: Ledger, row: BindingRow, keys: KeyFolder, f
 
 async def require_last_saved(ledger: Ledger, row: BindingRow, folder: Path) -> None:
     """Raise ``TamperingError`` unless the log extends its last checkpoint in ``folder``, if there is one."""
-    checkpoint = await asyncio.to_thread(_read_last_saved, folder / _format_folder_name(row))
+    checkpoint = await _read_last_saved(ledger, row, folder)
     if checkpoint is not None:
         await _require_extended(ledger, row, checkpoint)
 
@@ -172,22 +176,20 @@ def _parse_trusted_checkpoint(event: StoredEvent | None, keys: KeyFolder) -> Che
 
 async def _save(checkpoint: Checkpoint, folder: Path, *, is_new: bool) -> PublishedCheckpoint:
     path = folder / f"{checkpoint.position:012}.json"
+    if path.exists() and read_checkpoint(path).head_hash != checkpoint.head_hash:  # That head was abandoned.
+        path = path.with_stem(f"{path.stem}-{checkpoint.head_hash[:12]}")
     await asyncio.to_thread(write_checkpoint, path, checkpoint)
     return PublishedCheckpoint(checkpoint, path, is_new)
 
 
-def _format_folder_name(row: BindingRow) -> str:
-    """Return a name that is readable, and unique for the binding."""
-    address = row.url.partition("://")[2]
-    readable = re.sub(r"[^a-z0-9]+", "-", f"{address}-{row.branch}".lower()).strip("-")
-    digest = hashlib.sha256(f"{row.url} {row.branch}".encode()).hexdigest()
-    return f"{readable[:60]}-{digest[:8]}"
-
-
-def _read_last_saved(folder: Path) -> Checkpoint | None:
-    with translate_write_errors(folder):
-        path = max(folder.glob("[0-9]*.json"), default=None)
-    return None if path is None else read_checkpoint(path)
+async def _read_last_saved(ledger: Ledger, row: BindingRow, folder: Path) -> Checkpoint | None:
+    """Return the highest checkpoint in the folder, apart from those of events whose loss was accepted."""
+    for path in await asyncio.to_thread(list_saved_heads, folder, row.binding):
+        checkpoint = await asyncio.to_thread(read_checkpoint, path)
+        comparison = await ledger.compare_heads(row.binding, [get_signed_head(checkpoint)])
+        if not comparison.abandoned:
+            return checkpoint
+    return None
 
 
 async def _require_extended(ledger: Ledger, row: BindingRow, checkpoint: Checkpoint) -> None:
@@ -243,6 +245,7 @@ class CheckpointScheduler:
         folder: Where the checkpoint files are saved.
         every_events: Publish after this many new events. None disables the limit.
         every_seconds: Publish new events when the last checkpoint is this old. None disables the limit.
+        witness: Knows further heads that a log must have to be signed.
 
     Raises:
         ConfigurationError: There is no usable signing key.
@@ -252,6 +255,7 @@ class CheckpointScheduler:
     folder: Path
     every_events: int | None = None
     every_seconds: float | None = None
+    witness: Witness | None = None
     _problems: dict[int, str] = field(default_factory=dict, init=False)
 
     def __post_init__(self) -> None:
@@ -273,7 +277,7 @@ class CheckpointScheduler:
         for row in await ledger.list_bindings():
             try:
                 if await self._is_due(ledger, row):
-                    published = await publish_checkpoint(ledger, row, self.keys, self.folder)
+                    published = await publish_checkpoint(ledger, row, self.keys, self.folder, self.witness)
                     position, file = published.checkpoint.position, str(published.path)
                     _log.info("published a checkpoint", url=row.url, branch=row.branch, position=position, file=file)
             except ApplyLedgerError as exc:

@@ -40,6 +40,7 @@ from ledger.events.catalog import (
     BranchOpened,
     Checkpoint,
     EventKind,
+    LossAccepted,
     PlanCommitted,
     PolicyChanged,
     Precedence,
@@ -185,6 +186,9 @@ class VerifyReport(LogHead):
     tables_position: int | None = Field(
         default=None, description="The last event that the tables include, or null if they were not compared."
     )
+    losses: dict[int, LossAccepted] = Field(
+        default={}, description="Each `loss.accepted` by position. The log lacks the events that it abandons."
+    )
     problem_count: int = 0
     problems: list[AuditProblem] = Field(default=[], description=f"The first {MAX_LISTED_PROBLEMS} problems found.")
 
@@ -215,7 +219,7 @@ class VerifyReport(LogHead):
 
     def describe_limits(self) -> list[str]:
         """Return sentences that say what an intact report has not proven."""
-        sentences = []
+        sentences = self.describe_losses()
         if self.tables_position is None:
             sentences.append("The tables were not compared with the log.")
         elif lag := self.head_position - self.tables_position:
@@ -225,6 +229,14 @@ class VerifyReport(LogHead):
         elif self.unsigned_events:
             sentences.append(self.describe_unsigned())
         return sentences
+
+    def describe_losses(self) -> list[str]:
+        """Return a sentence for each accepted loss."""
+        return [
+            f"In event {position:,}, {loss.principal} accepted the loss of events up to {loss.head_position:,}"
+            f" with the hash {loss.head_hash[:12]} ({shorten_text(loss.reason)})."
+            for position, loss in self.losses.items()
+        ]
 
     def describe_unsigned(self) -> str:
         """Return a sentence about the events after the last signature."""
@@ -448,6 +460,8 @@ class _LogVerifier:
             self._policy = body
         elif isinstance(body, Checkpoint):
             self._check_recorded_checkpoint(event, body)
+        elif isinstance(body, LossAccepted):
+            self.report.losses[event.position] = body
         elif isinstance(body, BranchOpened):
             self._opened_branches[event.position] = body.branch_id
         elif isinstance(body, BranchClosed) and body.merged:

@@ -82,6 +82,8 @@ def _print_report(report: VerifyReport) -> None:
             print_line(f"  {problem}", "red")
         if omitted := report.problem_count - len(report.problems):
             print_line(f"  and {omitted:,} more", "red")
+        for sentence in report.describe_losses():  # It may explain a checkpoint that does not match.
+            print_line(f"  {sentence}", "yellow")
         return
     print_line(f"Verification passed: {summary}", "bold green")
     for sentence in report.describe_proof():

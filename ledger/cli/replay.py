@@ -213,6 +213,9 @@ def summarize_event(kind: str, body: object) -> str:
         return "; ".join(filter(None, parts))
     if kind == EventKind.BRANCH_CLOSED:
         return f"{'merged' if body.get('merged') else 'deleted'} {_format_values(body, ('branch', 'merged_by'))}"
+    if kind == EventKind.LOSS_ACCEPTED:
+        head = escape_name(str(body.get("head_position")))
+        return f"events up to {head}, {_format_values(body, ('actor', 'reason'))}"
     if kind == EventKind.CHECKPOINT_PUBLISHED:
         return f"events up to {escape_name(str(body.get('position')))}"
     if kind.startswith(("plan.", "run.", "rejection.")):

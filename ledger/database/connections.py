@@ -16,11 +16,11 @@ from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
-from functools import cache
+from functools import cache, partial
 from inspect import get_annotations
 from pathlib import Path
-from typing import Any, Self, TypeAlias, TypeVar
-from urllib.parse import parse_qs, urlsplit
+from typing import Any, NamedTuple, Self, TypeAlias, TypeVar
+from urllib.parse import parse_qs, parse_qsl, unquote, urlsplit
 
 import asyncpg
 
@@ -102,6 +102,8 @@ def _load_queries() -> dict[str, str]:
 
 MIN_SERVER_VERSION = 15
 
+_ADDRESS = re.compile(r"(?=.)(?P<name>/.*|\[[^]]+\]|[^:]*)(:(?P<port>[0-9]*))?")
+
 
 @dataclass(frozen=True, slots=True)
 class Timeouts:
@@ -124,10 +126,91 @@ class Timeouts:
         return self.statement + self.grace
 
 
-async def open_connection(dsn: str, *, application_name: str, timeouts: Timeouts) -> Connection:
-    """Open a connection. Driver errors are not translated, so that the caller can retry."""
-    settings = build_session_settings(application_name, timeouts)
-    return await asyncpg.connect(validate_dsn(dsn), timeout=timeouts.connect, server_settings=settings)
+class Host(NamedTuple):
+    """A server that a DSN names. ``name`` can be the folder of a socket. A port of None is the default one."""
+
+    name: str
+    port: int | None
+
+
+_last_hosts: dict[tuple[Host, ...], Host] = {}
+"""The host of each list that accepted the last connection. It is tried first."""
+
+
+async def open_connection(
+    dsn: str, *, application_name: str, timeouts: Timeouts, **options: Any
+) -> asyncpg.Connection[Record]:
+    """Open a connection with the driver's ``options``. Its errors are not translated, so that the caller can retry."""
+    # PgBouncer refuses all other settings at startup.
+    options["server_settings"] = {"application_name": application_name, "client_encoding": "UTF8", "timezone": "UTC"}
+    connection = await _connect(validate_dsn(dsn), timeouts.connect, options)
+    limits = (timeouts.statement, timeouts.lock, timeouts.idle_in_transaction)
+    # A pooler without a free server accepts the login, and lets this statement wait. The driver's own timeout would
+    # send a cancel request, which could hang too.
+    timer = asyncio.get_running_loop().call_later(timeouts.connect, connection.terminate)
+    try:
+        await connection.execute(get_query("configure_session"), *(f"{seconds}s" for seconds in limits))
+    except BaseException:
+        connection.terminate()
+        raise
+    finally:
+        timer.cancel()
+    return connection
+
+
+async def _connect(dsn: str, timeout: float, options: dict[str, Any]) -> asyncpg.Connection[Record]:
+    """Connect to the only host of a DSN, or to the primary among several."""
+    hosts = parse_hosts(dsn)
+    connection: asyncpg.Connection[Record]
+    if len(hosts) < 2:
+        connection = await asyncpg.connect(dsn, timeout=timeout, **options)
+        return connection
+
+    if "target_session_attrs" not in parse_qs(urlsplit(dsn).query):
+        options = options | {"target_session_attrs": "primary"}
+    # The driver can try several hosts, but never gets past one that is silent or is starting up.
+    errors = []
+    for host in sorted(hosts, key=lambda host: host != _last_hosts.get(hosts)):
+        try:
+            connection = await asyncpg.connect(
+                dsn, host=host.name, port=host.port, timeout=timeout / len(hosts), **options
+            )
+        except DRIVER_ERRORS as error:
+            errors.append(error)
+        else:
+            _last_hosts[hosts] = host
+            return connection
+    lasting_errors = [error for error in errors if not is_transient(error)]  # Such as a wrong password.
+    raise (lasting_errors or errors)[0]
+
+
+def parse_hosts(dsn: str) -> tuple[Host, ...]:
+    """Return the hosts in ``//a:5432,b:5433/`` or in ``?host=a,b&port=5432,5433``.
+
+    Raises:
+        ValueError: A host or a port is malformed. The text of the error can quote the password.
+    """
+    parts = urlsplit(dsn)
+    parameters = dict(parse_qsl(parts.query))
+    addresses = parts.netloc.rpartition("@")[2] or parameters.get("host")
+    if not addresses:
+        return ()
+    entries = addresses.split(",")
+    default_ports = parameters.get("port", "").split(",")
+    if len(default_ports) == 1:
+        default_ports *= len(entries)
+
+    hosts = []
+    for entry, default_port in zip(entries, default_ports, strict=True):
+        match = _ADDRESS.fullmatch(entry)
+        if match is None:
+            raise ValueError("a host is malformed")
+        port_text = match["port"] or default_port
+        port = int(port_text) if port_text else None
+        if port is not None and not 0 < port < 2**16:
+            raise ValueError("a port is out of range")
+        hosts.append(Host(unquote(match["name"].strip("[]")), port))
+    return tuple(hosts)
 
 
 def validate_dsn(dsn: str) -> str:
@@ -141,7 +224,8 @@ def validate_dsn(dsn: str) -> str:
         parts = urlsplit(dsn)
         # This raises for a parameter without a value, as the driver would.
         parameters = parse_qs(parts.query, strict_parsing=True)
-        is_valid = parts.scheme in {"postgresql", "postgres"} and parts.port != 0
+        parse_hosts(dsn)
+        is_valid = parts.scheme in {"postgresql", "postgres"}
     except ValueError:
         is_valid = False
     if not is_valid:
@@ -165,21 +249,6 @@ def _require_tls_files(parameters: Mapping[str, Sequence[str]]) -> None:
                 f"The {name} of the database DSN is not a readable file.",
                 next_action="correct the path, or the file's permissions",
             )
-
-
-def build_session_settings(application_name: str, timeouts: Timeouts) -> dict[str, str]:
-    """Return the PostgreSQL settings for a new session."""
-    return {
-        "application_name": application_name,
-        "client_encoding": "UTF8",
-        "search_path": "pg_catalog, pg_temp",
-        "timezone": "UTC",
-        "synchronous_commit": "on",
-        "jit": "off",  # Compiling takes about 200 ms, which is longer than our queries run.
-        "statement_timeout": f"{timeouts.statement}s",
-        "lock_timeout": f"{timeouts.lock}s",
-        "idle_in_transaction_session_timeout": f"{timeouts.idle_in_transaction}s",
-    }
 
 
 async def check_server(connection: Connection, *, allow_unsafe_fsync: bool) -> None:
@@ -355,9 +424,8 @@ class PooledSession(Session):
             validate_dsn(dsn),
             min_size=0,
             max_size=connections,
-            timeout=timeouts.connect,
+            connect=partial(open_connection, application_name=application_name, timeouts=timeouts),
             command_timeout=timeouts.command,
-            server_settings=build_session_settings(application_name, timeouts),
             # Queries leave no session state, so save the round trip. Open transactions are still rolled back.
             reset=_skip_reset,
         )

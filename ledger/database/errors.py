@@ -52,6 +52,12 @@ class UnreadableValueError(IntegrityError):
     exit_code = ExitCode.TAMPERED
 
 
+class LostEventsError(StoreError):
+    """A log lacks events that it once had, as after a failover or a restore, and nobody has accepted that yet."""
+
+    exit_code = ExitCode.TAMPERED
+
+
 class LeaseHeldError(StoreError):
     """Another process holds the lease. For a writer's lease, ``facts`` has its ``host``, ``since`` and ``seconds``."""
 
@@ -91,6 +97,10 @@ DRIVER_ERRORS = (asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.Internal
 
 EPOCH_MOVED = "LG002"
 HEAD_MOVED = "LG005"
+
+ACCEPT_LOSS = (
+    "return to a database that has them, or run `apply-ledger accept-loss --reason TEXT` with a writer's login"
+)
 
 _INVESTIGATE = "stop the writers of this binding, run `apply-ledger verify` and investigate the conflict"
 _RETRY = "try again, and check the database server's log if the error persists"
@@ -141,6 +151,7 @@ _ERRORS: Mapping[str, tuple[type[StoreError], str]] = {
     ),
     "LG040": (ApprovalMissingError, "ask an approver; `apply-ledger runs show RUN` has the link to the review"),
     "LG041": (CommandRefusedError, "create a new plan"),  # the plan was rejected or superseded
+    "LG060": (LostEventsError, ACCEPT_LOSS),
     "08": (LedgerUnavailableError, _RETRY),  # connection exception
     "23505": (IntegrityError, _INVESTIGATE),  # unique violation
     "25006": (LedgerUnavailableError, "connect to the primary, not to a replica"),  # read-only transaction

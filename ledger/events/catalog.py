@@ -18,7 +18,7 @@ from pydantic import BaseModel, ConfigDict, Discriminator, Field, Tag, field_val
 
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import Finding, Remedy
-from ledger.core.principal import Principal, ProofFields
+from ledger.core.principal import ProofFields
 from ledger.events.commit import NAMESPACE, Delivery, FreshnessMode, PlanCommit, Policy, SourceName
 from ledger.events.run_state import RunState
 from ledger.plan.canonical import canonical_json_bytes
@@ -465,7 +465,7 @@ class OwnershipTransferred(Body, ProofFields):
     reason: str
 
 
-class LossAccepted(Body):
+class LossAccepted(Body, ProofFields):
     """A person accepted that the log has lost events, as after a failover or a restore.
 
     Attributes:
@@ -474,7 +474,7 @@ class LossAccepted(Body):
 
     head_position: int
     head_hash: str
-    principal: Principal
+    actor: str
     reason: str
 
 

@@ -116,6 +116,19 @@ async def open_consumer(
 
 
 @asynccontextmanager
+async def open_reader(settings: KafkaSettings) -> AsyncIterator[AIOKafkaConsumer]:
+    """Connect a consumer that has no group and no partitions yet. Raises the same errors as :func:`open_producer`."""
+    # A request for offsets queues behind the fetch that is waiting for messages, so that wait is short.
+    consumer = AIOKafkaConsumer(auto_offset_reset="earliest", fetch_max_wait_ms=100, **_build_options(settings))
+    try:
+        async with call_brokers(settings, "connect"):
+            await consumer.start()
+        yield consumer
+    finally:
+        await _close_consumer(consumer)
+
+
+@asynccontextmanager
 async def open_admin(settings: KafkaSettings) -> AsyncIterator[AIOKafkaAdminClient]:
     """Connect a client that manages topics. Raises the same errors as :func:`open_producer`."""
     admin = AIOKafkaAdminClient(**_build_options(settings))

@@ -11,6 +11,7 @@ from ledger.store.branches import BranchQueries
 from ledger.store.changes import ChangeQueries
 from ledger.store.history import HistoryQueries
 from ledger.store.inbox import InboxQueries
+from ledger.store.losses import LossQueries
 from ledger.store.ownership import OwnershipQueries
 from ledger.store.servers import ServerQueries
 from ledger.store.snapshots import SnapshotQueries
@@ -39,6 +40,7 @@ class Ledger(
     ChangeQueries,
     OwnershipQueries,
     ServerQueries,
+    LossQueries,
     TokenQueries,
     UploadQueries,
 ):

@@ -49,6 +49,7 @@ RELATIONS = (
     Relation("branch_life", ("opened_position",)),
     Relation("present_life", ()),
     Relation("unchecked_write", ("position",)),
+    Relation("accepted_loss", ("position",)),
     # A plan can be stored before its commit, and the inbox has other commands than commits.
     Relation("plan", ("checksum",), ignored=("stored_at",), is_complete=False),
     Relation("plan_operation", ("plan_checksum", "ordinal"), is_complete=False),

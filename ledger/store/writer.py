@@ -29,6 +29,7 @@ from ledger.database.errors import EPOCH_MOVED, LeaseHeldError, StoreError, tran
 from ledger.database.log import AppendResult, InFlight, Lease, encode_events, parse_in_flight
 from ledger.events.catalog import NewEvent, WriterOpened, new_event
 from ledger.store.inbox import CommandState
+from ledger.store.losses import KnownHead
 
 _CLAIM_ATTEMPTS = 5
 _RELEASE_RETRY_SECONDS = 5.0
@@ -117,6 +118,7 @@ class WriterStore:
         in_flight: InFlight | None = None,
         settle: float | None = None,
         close_commands: Sequence[tuple[int, CommandState]] = (),
+        known_head: KnownHead | None = None,
     ) -> AppendResult:
         """Append events, set the in-flight marker and close commands, in one transaction.
 
@@ -128,9 +130,11 @@ class WriterStore:
             in_flight: The next operation to send.
             settle: Start a settle period of this many seconds.
             close_commands: The inbox id and final state of each command to close.
+            known_head: An event that the log must have.
 
         Raises:
             FencedError: The lease was lost.
+            LostEventsError: The log lacks ``known_head``, or another process has reported a loss.
             SettlePeriodError: ``in_flight`` was set during a settle period.
             IntegrityError: An event, the marker or a command's state contradicts the ledger.
         """
@@ -143,6 +147,8 @@ class WriterStore:
             json.dumps(asdict(in_flight)) if in_flight else None,
             settle,
             json.dumps(dict(close_commands)),
+            known_head.position if known_head else None,
+            known_head.hash if known_head else None,
         )
         return AppendResult(row["first_position"], row["last_position"], row["head_hash"])
 

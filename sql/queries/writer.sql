@@ -16,8 +16,9 @@ select ledger.release_lease($1, $2, $3);
 
 -- name: append
 -- action: append events
--- Append events, update the in-flight marker and close commands. Requires the lease.
-select first_position, last_position, head_hash from ledger.append($1, $2, $3, $4, $5, $6, $7);
+-- Append events, update the in-flight marker and close commands. Requires the lease, and event $8 with the hash $9.
+select first_position, last_position, head_hash
+from ledger.append(ledger.require_head($1, $8, $9), $2, $3, $4, $5, $6, $7);
 
 -- name: claimable
 -- The values needed to build the writer.opened event of a claim.

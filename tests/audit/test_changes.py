@@ -190,7 +190,7 @@ async def test_report_lists_exceptions_that_wrote_nothing(recording: Recorder, p
     await tags.run("b", claims=[claim("red", color="2", forced=["color"])])
     end = await limit_deletes(500)
     await edit(private_dsns, "update ledger.event_kind set by_writer = true where kind = 'loss.accepted'")
-    loss = LossAccepted(head_position=99, head_hash="ab" * 32, principal=Principal(name="eve"), reason="failover")
+    loss = LossAccepted(head_position=99, head_hash="ab" * 32, actor="eve", reason="failover")
     await recording.writer.append(recording.lease, [recording.build_event("loss.accepted", loss, key=0)])
 
     report = await read_report(ledger, ChangeFilter(start, end))

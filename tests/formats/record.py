@@ -27,6 +27,7 @@ from ledger.database.connections import load_migrations
 from scripts.paths import ROOT
 from scripts.servers.sandbox import FaultAnswer, FaultRule
 from tests.support.harness.cli import CONFIGURATION, TOKEN, CommandLine, reviewed
+from tests.support.ledgers.backups import Backup
 from tests.support.ledgers.store import connection_to
 from tests.support.plans.sandbox_schema import attribute, kind, relationship
 from tests.support.servers.postgres import PostgresServer, get_binaries
@@ -150,6 +151,16 @@ def deliver_proposals(cli: CommandLine) -> None:
     cli.sync("--propose")
 
 
+def lose_events(cli: CommandLine, admin_dsn: str) -> None:
+    """Lose a commit in a restore, and accept that."""
+    write_source(cli, "abcdexy", "lost")
+    planned = cli.plan()
+    backup = asyncio.run(Backup.take(admin_dsn))
+    cli.expect(ExitCode.DONE, "commit", *reviewed(planned))
+    asyncio.run(backup.restore())
+    cli.expect(ExitCode.DONE, "accept-loss", "--yes", "--reason", "restored from a backup")
+
+
 def save_evidence(cli: CommandLine, folder: Path) -> None:
     """Save a checkpoint, its public key and an export. The private key is discarded."""
     [key] = cli.read(ExitCode.DONE, "checkpoint", "key", "new", "audit")
@@ -191,6 +202,7 @@ def record(folder: Path) -> None:
         interrupt_runs(cli)
         decide_on_deletes(cli)
         deliver_proposals(cli)
+        lose_events(cli, dsns["admin"])
         cli.expect(ExitCode.DONE, "ownership", "transfer", "tags", "labels", "--yes", "--branch", "main")
         save_evidence(cli, folder)
         cli.expect(ExitCode.DONE, "rebuild")

@@ -11,13 +11,15 @@ from aiokafka import AIOKafkaProducer
 from aiokafka.errors import KafkaTimeoutError
 
 from consumers.relay import Relay
+from ledger.audit.witness import Witness
 from ledger.core.errors import UnavailableError
 from ledger.database.errors import FencedError, LeaseHeldError
-from ledger.kafka.messages import encode_key
+from ledger.kafka.messages import Message, encode_key
 from ledger.kafka.settings import KafkaSettings
 from ledger.store.ledger import Ledger
 from ledger.store.workers import RelayClaim
 from tests.kafka.topics import Topic, keep_running, make_commits
+from tests.support.ledgers.backups import Backup, accept_reported_losses
 from tests.support.ledgers.store import BINDING
 from tests.support.waiting import until_true
 
@@ -79,7 +81,7 @@ async def test_unacknowledged_batch_is_published_again(
     with monkeypatch.context() as outage:
         outage.setattr(AIOKafkaProducer, "send", fail)
         with pytest.raises(UnavailableError, match="publish events"):
-            await relay.run(on_ready=lambda: pytest.fail("The relay ignored the error."))
+            await relay.run(on_ready=lambda _: pytest.fail("The relay ignored the error."))
 
     async with keep_running(relay):
         await wait_for_cursors(ledger)
@@ -97,6 +99,34 @@ async def test_recreated_topic_receives_all_events_again(topic: Topic, ledger: L
         await topic.recreate()
         await until_true(is_refilled)
     assert await read_positions(topic) == [1, 2, 3]
+
+
+@pytest.mark.broker
+async def test_log_that_lacks_the_end_of_the_topic_stops_only_its_own_relaying(
+    topic: Topic, ledger: Ledger, private_dsns: dict[str, str]
+) -> None:
+    await append_events(ledger, 1)
+    backup = await Backup.take(private_dsns["admin"])
+    await append_events(ledger, 2)
+    async with keep_running(Relay(topic.settings, ledger)):
+        await wait_for_cursors(ledger)
+    await backup.restore()
+    await append_events(ledger, 3)
+    await ledger.submit_commit(await ledger.register_binding(OTHER), make_commits(OTHER, 1)[0])
+    await topic.put([Message(encode_key(BINDING), b"not an event", [("ledger_position", b"0")])])
+
+    problems: asyncio.Queue[str] = asyncio.Queue()
+    async with asyncio.TaskGroup() as tasks:
+        relaying = tasks.create_task(Relay(topic.settings, ledger).run(on_ready=problems.put_nowait))
+        assert "known from the event topic" in await problems.get()
+        assert await read_positions(topic) == [1, 2, 0, 1]
+        await Witness().check(ledger, BINDING)  # A writer would go on.
+
+        await accept_reported_losses(ledger)
+        while await problems.get():
+            pass
+        relaying.cancel()
+    assert await read_positions(topic) == [1, 2, 0, 1, 1, 2, 3, 4]
 
 
 async def test_relay_that_lost_its_claim_cannot_move_the_cursor(ledger: Ledger) -> None:
@@ -123,12 +153,14 @@ async def test_relay_that_is_cancelled_while_releasing_still_frees_its_claim(
         await release(self, claim)
 
     monkeypatch.setattr("consumers.relay.open_producer", lambda _: nullcontext())
+    monkeypatch.setattr("consumers.relay.open_reader", lambda _: nullcontext())
+    monkeypatch.setattr("consumers.relay._TopicEnd.read", AsyncMock())
     monkeypatch.setattr(Relay, "_fetch_topic_id", AsyncMock(return_value=""))
     monkeypatch.setattr(Relay, "_send", AsyncMock())
     monkeypatch.setattr(Ledger, "release_relay", cancel_and_release)
     binding_id = await append_events(ledger, 1)
     settings = KafkaSettings()
-    relaying = asyncio.create_task(Relay(settings, ledger).run(on_ready=lambda: None))
+    relaying = asyncio.create_task(Relay(settings, ledger).run(on_ready=lambda _: None))
     with pytest.raises(asyncio.CancelledError):
         await relaying
 

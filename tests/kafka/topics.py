@@ -108,7 +108,7 @@ async def keep_running(component: Intake | Relay) -> AsyncIterator[None]:
     async def run() -> None:
         while True:
             try:
-                await component.run(on_ready=lambda: None)
+                await component.run(on_ready=lambda *_: None)
             except UnavailableError:
                 await asyncio.sleep(0.1)
 

@@ -187,7 +187,7 @@ def test_service_has_the_same_run_and_the_status_of_the_pass(remote: CommandLine
     assert remote.run("runs", "show", run["run_id"]).stdout == service.cli.run("runs", "show", run["run_id"]).stdout
     [status] = [status for status in service.cli.read(0, "syncs") if status["source"] == "faulty"]
     assert len(status["problems"]) == 1
-    assert not (service.cli.folder / "runs").exists()
+    assert [path.name for path in (service.cli.folder / "runs").iterdir()] == [".receipts"]
 
 
 def test_open_proposal_is_not_repeated(remote: CommandLine) -> None:

@@ -4,17 +4,20 @@ from __future__ import annotations
 
 import asyncio
 import re
+import socket
 from collections.abc import Awaitable
 from pathlib import Path
 from typing import Any
+from urllib.parse import parse_qsl, quote
 
 import asyncpg
 import pytest
 
+from ledger.app.context import redact_dsn
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError
 from ledger.core.exit_codes import ExitCode
-from ledger.database.connections import PooledSession, Timeouts, get_sql_dir, transaction
+from ledger.database.connections import PooledSession, Timeouts, get_sql_dir, parse_hosts, transaction
 from ledger.database.errors import (
     LedgerPermissionError,
     LedgerSetupError,
@@ -85,6 +88,35 @@ async def test_database_must_use_utf8(postgres: PostgresServer, admin: Any) -> N
     postgres.drop_database("latin")
 
 
+@pytest.mark.parametrize(
+    ("address", "hosts"),
+    [
+        ("a:5432,b:5433/db", [("a", 5432), ("b", 5433)]),
+        ("a,b/db", [("a", None), ("b", None)]),
+        ("[::1]:1,[::2]:2/db", [("::1", 1), ("::2", 2)]),
+        ("/db?host=a%2Cb&port=1%2C2", [("a", 1), ("b", 2)]),
+    ],
+)
+def test_dsn_can_name_several_hosts(address: str, hosts: list[tuple[str, int | None]]) -> None:
+    dsn = f"postgresql://me:hunter2@{address}"
+    assert list(parse_hosts(dsn)) == hosts
+    assert redact_dsn(dsn) == f"postgresql://me@{address}"
+
+
+@pytest.mark.slow
+async def test_hosts_that_are_down_or_silent_are_passed_over(dsns: dict[str, str]) -> None:
+    login, _, query = dsns["writer"].partition("?")
+    server = dict(parse_qsl(query))
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        hosts = f"127.0.0.1:{silent.getsockname()[1]},%2Fnowhere:1,{quote(server['host'], safe='')}:{server['port']}"
+        dsn = login.replace("@/", f"@{hosts}/")
+        timeouts = Timeouts(connect=1.5, open=60)
+        async with await Ledger.open(dsn, timeouts=timeouts, retry_for=60, allow_unsafe_fsync=True) as ledger:
+            assert (await ledger.read_login()).is_writer
+    with pytest.raises(LedgerPermissionError):
+        await Ledger.open(dsn.replace(PASSWORD, "wrong"))
+
+
 async def test_pooler_must_keep_prepared_statements(dsns: dict[str, str]) -> None:
     async with transaction_pooler(dsns["writer"], keeps_statements=False) as (_, dsn):
         with pytest.raises(LedgerSetupError, match="session mode"):
@@ -95,6 +127,8 @@ async def test_pooler_must_keep_prepared_statements(dsns: dict[str, str]) -> Non
 async def test_connection_errors_are_plain_and_hide_the_password(dsns: dict[str, str]) -> None:
     failures = {
         "mysql://me:hunter2@host/db": ConfigurationError,
+        "postgresql://me:hunter2@a:1,b:x/db": ConfigurationError,
+        "postgresql://me:hunter2@a:1,/db": ConfigurationError,
         "postgresql://me:hunter2/x@host/db": ConfigurationError,
         "postgresql://me:hunter2@host/db?sslmode=bogus": ConfigurationError,
         "postgresql://me@host/db?password=x&hunter2": ConfigurationError,

@@ -141,6 +141,7 @@ class Admission:
         is_valid = not findings
         findings += await self._check_committer()
         findings += await self._check_scope(artifact, is_valid=is_valid)
+        findings += await self._check_loss(artifact)
         ownership = OwnershipResult()
         if is_valid:  # These checks interpret the operations, so they need valid ones.
             ownership = await self._check_ownership(artifact)
@@ -259,6 +260,20 @@ class Admission:
             expected="the one that the plan has read",
             found=changes[-1].reason if changes else f"deployment {self.server.deployment_id}",
             next_action="check that the address leads to the right server, then create a new plan",
+        ).findings
+
+    async def _check_loss(self, artifact: PlanArtifact) -> Sequence[Finding]:
+        """Refuse a plan from before a loss of events, which may have applied, stopped or rejected it."""
+        accepted_at = await self.ledger.get_loss_accepted_at(self.binding_id)
+        created_at = artifact.manifest.created_at
+        if accepted_at is None or datetime.fromisoformat(created_at) > accepted_at:
+            return []
+        return StalePlanError(
+            "The log has lost events since this plan was created, so the plan may already have been applied.",
+            checked="the time of the plan",
+            expected=f"after {accepted_at.isoformat()}, when the loss was accepted",
+            found=created_at,
+            next_action="create a new plan",
         ).findings
 
     def _check_deletes(self, artifact: PlanArtifact) -> Sequence[Finding]:

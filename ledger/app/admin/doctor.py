@@ -24,6 +24,7 @@ from ledger.app.worker.notifications import create_client
 from ledger.core.errors import ApplyLedgerError, SafeText, format_sentence
 from ledger.core.schema import DestinationSchema
 from ledger.core.text import format_count
+from ledger.database.errors import ACCEPT_LOSS
 from ledger.infrahub import server
 from ledger.infrahub.branches import BranchClient
 from ledger.infrahub.errors import DestinationReadError
@@ -32,6 +33,7 @@ from ledger.infrahub.reader import InfrahubReader
 from ledger.lifecycle.approval_rules import validate_approval_kinds
 from ledger.ownership.precedence import resolve_precedence
 from ledger.plan.remote import ObjectStore
+from ledger.store.losses import select_highest
 from producers import sources
 from producers.config.model import LoadedConfiguration
 from producers.documents.parser import parse_document
@@ -279,6 +281,13 @@ async def _check_ledger(context: Context) -> Results:
         yield _fail(
             f"The append-only triggers of {', '.join(tables)} are disabled or altered.",
             "Run `apply-ledger verify`, find out who changed them, and enable them again as the owner.",
+        )
+    for head in select_highest(await context.witness.find_lost_heads(ledger)):
+        yield _fail(head.describe_loss(), format_sentence(ACCEPT_LOSS))
+    for standby in await ledger.list_asynchronous_standbys():
+        yield _warn(
+            f"The standby {standby!r} is not synchronous, so a failover to it can lose events.",
+            "Add it to synchronous_standby_names, or never promote it.",
         )
     login = await ledger.read_login()
     if login.is_owner:

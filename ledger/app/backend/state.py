@@ -47,6 +47,9 @@ async def read_state(
     )
     try:
         ledger = await context.get_ledger()
+        await context.witness.check(ledger, binding)
+        if branch.base is not None:
+            await context.witness.check(ledger, binding.with_branch(branch.base))
         if not destination.separate:
             await require_single_log(ledger, binding.url, deployment_id)
         await check_unknown_outcomes(context, destination)

@@ -39,6 +39,7 @@ from ledger.audit.projections import verify_projections
 from ledger.audit.verify import Check, VerifyReport, parse_valid_body, verify_binding
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, NotFoundError, TamperingError, UsageError
 from ledger.database.connections import Timeouts
+from ledger.database.errors import LostEventsError
 from ledger.database.log import BindingRow
 from ledger.events.catalog import Checkpoint
 from ledger.store.ledger import Ledger
@@ -246,10 +247,11 @@ async def export(
         try:
             if row.head_position and keys.list_active_keys():
                 await require_last_saved(ledger, row, context.settings.checkpoint_dir)
+                await context.witness.check(ledger, row.binding)
                 manifest = await sign_export(folder, row, keys, progress=partial(show, "verifying"))
         except ConfigurationError as error:  # An auditor may export, but is kept away from the private keys.
             context.reporter.warning(f"The head of the export was not signed. {error.message}")
-        except TamperingError as error:
+        except (TamperingError, LostEventsError) as error:
             message = f"{error.message} It was exported to {folder} as evidence."
             raise TamperingError(message, next_action=error.next_action) from error
     return manifest
@@ -266,13 +268,14 @@ async def publish_checkpoints(
     """
     keys = KeyFolder(context.settings.checkpoint_keys)
     ledger = await context.get_existing_ledger()
+    folder = folder or context.settings.checkpoint_dir
     published, errors = [], []
     for row in await select_bindings(ledger, url, branch):
         if row.head_position == 0:
             continue
         try:
-            published.append(await publish_checkpoint(ledger, row, keys, folder or context.settings.checkpoint_dir))
-        except TamperingError as error:
+            published.append(await publish_checkpoint(ledger, row, keys, folder, context.witness))
+        except (TamperingError, LostEventsError) as error:
             errors.append(error)
         except ApplyLedgerError:
             if not errors:  # Otherwise it would hide the tampering.

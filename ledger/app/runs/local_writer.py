@@ -163,7 +163,7 @@ def create_writer(context: Context, dsn: str, destination: DestinationSettings, 
         **settings.get_declared_policy(binding),
         **settings.writer.model_dump(),
     )
-    return BindingWriter(dsn, binding, opener, writer_settings, replace(hooks, on_progress=report))
+    return BindingWriter(dsn, binding, opener, writer_settings, replace(hooks, on_progress=report), context.witness)
 
 
 def update_run_directory(run_dir: Path, run: Run) -> None:

@@ -273,6 +273,7 @@ async def send_commit(context: Context, commit: PlanCommit, destination: Destina
 
     ledger = await context.get_ledger()
     await require_single_binding(ledger, destination.binding, destination.alias_bindings)
+    await context.witness.check(ledger, commit.binding)
     row = await ledger.get_binding(commit.binding)
     if row is None and commit.policy.allow_destination_change:  # Otherwise the planner has checked this address.
         await check_new_address(context, destination)
@@ -285,6 +286,7 @@ async def send_commit(context: Context, commit: PlanCommit, destination: Destina
         return await publish(context, commit, row.id if row else None)
     row = row or await _register_binding(ledger, commit.binding)
     stored = await ledger.submit_commit(row.id, commit)
+    await context.witness.check(ledger, commit.binding)  # This saves a receipt that covers the commit.
     return await build_receipt(ledger, row, commit.run_id, stored)
 
 

@@ -58,6 +58,7 @@ async def accept_upload(
     validate_reason(context, sent.reason)
     commit, destination = _adopt_commit(context, sent)
     ledger = await context.get_ledger()
+    await context.witness.check(ledger, commit.binding)
     if await ledger.count_uncommitted_uploads(commit) >= MAX_UNCOMMITTED_UPLOADS:
         raise ConflictError(
             f"This token has uploaded {MAX_UNCOMMITTED_UPLOADS} plans that were never committed.",

@@ -24,13 +24,16 @@ from ledger.app.worker.scheduler import Scheduler
 from ledger.audit.checkpoint import CheckpointScheduler
 from ledger.audit.keys import KeyFolder
 from ledger.core.cancellation import wait_unless_stopped
-from ledger.core.errors import ApplyLedgerError, ConfigurationError, UnavailableError
+from ledger.core.errors import ApplyLedgerError, ConfigurationError, UnavailableError, format_sentence
 from ledger.core.http_server import get_listener_url, open_listener, serve_until
+from ledger.database.errors import ACCEPT_LOSS
 from ledger.store.ledger import Ledger
+from ledger.store.losses import select_highest
 
 _log = structlog.get_logger(__name__)
 
 _PROJECTION_SECONDS = 2.0
+_WITNESS_INTERVAL = 1.0
 _UPLOAD_SWEEP_SECONDS = 60.0
 
 
@@ -88,6 +91,7 @@ async def run_service(context: Context, options: ServiceOptions, stop: asyncio.E
         )
 
     components.append(Component("projections", partial(_update_projections, context)))
+    components.append(_build_witness(context))
     components += await _build_notifiers(context)
     if options.metrics_port is not None:
         monitor = Monitor(context.get_ledger, tuple(components))
@@ -149,7 +153,7 @@ def _build_checkpoints(context: Context) -> Component:
     settings = context.settings
     keys = KeyFolder(settings.checkpoint_keys)
     scheduler = CheckpointScheduler(
-        keys, settings.checkpoint_dir, settings.checkpoint_events, settings.checkpoint_seconds
+        keys, settings.checkpoint_dir, settings.checkpoint_events, settings.checkpoint_seconds, context.witness
     )
     context.reporter.info(f"Publishing checkpoints to {settings.checkpoint_dir}")
 
@@ -157,6 +161,23 @@ def _build_checkpoints(context: Context) -> Component:
         await scheduler.run(await context.get_ledger(), stop)
 
     return Component("checkpoints", run, lambda: scheduler.problem)
+
+
+def _build_witness(context: Context) -> Component:
+    """Return a component that follows the head of each log, so that even an idle worker notices a loss."""
+    problem = ""
+
+    async def run(stop: asyncio.Event) -> None:
+        nonlocal problem
+        while not stop.is_set():
+            lost = await context.witness.check_changed_logs(await context.get_ledger())
+            description = " ".join(head.describe_loss() for head in select_highest(lost))
+            if description and description != problem:
+                context.reporter.warning(f"{description} {format_sentence(ACCEPT_LOSS)}")
+            problem = description
+            await wait_unless_stopped(stop, _WITNESS_INTERVAL)
+
+    return Component("witness", run, lambda: problem)
 
 
 async def _build_notifiers(context: Context) -> list[Component]:
@@ -179,7 +200,7 @@ def _build_intake(context: Context) -> Component:
 def _build_relay(context: Context) -> Component:
     kafka = context.settings.kafka
     context.reporter.info(f"Relaying events to topic {kafka.events_topic} at {kafka.brokers}")
-    task = _KafkaTask(context.get_ledger, lambda ledger: Relay(kafka, ledger))
+    task = _KafkaTask(context.get_ledger, lambda ledger: Relay(kafka, ledger, context.witness))
     return Component("relay", task.run_until, lambda: task.problem)
 
 
@@ -205,10 +226,10 @@ class _KafkaTask:
 
     async def _work(self) -> None:
         try:
-            await self._create(await self._get_ledger()).run(on_ready=self._clear_problem)
+            await self._create(await self._get_ledger()).run(on_ready=self._set_problem)
         except UnavailableError as error:
             self.problem = error.message  # It stays until the next attempt has succeeded.
             raise
 
-    def _clear_problem(self) -> None:
-        self.problem = ""
+    def _set_problem(self, problem: str = "") -> None:
+        self.problem = problem

@@ -1,0 +1,62 @@
+"""The command ``accept-loss``."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import typer
+
+from ledger.app.admin.losses import accept_losses
+from ledger.cli.invocation import call_app
+from ledger.cli.options import (
+    ActorOption,
+    BranchOption,
+    OutputOption,
+    ReasonOption,
+    UrlOption,
+    YesOption,
+    ask,
+    require_terminal,
+)
+from ledger.cli.output import OutputFormat, print_next, print_warning, stderr, write_rows
+from ledger.core.exit_codes import ExitCode
+from ledger.store.losses import KnownHead
+
+
+def accept_loss(
+    context: typer.Context,
+    reason: ReasonOption = "",
+    yes: YesOption = False,
+    actor: ActorOption = None,
+    url: UrlOption = None,
+    branch: BranchOption = None,
+    output: OutputOption = OutputFormat.TABLE,
+) -> int:
+    """Accept that a failover or a restore has lost events, so that writing can go on.
+
+    The log records who accepted it, and why. All earlier plans for the destination are then refused.
+    """
+    if not yes:
+        require_terminal("the loss", "add --yes to continue without asking")
+    confirm = None if yes else _confirm
+    heads = call_app(
+        context, lambda app: accept_losses(app, reason=reason, url=url, branch=branch, confirm=confirm), actor=actor
+    )
+    if not heads:
+        stderr.print("Nothing was changed.")
+        return ExitCode.REFUSED
+    rows = [
+        {"binding": str(head.binding), "position": head.position, "head_hash": head.hash.hex(), "origin": head.origin}
+        for head in heads
+    ]
+    write_rows(rows, output, stream="losses", columns=("binding", "position", "origin"))
+    print_warning("A token that was revoked shortly before the loss works again. Repeat any such revocations now.")
+    stderr.print("Repeat recent rejections and pauses too. Review each source's next plan for duplicates.")
+    print_next("apply-ledger token list")
+    return ExitCode.DONE
+
+
+def _confirm(heads: Sequence[KnownHead]) -> bool:
+    for head in heads:
+        print_warning(head.describe_loss())
+    return ask("Go on without these events?")

@@ -1,0 +1,116 @@
+"""Queries that compare a log with the heads that are known outside the database (ADR 0053)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Literal
+
+from ledger.core.binding import DestinationBinding
+from ledger.database.connections import Session, build_record
+from ledger.events.catalog import LossAccepted
+
+Origin = Literal["process", "receipt", "checkpoint", "topic"]
+
+_ORIGINS: Mapping[Origin, str] = {
+    "process": "a running process",
+    "receipt": "a receipt in cache_dir",
+    "checkpoint": "a checkpoint",
+    "topic": "the event topic",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class KnownHead:
+    """An event that was the last of its log at the time ``seen_at``. ``origin`` says where it is known from."""
+
+    binding: DestinationBinding
+    position: int
+    hash: bytes
+    seen_at: datetime
+    origin: Origin
+
+    def describe_loss(self) -> str:
+        """Return a sentence which says that the log lacks this head."""
+        return (
+            f"The log of {self.binding} has lost events: it lacks event {self.position:,} with the hash"
+            f" {self.hash.hex()[:12]}, which is known from {_ORIGINS[self.origin]}."
+        )
+
+
+def select_highest(heads: Iterable[KnownHead]) -> list[KnownHead]:
+    """Return the head with the highest position of each binding."""
+    ascending = sorted(heads, key=lambda head: (str(head.binding), head.position))
+    return list({head.binding: head for head in ascending}.values())
+
+
+@dataclass(frozen=True, slots=True)
+class Comparison:
+    """The result of comparing a log with known heads.
+
+    Attributes:
+        head: The present head. None if the log is empty, or if the server is a standby, which may only be late.
+        lost: The known heads that the log lacks, unless they are abandoned.
+        abandoned: Those that it lacks, and whose loss a person has accepted.
+    """
+
+    head: KnownHead | None
+    lost: Sequence[KnownHead] = ()
+    abandoned: Sequence[KnownHead] = ()
+
+
+class LossQueries:
+    """The methods of ``Ledger`` about lost events. They take normalised bindings."""
+
+    _session: Session
+
+    async def compare_heads(self, binding: DestinationBinding, heads: Sequence[KnownHead]) -> Comparison:
+        """Look for known heads in the log of a binding, which need not be registered."""
+        row = await self._session.fetch_one(
+            "compare_heads",
+            binding.url,
+            binding.branch,
+            [head.position for head in heads],
+            [head.hash for head in heads],
+            [head.seen_at for head in heads],
+        )
+        if row["is_standby"]:
+            return Comparison(head=None)
+        present = None
+        if row["head_position"]:
+            present = KnownHead(binding, row["head_position"], row["head_hash"], row["seen_at"], "process")
+        states = dict(zip(heads, row["states"], strict=True))
+        return Comparison(
+            head=present,
+            lost=[head for head in heads if states[head] == "lost"],
+            abandoned=[head for head in heads if states[head] == "abandoned"],
+        )
+
+    async def report_lost_head(self, head: KnownHead) -> None:
+        """Tell all other processes of a lost head. This needs a writer's login, and can be repeated."""
+        url, branch = head.binding.url, head.binding.branch
+        await self._session.fetch_value(
+            "report_lost_head", url, branch, head.position, head.hash, head.seen_at, head.origin
+        )
+
+    async def list_lost_heads(self) -> list[KnownHead]:
+        """Return the reported heads that are not abandoned, with the highest of each binding first."""
+        heads = []
+        for row in await self._session.fetch_all("open_losses"):
+            binding = DestinationBinding(url=row["url"], branch=row["branch"])
+            heads.append(build_record(KnownHead, row, binding=binding))
+        return heads
+
+    async def accept_loss(self, binding_id: int, body: LossAccepted, *, settle: float) -> None:
+        """Abandon a reported head, unless it is abandoned already, and start a settle period of ``settle`` seconds."""
+        await self._session.fetch_value("accept_loss", binding_id, body.canonical_bytes().decode(), settle)
+
+    async def get_loss_accepted_at(self, binding_id: int) -> datetime | None:
+        """Return the time of a binding's last ``loss.accepted``, or None."""
+        accepted_at: datetime | None = await self._session.fetch_value("last_accepted_loss", binding_id)
+        return accepted_at
+
+    async def list_asynchronous_standbys(self) -> list[str]:
+        """Return the names of the connected standbys for which a commit does not wait."""
+        return [row["application_name"] for row in await self._session.fetch_all("asynchronous_standbys")]

@@ -1,0 +1,184 @@
+"""A log that has lost events stops its writers and signers until a person accepts the loss."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+import uuid
+from collections.abc import AsyncIterator
+from datetime import UTC, datetime
+from pathlib import Path
+
+import pytest
+
+from ledger.audit.checkpoint import publish_checkpoint, read_checkpoint
+from ledger.audit.keys import KeyFolder
+from ledger.audit.verify import verify_binding
+from ledger.audit.witness import Witness
+from ledger.core.exit_codes import ExitCode
+from ledger.database.errors import LostEventsError
+from ledger.store.ledger import Ledger
+from scripts.servers.sandbox import FaultRule
+from tests.support.harness.cli import SYNC, TOKEN, CommandLine, accept_test_cluster, make_tags, reviewed
+from tests.support.harness.real_writer import RealWriter
+from tests.support.ledgers.backups import Backup, accept_reported_losses
+from tests.support.ledgers.store import BINDING, make_commit
+from tests.support.plans.committed import tag
+from tests.support.waiting import until
+
+ACCEPT = ("accept-loss", "--yes", "--reason", "INC-7")
+
+
+@pytest.fixture
+async def ledger(private_dsns: dict[str, str]) -> AsyncIterator[Ledger]:
+    async with await Ledger.open(private_dsns["writer"], allow_unsafe_fsync=True) as opened:
+        yield opened
+
+
+async def grow(ledger: Ledger, count: int) -> None:
+    for _ in range(count):
+        commit = make_commit(uuid.uuid4().hex, "0" * 64, binding=BINDING)
+        await ledger.submit_commit(await ledger.register_binding(BINDING), commit)
+
+
+@pytest.mark.parametrize(("kept", "added"), [(1, 0), (1, 5), (0, 0)], ids=["shorter", "grown again", "lost whole"])
+async def test_loss_that_one_process_notices_stops_all_until_it_is_accepted(
+    ledger: Ledger, private_dsns: dict[str, str], kept: int, added: int
+) -> None:
+    witness = Witness()
+    await grow(ledger, kept)
+    backup = await Backup.take(private_dsns["admin"])
+    await grow(ledger, 2)
+    assert await witness.check_changed_logs(ledger) == []
+    await backup.restore()
+    await grow(ledger, added)
+
+    assert [head.position for head in await witness.check_changed_logs(ledger)] == [kept + 2]
+    with pytest.raises(LostEventsError):
+        await Witness().check(ledger, BINDING)
+    await accept_reported_losses(ledger)
+    assert await witness.check_changed_logs(ledger) == []
+    await witness.check(ledger, BINDING)
+
+
+async def test_acceptance_covers_earlier_receipts_but_no_larger_or_later_loss(
+    ledger: Ledger, private_dsns: dict[str, str], tmp_path: Path
+) -> None:
+    backup = await Backup.take(private_dsns["admin"])
+    for host in ("lower", "accepted", "higher"):
+        await grow(ledger, 3)
+        await Witness(tmp_path / host).check(ledger, BINDING)
+    await backup.restore()
+    with pytest.raises(LostEventsError, match=r"event 6 .* receipt"):
+        await Witness(tmp_path / "accepted").check(ledger, BINDING)
+    await accept_reported_losses(ledger)
+
+    backup = await Backup.take(private_dsns["admin"])
+    await grow(ledger, 1)
+    await Witness(tmp_path / "lower").check(ledger, BINDING)
+    assert len(list((tmp_path / "lower").rglob("*.json"))) == 1
+    await backup.restore()
+    for host, position in (("lower", 2), ("higher", 9)):
+        assert [head.position for head in await Witness(tmp_path / host).find_lost_heads(ledger)] == [position]
+
+
+async def test_committer_stops_only_itself(ledger: Ledger, private_dsns: dict[str, str]) -> None:
+    backup, witness = await Backup.take(private_dsns["admin"]), Witness()
+    await grow(ledger, 1)
+    await witness.check(ledger, BINDING)
+    await backup.restore()
+    async with await Ledger.open(private_dsns["committer"], allow_unsafe_fsync=True) as committer:
+        with pytest.raises(LostEventsError):
+            await witness.check(committer, BINDING)
+    assert await ledger.list_lost_heads() == []
+
+
+@pytest.mark.rules("G8")
+async def test_fork_is_signed_only_after_the_acceptance_and_never_passes_the_old_checkpoint(
+    ledger: Ledger, private_dsns: dict[str, str], tmp_path: Path
+) -> None:
+    keys = KeyFolder(tmp_path / "keys")
+    keys.create("audit")
+    await grow(ledger, 1)
+    [row] = await ledger.list_bindings()
+    backup = await Backup.take(private_dsns["admin"])
+    await grow(ledger, 1)
+    old = await publish_checkpoint(ledger, row, keys, tmp_path / "first", Witness())
+    await backup.restore()
+    for host in ("first", "second"):
+        with pytest.raises(LostEventsError):
+            await publish_checkpoint(ledger, row, keys, tmp_path / host, Witness())
+
+    await accept_reported_losses(ledger)
+    new = await publish_checkpoint(ledger, row, keys, tmp_path / "first", Witness())
+    assert new.checkpoint.position == old.checkpoint.position
+    for published in (old, new):
+        checkpoint = read_checkpoint(published.path)
+        report = await verify_binding(ledger, BINDING, checkpoints=[checkpoint], keys=keys.list_keys())
+        assert report.is_intact == (published is new)
+        assert report.losses[2].head_hash == old.checkpoint.head_hash
+
+
+@pytest.mark.slow
+@pytest.mark.rules("G4")
+async def test_failover_during_a_run_stops_it_although_the_lease_survives(
+    ledger: Ledger, private_dsns: dict[str, str], cli: CommandLine
+) -> None:
+    real = RealWriter(
+        dsn=private_dsns["writer"], ledger=ledger, sandbox=cli.sandbox, token=TOKEN, branch=cli.branch, root=cli.folder
+    )
+    await real.commit("cut", [tag(name) for name in "abcde"])
+    first = cli.sandbox.faults.add(FaultRule(hold="before-answer"))
+    writing = asyncio.create_task(real.writer().drain("cut", actor="ada"))
+    await until(lambda: first.fired == 1 or writing.done())
+    backup = await Backup.take(private_dsns["admin"])
+    third = cli.sandbox.faults.add(FaultRule(hold="before-answer", nth=2))
+    first.release()
+    await until(lambda: third.fired == 1 or writing.done())
+    await backup.restore()
+    third.release()
+
+    with pytest.raises(LostEventsError):
+        await writing
+    with pytest.raises(LostEventsError):
+        await real.writer().drain("cut", actor="ada")
+    assert await real.kinds("cut") == ["plan.committed", "run.started"]
+
+    await accept_reported_losses(ledger)
+    outcome = await real.writer().drain("cut", actor="ada")
+    assert "has lost events" in outcome.findings[0].message
+    assert len(real.sent()) == 3
+    await real.commit("new", [tag("z")], position=await real.head(), created_at=datetime.now(UTC))
+    assert (await real.writer().drain("new", actor="ada")).state == "applied"
+    assert (await verify_binding(ledger, real.binding)).is_intact
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("origin", ["receipt", "checkpoint"])
+async def test_commands_write_nothing_after_a_restore_until_the_loss_is_accepted(
+    cli: CommandLine, private_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch, origin: str
+) -> None:
+    accept_test_cluster(monkeypatch)
+    cli.variables["APPLY_LEDGER_DSN"] = private_dsns["writer"]
+    backup = await Backup.take(private_dsns["admin"])
+    cli.source(*make_tags("ab"))
+    planned = cli.plan()
+    cli.expect(ExitCode.DONE, "commit", *reviewed(planned))
+    assert "No log is known" in cli.expect(ExitCode.ERROR, *ACCEPT)
+    if origin == "checkpoint":
+        cli.expect(ExitCode.DONE, "checkpoint", "key", "new", "audit")
+        cli.expect(ExitCode.DONE, "checkpoint", "publish")
+        shutil.rmtree(cli.folder / "runs/.receipts")
+    await backup.restore()
+
+    assert "has lost events" in cli.expect(ExitCode.ERROR, "doctor")
+    assert origin in cli.expect(ExitCode.TAMPERED, *SYNC)
+    cli.expect(ExitCode.TAMPERED, "apply", *reviewed(planned))
+    cli.expect(ExitCode.ERROR, *ACCEPT, "--branch", "other")
+    assert cli.mutations() == 0
+
+    assert "revocations" in cli.expect(ExitCode.DONE, *ACCEPT, "--actor", "grace")
+    cli.expect(ExitCode.STALE, "apply", *reviewed(planned), "--allow-stale")
+    cli.sync()
+    assert cli.mutations() == 2
+    assert "grace (claimed) accepted the loss of events up to 1" in cli.expect(ExitCode.DONE, "verify")
