@@ -171,12 +171,17 @@ class BranchClient:
         if description is None:
             return
         variables = {"id": change_id, "description": f"{reason}\n\n{description}"}
-        try:
-            await self._write(_CLOSE, variables, "close the Proposed Change")
-        except ApplyLedgerError:
-            # The response may have been lost, or a person may have been faster.
-            if await self._read_open_description(change_id) is not None:
-                raise
+        for is_last_attempt in (False, True):  # The request may have been lost, and is safe to repeat.
+            try:
+                await self._write(_CLOSE, variables, "close the Proposed Change")
+            except ApplyLedgerError:
+                # The response may have been lost, or a person may have been faster.
+                if await self._read_open_description(change_id) is None:
+                    return
+                if is_last_attempt:
+                    raise
+            else:
+                return
 
     async def _read_open_description(self, change_id: str) -> str | None:
         async with self._gateway.fetch(_DESCRIPTION, {"id": change_id}, "the Proposed Change") as data:

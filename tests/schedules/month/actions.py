@@ -303,6 +303,7 @@ def rebuild_source(scene: Scene) -> Event | None:
     row_ids = [device.row_id for device in devices]
     for device, row_id in zip(devices, [*row_ids[1:], row_ids[0]], strict=True):
         device.row_id = row_id
+    scene.history.note_rebuild(scene.source)
     return Event(f"{scene.source} is rebuilt, and its devices exchange their row ids", needs_review=True)
 
 

@@ -151,6 +151,11 @@ class History:
         self._synced.pop((source, item.identity), None)
         self._created.pop((source, item.identity), None)
 
+    def note_rebuild(self, source: str) -> None:
+        """Note that the rows of a source get other ids, so that only their keys lead to their nodes."""
+        for item in self.model.export(source):
+            self._created.pop((source, item.identity), None)
+
     def note_rows(self, source: str, nodes: Nodes) -> None:
         """Note what a source serves to a pass."""
         rows = {item.identity: item for item in self.model.export(source)}
@@ -343,6 +348,9 @@ class History:
     def _find_node(self, item: Item, nodes: Nodes) -> Node | None:
         """Return the node of an object. One that its previous source has left under an old key does not count."""
         candidates = [node for node in nodes.values() if node.identity == item.identity]
+        if parent := item.parent:  # Its parent may have two nodes as well.
+            under_name = [node for node in candidates if nodes[node.parent_id or ""].name == parent.name]
+            candidates = [node for node in under_name if self._has_parent(node, item, nodes)] or candidates
         for node in candidates:
             if node.name == item.name and self._has_parent(node, item, nodes):
                 return node

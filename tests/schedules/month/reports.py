@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from itertools import product
 from typing import Any
 
 from ledger.lifecycle.held_changes import HeldChange, HeldClaim
@@ -48,6 +47,9 @@ class _Unapproved:
         return describe_change(self.change)
 
     def has_run(self, writes: Writes, history: History) -> bool:
+        lacks_only_prune = self.change.change.hold_cause == "unconfirmed_delete" and not self.change.is_rejected
+        if lacks_only_prune and history.model.sources[writes.source].prune:  # To turn it on is the confirmation.
+            return False
         return _has_run(self.change, writes, history)
 
 
@@ -81,11 +83,11 @@ class Explanations:
         return any(map(self._is_skipped_for_listed_reason, contested))
 
     def _waits_with_parent(self, node: Node) -> bool:
-        """Return whether a node's parent waits for a proposal. A delete has one line for its whole cascade."""
-        if not self._proposed or node.parent_id is None or self._find_lines(Difference(None, node)):
+        """Return whether the delete of a node's parent is skipped. A delete has one line for its whole cascade."""
+        if node.parent_id is None or self._find_lines(Difference(None, node)):
             return False
-        reasons = [line.reason or "" for line in self._coverage if line.destination_id == node.parent_id]
-        return any(words in reason for reason, words in product(reasons, _WAITING_REASONS))
+        lines = [line for line in self._coverage if line.destination_id == node.parent_id]
+        return any(self._is_skipped_for_listed_reason(line) for line in lines if line.orphan_of or line.blocker)
 
     def _may_have_bad_row(self, node: Node) -> bool:
         """Return whether a row with a listed problem has the name of a node, or has none. The node then stays."""
