@@ -274,6 +274,15 @@ async def test_withdrawal_is_no_rejection_even_after_a_crash(lab: DeliveryLab, d
 
 
 @pytest.mark.slow
+async def test_lost_request_to_close_a_proposal_is_repeated(lab: DeliveryLab) -> None:
+    first = (await lab.propose(hosts(a="1"))).run_id
+    second = await lab.pipeline.commit(await lab.plan_withdrawal(first, hosts(a="2")), policy=PROPOSE)
+    lab.fail(mutation="CoreProposedChangeUpdate", answer=FaultAnswer.DROP, write=False)
+    assert (await lab.pipeline.drain(second)).ending == "run.proposed"
+    assert [change.state for change in lab.changes] == ["closed", "open"]
+
+
+@pytest.mark.slow
 async def test_merge_during_a_withdrawal_makes_the_plan_stale(lab: DeliveryLab) -> None:
     first = (await lab.propose(hosts(a="1"))).run_id
     withdrawal = await lab.plan_withdrawal(first, hosts(b="1"))
