@@ -160,7 +160,8 @@ def _judge_claim(
         return "kept"
     if claim.target in held_targets:
         return "replaced"
-    is_skipped = wanted.find_repeated_loss(claim) is not None and claim.target not in safe_targets
+    is_queued = claim.approval.is_deferred and wanted.repeats_claim(claim)
+    is_skipped = (is_queued or wanted.find_repeated_loss(claim) is not None) and claim.target not in safe_targets
     return "kept" if is_skipped else "ended"
 
 

@@ -23,7 +23,7 @@ from typing import NamedTuple
 
 from ledger.core.text import format_count
 from ledger.lifecycle.approval_rules import find_agnostic_targets
-from ledger.lifecycle.held_changes import HeldChange
+from ledger.lifecycle.held_changes import HeldChange, HeldItem
 from ledger.lifecycle.proposals import Backlog, Proposal
 from ledger.plan.changes import PlanContent
 from ledger.plan.ids import TargetId
@@ -52,7 +52,7 @@ class _DeferredRun(NamedTuple):
     """An approved run that waits. ``rival`` is another source's open proposal that claims an object that it deletes."""
 
     run_id: str
-    changes: Sequence[HeldChange]
+    changes: Sequence[HeldItem]
     rival: Proposal | None
 
 
@@ -132,7 +132,8 @@ def _list_deferred_runs(wanted: WantedPlan) -> list[_DeferredRun]:
     for run_id, changes in changes_by_run.items():
         if not any(wanted.is_outdated(change) for change in changes):
             rival = _find_rival(wanted.context, [change.operation for change in changes])
-            runs.append(_DeferredRun(run_id, changes, rival))
+            claims = [claim for claim in wanted.context.ledger.waiting_claims if claim.approval.run_id == run_id]
+            runs.append(_DeferredRun(run_id, [*changes, *filter(wanted.repeats_claim, claims)], rival))
     return runs
 
 

@@ -60,6 +60,13 @@ class WantedPlan:
         lost = {Loss(earlier.change.kind, earlier.target, name) for name in fields}
         return change if lost & self.losses.get(change.target, set()) else None
 
+    def repeats_claim(self, earlier: HeldClaim) -> bool:
+        """Return whether this plan has the same claim as an earlier one, again without a write."""
+        change = self._changes.get(earlier.target)
+        if change is None or change.claim is None or earlier.change.claim is None or earlier.target in self._writes:
+            return False
+        return change.claim.claim == earlier.change.claim.claim
+
     def is_outdated(self, earlier: HeldChange) -> bool:
         """Return whether a waiting or proposed change must be withdrawn. Asking for further fields is no reason."""
         repeat = self.find_repeat(earlier)
