@@ -285,6 +285,16 @@ async def test_run_approved_during_an_open_proposal_is_proposed_next(site: Insta
     assert site.read() == {"a": "new", "d": "old"}
 
 
+async def test_releases_of_an_approved_run_are_not_requested_again(site: Installation) -> None:
+    await sync(site, "abcde")
+    await propose_as_other(site, "c")  # So the first source only releases it.
+    run_id = await defer_deletes(site)
+    merge(site)
+    resumed = await propose(site, "ab", a=NEW)
+    assert resumed.run is not None
+    assert (resumed.run.run_id, resumed.held_run, list_states(site)) == (run_id, None, ["merged", "open"])
+
+
 async def defer_deletes(site: Installation) -> str:
     """Approve the deletes of all tags but ``a`` and ``b`` while an update of ``a`` is proposed. Return their run."""
     await sync(site, "abcde")

@@ -355,7 +355,8 @@ class History:
             if node.name == item.name and self._has_parent(node, item, nodes):
                 return node
         for node in reversed(candidates):
-            if self._has_synced(item.source, node) or not self._ever_synced[node.id]:
+            has_taken_over = self.has_succeeded(item.identity, node) and self._has_key(node, item, nodes)
+            if has_taken_over or self._has_synced(item.source, node) or not self._ever_synced[node.id]:
                 return node
         return None
 
