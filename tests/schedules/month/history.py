@@ -184,6 +184,7 @@ class History:
         for node in writes.written:
             if node.id not in writes.before and source in self.model.list_sources(node.identity):
                 self._created[source, node.identity].add(node.id)
+                self._synced[source, node.identity] -= writes.before.keys()  # Its row has left any earlier node.
         seen = writes.after.values() if writes.is_complete else writes.written
         for item, node in product(self.model.export(source), seen):
             if (node.identity, node.name) != (item.identity, item.name) or item.typos:
