@@ -295,6 +295,15 @@ async def test_releases_of_an_approved_run_are_not_requested_again(site: Install
     assert (resumed.run.run_id, resumed.held_run, list_states(site)) == (run_id, None, ["merged", "open"])
 
 
+async def test_approved_run_is_not_resumed_if_a_released_row_is_back(site: Installation) -> None:
+    await sync(site, "abcde")
+    await propose_as_other(site, "c")
+    run_id = await defer_deletes(site)
+    merge(site)
+    result = await propose(site, "abc", a=NEW)
+    assert (result.exit_code, (await site.app.get_run(run_id)).state) == (ExitCode.APPROVAL_MISSING, "superseded")
+
+
 async def defer_deletes(site: Installation) -> str:
     """Approve the deletes of all tags but ``a`` and ``b`` while an update of ``a`` is proposed. Return their run."""
     await sync(site, "abcde")

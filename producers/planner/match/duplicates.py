@@ -21,6 +21,8 @@ from producers.planner.problems import Problems
 MAX_LISTED_ROWS = 2
 """The number of duplicates that one error lists."""
 
+OUTGOING_KEY = "outgoing key"
+"""The subject of the problem of a row whose twin is in another source."""
 _SAME_IDENTITY = "same identity"
 
 
@@ -107,7 +109,7 @@ def report_filtered_twin(row: Row, twin: ExcludedRow, problems: Problems) -> Non
 def waits_for_twin(row: Row, problems: Problems) -> bool:
     """Return whether a row is skipped because it, or a row that it needs, has the identity of another row."""
     cause = problems.find_root_cause(row.record) if problems.is_skipped(row.record) else None
-    return cause is not None and cause.subject == _SAME_IDENTITY
+    return cause is not None and cause.subject in (_SAME_IDENTITY, OUTGOING_KEY)
 
 
 def _list_respelled_identifiers(group: Sequence[Row]) -> list[str]:

@@ -28,7 +28,7 @@ from functools import cached_property
 from producers.errors import PlanningError
 from producers.planner.extract.records import ExcludedRow, ObjectRef, SourceRecord
 from producers.planner.extract.references import Reference, RowId
-from producers.planner.match.duplicates import encode_content, report_filtered_twin, report_twins
+from producers.planner.match.duplicates import OUTGOING_KEY, encode_content, report_filtered_twin, report_twins
 from producers.planner.match.peers import PeerIndex
 from producers.planner.match.row_ids import find_nodes_with_distrusted_ids
 from producers.planner.model import PlanningContext, Row
@@ -175,7 +175,7 @@ class _Separator:
                     f"asked to rename or delete in run {approval.run_id}.",
                     next_action="approve or merge that run first. If both are one object, plan with --force-conflicts",
                 )
-                self._problems.block(row.record, error, "outgoing key")
+                self._problems.block(row.record, error, OUTGOING_KEY)
                 self._wait([row])
 
     def _has_open_conflict(self, row: Row, node_id: str) -> bool:

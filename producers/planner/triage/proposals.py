@@ -130,10 +130,11 @@ def _list_deferred_runs(wanted: WantedPlan) -> list[_DeferredRun]:
             changes_by_run[change.approval.run_id].append(change)
     runs = []
     for run_id, changes in changes_by_run.items():
-        if not any(wanted.is_outdated(change) for change in changes):
+        claims = [claim for claim in wanted.context.ledger.waiting_claims if claim.approval.run_id == run_id]
+        claims = [claim for claim in claims if wanted.could_plan_claim(claim)]
+        if all(map(wanted.repeats_claim, claims)) and not any(map(wanted.is_outdated, changes)):
             rival = _find_rival(wanted.context, [change.operation for change in changes])
-            claims = [claim for claim in wanted.context.ledger.waiting_claims if claim.approval.run_id == run_id]
-            runs.append(_DeferredRun(run_id, [*changes, *filter(wanted.repeats_claim, claims)], rival))
+            runs.append(_DeferredRun(run_id, [*changes, *claims], rival))
     return runs
 
 

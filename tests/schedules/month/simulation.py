@@ -11,6 +11,7 @@ from datetime import UTC, datetime, timedelta
 
 from ledger.lifecycle.held_changes import HeldChange
 from producers.planner.problems import get_blocked_delete_cause
+from scripts.servers.sandbox.faults import FaultAnswer
 from tests.schedules.month.actions import Event, Scene, act, allow_writes, avoid_mistakable_names, correct_source
 from tests.schedules.month.delivery import Delivery, PassReport
 from tests.schedules.month.history import History, Outcome, Writes
@@ -25,6 +26,7 @@ DAYS = 30
 MAX_CLOSING_ROUNDS = 6
 """One source can wait for another, which waits for a rejection to be lifted and then for an approval."""
 _PATIENT_ROUNDS = 2
+_ATTEMPTS_AT_A_WRITE = 3
 _SOURCE_WEIGHTS = (3, 3, 3, 1)
 
 Story = Callable[["Month"], Awaitable[bool]]
@@ -163,7 +165,7 @@ class Month:
         self.servers.publish(self.model, source)
         self.history.note_rows(source, self.servers.read_nodes())
         async with self._checking_writes(source):
-            report = self.reports[source] = await self.delivery.run_pass(self.model.sources[source])
+            report = self.reports[source] = await self._run_pass_through_outage(source)
             status, held = report.status, await self.list_held(source)
             self._leaving[source] = find_leaving([*held, *report.proposed])
             self._note_pass(source, report, held)
@@ -178,6 +180,16 @@ class Month:
         )
         require(AFTER_A_PASS, self.history, outcome)
         self.history.note_outcome(outcome)
+        return report
+
+    async def _run_pass_through_outage(self, source: str) -> PassReport:
+        """Run a pass. If every attempt at a write is lost, it must fail, and the next one is judged instead."""
+        faults = self.servers.infrahub.faults.active()
+        drops = [fault for fault in faults if fault.rule.answer is FaultAnswer.DROP and not fault.fired]
+        report = await self.delivery.run_pass(self.model.sources[source])
+        if report.status.state == "failing" and sum(fault.fired for fault in drops) >= _ATTEMPTS_AT_A_WRITE:
+            self.counts["outage"] += 1
+            return await self._run_pass_through_outage(source)
         return report
 
     def _note_pass(self, source: str, report: PassReport, held: Sequence[Held]) -> None:
