@@ -143,3 +143,15 @@ async def test_newcomer_stays_off_the_node_of_a_filtered_twin(lab: Lab, is_relea
     assert list_changes(waiting) == (["delete sw1"] if is_released else [])  # It is only recorded, as before.
     assert not waiting.claims_count  # A release would let the next pass adopt the node.
     assert list_changes(await plan(track_renames=False)) == ["create sw1 / eth9", "update sw1"]
+
+
+async def test_child_behind_an_outgoing_key_does_not_give_its_id_to_a_node(lab: Lab) -> None:
+    await lab.sync("b", build_north(), **TRACKED)
+    await lab.sync("a", {"Port": {"eth0": {"id": 1, "host": "sw1"}}}, **TRACKED)
+    renamed = build_north() | {"Host": {"sw1 ": {"id": 1, "note": "north"}}}  # It is held as a similar key.
+    await lab.apply(await lab.plan("b", renamed, **TRACKED))
+    async with lab.pipeline.open_ledger() as ledger:
+        [request] = await ledger.list_pending_approvals(lab.pipeline.binding_id)
+    newcomer: Inventory = {"Host": {"sw1": {"id": 2, "note": "south"}}, "Port": port(2, "eth0", 2)}
+    await lab.sync("a", newcomer, outgoing_keys={lab.find("sw1").id: request}, **TRACKED)
+    assert (await lab.get_state("eth0")).claims["a"].rows == {}
