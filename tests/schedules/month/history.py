@@ -124,6 +124,7 @@ class History:
         self._interested: dict[str, set[str]] = defaultdict(set)
         self._ever_synced: dict[str, set[str]] = defaultdict(set)
         self._names: dict[str, set[str]] = defaultdict(set)
+        self._predecessors: dict[str, set[Identity]] = defaultdict(set)
         self._successors: dict[str, set[Identity]] = defaultdict(set)
         # By source and object: the nodes in which the source has seen the object since it got its present row.
         self._synced: dict[tuple[str, Identity], set[str]] = defaultdict(set)
@@ -185,6 +186,9 @@ class History:
             if node.id not in writes.before and source in self.model.list_sources(node.identity):
                 self._created[source, node.identity].add(node.id)
                 self._synced[source, node.identity] -= writes.before.keys()  # Its row has left any earlier node.
+        for old, new in writes.updated:
+            if old.identity != new.identity:
+                self._predecessors[old.id].add(old.identity)
         seen = writes.after.values() if writes.is_complete else writes.written
         for item, node in product(self.model.export(source), seen):
             if (node.identity, node.name) != (item.identity, item.name) or item.typos:
@@ -344,6 +348,9 @@ class History:
         is_null = item.exported_values[field] is None and field != "name"
         if is_null and self.is_edited(node, field):
             return bool(others) and self.get_owner(node, field) != source
+        for other, former in product(others, self._predecessors[node.id]):  # It may yet have to see the replacement.
+            if is_null and former in self._exported[other] and node.values[field] in self._said[other, former, field]:
+                return True
         return is_null and any(self.has_said(other, node, field, node.values[field]) for other in others)
 
     def _find_node(self, item: Item, nodes: Nodes) -> Node | None:
