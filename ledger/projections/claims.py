@@ -198,7 +198,11 @@ class _RunEnd:
             before = merge.get_claim(node_id, source, inherited)
             after, forced = build_claim(self._run, change, previous=before or Claim())
             claim = merge.change_claim(node_id, source, before=before, after=after, on_default=owned.claims.get(source))
+            # A value that has lost a conflict was not written, even if the owner has let go before the merge.
+            earlier = owned.get_baseline()
+            contested = earlier.omit(set(earlier.fields) - change.contested.keys()).omit([*forced, *change.agreed])
             self._set_claim(node_id, owned, change, claim, forced)
+            owned.set_baseline(owned.get_baseline().overlay(contested))
 
     def _set_claim(
         self, node_id: str, owned: ObjectOwnership, change: ClaimChange, claim: Claim | None, forced: list[str]

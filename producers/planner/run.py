@@ -17,6 +17,7 @@ import structlog
 
 from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.core.text import escape_text
+from ledger.lifecycle.held_changes import split_rejections
 from ledger.plan.changes import build_records
 from ledger.plan.coverage import CoverageLine, Providers, UnchangedLine, count_by_action
 from ledger.plan.files import DESTINATION_SIDE, SOURCE_SIDE, write_durably
@@ -261,16 +262,20 @@ class PlanningRun:
         """Mark the plan that ends a ``destination_changed`` hold: the held one, or an empty one if all is well."""
         if header.server is None or self.request.ledger.destination_change is None or header.only:
             return header
-        if self._omits_rejected_repair(decided):  # If the hold ended, the old values would pass for manual edits.
+        if self._omits_earlier_repair(decided):  # If the hold ended, the old values would pass for manual edits.
             return header
         is_repair = bool(part.holds) or not decided.wants_changes
         return header.model_copy(update={"server": header.server.model_copy(update={"is_repair": is_repair})})
 
-    def _omits_rejected_repair(self, decided: DecidedPlan) -> bool:
-        for rejected in self.request.ledger.rejected:
-            causes = {rejected.change.hold_cause, *(hold.cause for hold in rejected.approval.request.holds)}
-            is_still_wanted = decided.omissions.rejections.get(rejected.approval.run_id, 0) > 0
-            if "destination_changed" in causes and rejected.change.action != "delete" and is_still_wanted:
+    def _omits_earlier_repair(self, decided: DecidedPlan) -> bool:
+        """Return whether a write of an earlier repair stays rejected, or is proposed and may yet be rejected."""
+        ledger = self.request.ledger
+        forbidden, _ = split_rejections([*ledger.rejected, *ledger.rejected_claims])
+        withdrawn = {item.target for part in decided.parts for item in part.withdraws}
+        for earlier in [*forbidden, *ledger.proposed]:
+            causes = {earlier.change.hold_cause, *(hold.cause for hold in earlier.approval.request.holds)}
+            is_omitted = earlier.change.action != "delete" and earlier.target not in withdrawn
+            if "destination_changed" in causes and is_omitted:
                 return True
         return False
 

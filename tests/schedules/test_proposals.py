@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from ledger import PlanOptions, Policy
+from ledger.app.reports.drift import check_drift
 from ledger.app.runs.execution import WaitOptions
 from ledger.app.settings import NotificationSettings
 from ledger.app.sync.passes import SyncResult
@@ -163,6 +164,17 @@ async def test_proposal_is_replaced_if_the_source_no_longer_asks_for_a_change(
     assert "would skip, hold or alter 1 proposed change" in result.plan.warnings[0]
     merge(site)
     assert site.read() == {name: fields.get(name, {}).get("description", "old") for name in names}
+
+
+async def test_value_that_lost_a_conflict_is_no_baseline_after_its_merge(site: Installation) -> None:
+    await sync(site, "abc", c=NEW)
+    await propose_as_other(site, "cx")
+    write(site, "ab")
+    await site.app.sync("config.yml")  # The owner lets go.
+    merge(site)
+    await site.app.sync("config.yml")
+    assert site.read()["c"] == "new"
+    assert await check_drift(site.context) == []
 
 
 async def propose_as_other(site: Installation, names: str) -> SyncResult:

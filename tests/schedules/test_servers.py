@@ -172,6 +172,18 @@ async def test_repair_can_be_proposed(site: Installation, store: SandboxStore) -
     await assert_edits_are_kept(site, "ab", "new")
 
 
+async def test_later_plan_does_not_end_the_hold_of_a_proposed_repair(site: Installation, store: SandboxStore) -> None:
+    await sync(site, "abc")
+    backup = store.back_up()
+    await sync(site, "ab", "new")
+    store.restore(backup)
+    await repair(site, await sync(site, "ab", "new", deliver="proposed_change"))
+    later = (await sync(site, "abd", "new", deliver="proposed_change")).plan.held_part
+    assert later is not None
+    assert later.manifest.server is not None
+    assert not later.manifest.server.is_repair
+
+
 # Another server
 
 

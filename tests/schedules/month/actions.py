@@ -282,7 +282,7 @@ def move_to_other_source(scene: Scene) -> Event | None:
     if device is None or len(scene.model.select(DEVICE, source=scene.source)) <= _MIN_OBJECTS:
         return None
     [other] = set(DEVICE_SOURCES) - {scene.source}
-    if scene.is_mistakable(device.name, other, device):
+    if scene.is_mistakable(device.name, other, device) or scene.model.sources[other].awaits_repair:
         return None
     event = Event(f"{device} moves to {other}", other_source=other)
     for item in scene.model.list_family(device):
@@ -293,6 +293,8 @@ def move_to_other_source(scene: Scene) -> Event | None:
 
 def rebuild_source(scene: Scene) -> Event | None:
     """Give each device the row id of the next. Only a source whose rows all have their nodes can tell this apart."""
+    if scene.model.sources[scene.source].awaits_repair:
+        return None
     devices = scene.model.select(DEVICE, source=scene.source)
     names = {node.identity: node.name for node in scene.servers.read_nodes().values()}
     exported = scene.model.export(scene.source)

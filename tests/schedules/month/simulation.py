@@ -168,6 +168,8 @@ class Month:
             report = self.reports[source] = await self._run_pass_through_outage(source)
             status, held = report.status, await self.list_held(source)
             self._leaving[source] = find_leaving([*held, *report.proposed])
+            causes = {hold.cause for change in [*held, *report.proposed] for hold in change.approval.request.holds}
+            self.model.sources[source].awaits_repair = "destination_changed" in causes
             self._note_pass(source, report, held)
         outcome = Outcome(
             source,
