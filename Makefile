@@ -2,7 +2,7 @@
 .DEFAULT_GOAL := help
 SHELL := /bin/bash
 .SHELLFLAGS := -eu -o pipefail -c
-.PHONY: help demo demo-kafka dashboard sandbox test test-full lint docs live keycloak faults soak mutants bench lock clean
+.PHONY: help demo demo-kafka dashboard sandbox test test-full lint docs live keycloak faults drill soak mutants bench lock clean
 
 BIN := .venv/bin
 PRODUCT := $(BIN)/.installed-product
@@ -78,6 +78,10 @@ faults: N = 100
 faults: SEED = 1
 faults: $(TOOLS) ## kill writers and the database in N episodes (N=100 SEED=1)
 	@$(RUN) -m tests.faults.campaign --count $(N) --seed $(SEED)
+
+drill: $(TOOLS) ## kill a broker, a worker, an API process and the primary database under load
+	@bash scripts/require.sh postgresql-15 kafka
+	@$(RUN) -m tests.faults.drill
 
 soak: MINUTES = 10
 soak: SEED = 1
