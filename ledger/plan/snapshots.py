@@ -72,16 +72,19 @@ def get_column_type(attribute: Attribute | None) -> ColumnType:
 
 
 class _RowDigest:
-    """The running digest and count of canonical rows."""
+    """The running digest, count and size in bytes of canonical rows."""
 
     def __init__(self) -> None:
         self.sha256 = hashlib.sha256()
         self.count = 0
+        self.size = 0
 
     def add(self, row: Mapping[str, Any]) -> None:
         if self.count:
             self.sha256.update(b"\n")
-        self.sha256.update(canonical_json_bytes(row))
+        encoded = canonical_json_bytes(row)
+        self.sha256.update(encoded)
+        self.size += len(encoded)
         self.count += 1
 
 
@@ -220,6 +223,9 @@ def snapshot_digest(path: Path) -> tuple[str, int]:
         try:
             for row in _read_rows(file, path):
                 digest.add(row)
+                # The size of a batch would count a column's name, or a value in a dictionary, only once.
+                if digest.size > MAX_EXPANDED_BYTES:
+                    raise _too_large_error(path)
         except UnserializablePayloadValueError as exc:
             raise _invalid_error(path, f"{exc.found} in {exc.checked}") from exc
         except (pa.ArrowException, OSError, ValueError, TypeError, OverflowError) as exc:
@@ -245,19 +251,22 @@ def _read_rows(file: IO[bytes], path: Path) -> Iterator[dict[str, Any]]:
 
 def _read_batches(table: pq.ParquetFile, path: Path) -> Iterator[pa.RecordBatch]:
     """Yield batches of limited size. A small file can expand to any size, because it stores a repeated value once."""
-    too_large = _invalid_error(path, f"more than {MAX_EXPANDED_BYTES:,} bytes of data")
     groups = [table.metadata.row_group(index) for index in range(table.metadata.num_row_groups)]
     largest_group = max([1, *(group.total_byte_size for group in groups)])
     if largest_group > MAX_EXPANDED_BYTES:
-        raise too_large
+        raise _too_large_error(path)
     # At worst, each row repeats a value that takes up its whole group.
     batch_size = max(1, min(BATCH_ROWS, _MAX_BATCH_BYTES // largest_group))
     total = 0
     for batch in table.iter_batches(batch_size=batch_size, use_threads=False):
         total += batch.nbytes
         if total > MAX_EXPANDED_BYTES:
-            raise too_large
+            raise _too_large_error(path)
         yield batch
+
+
+def _too_large_error(path: Path) -> InvalidPlanError:
+    return _invalid_error(path, f"more than {MAX_EXPANDED_BYTES:,} bytes of data")
 
 
 def _invalid_error(path: Path, found: str) -> InvalidPlanError:

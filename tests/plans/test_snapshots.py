@@ -119,3 +119,17 @@ def test_small_file_that_expands_beyond_the_limit_is_invalid(tmp_path: Path, mon
     pq.write_table(pa.table({"name": ["x" * 1000] * 1000}), tmp_path / "repeats.parquet")
     with pytest.raises(InvalidPlanError, match="more than 100,000 bytes"):
         snapshot_digest(tmp_path / "repeats.parquet")
+
+
+@pytest.mark.parametrize(
+    "table",
+    [pa.table({"name": pa.array(["x" * 1000] * 1000).dictionary_encode()}), pa.table({"x" * 1000: pa.nulls(1000)})],
+    ids=["dictionary", "column name"],
+)
+def test_limit_covers_text_that_a_batch_holds_only_once(
+    path: Path, table: pa.Table, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("ledger.plan.snapshots.MAX_EXPANDED_BYTES", 100_000)
+    pq.write_table(table, path)
+    with pytest.raises(InvalidPlanError, match="more than 100,000 bytes"):
+        snapshot_digest(path)
