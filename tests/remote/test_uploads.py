@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import hashlib
+import json
 import shutil
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
@@ -13,13 +15,18 @@ from pydantic import SecretStr
 
 from consumers.intake import Intake
 from ledger import Policy, Target
+from ledger.app.backend.local import LocalBackend
 from ledger.app.runs.submit import prepare_commit
 from ledger.app.runs.uploads import remove_expired_uploads
 from ledger.app.settings import ApiSettings
 from ledger.app.tokens import Role, create_token, parse_token_id
+from ledger.core.errors import RefusalError
 from ledger.core.principal import Principal
-from ledger.events.commit import PlanCommit
+from ledger.events.commit import PlanCommit, commit_id
 from ledger.kafka.messages import encode_commit
+from ledger.plan.canonical import canonical_json_bytes
+from ledger.plan.files import MANIFEST_FILE, OPERATIONS_FILE
+from ledger.plan.manifest import plan_checksum
 from ledger.store.inbox import MessageLocation
 from producers.commit import read_run_files
 from tests.schedules.conftest import context, site  # noqa: F401
@@ -74,6 +81,22 @@ async def uploader(site: Installation, private_dsns: dict[str, str]) -> AsyncIte
 WILL_PUBLISH = {"will_publish": True}
 
 
+def forge(commit: PlanCommit, files: dict[str, bytes], **changes: Any) -> tuple[PlanCommit, dict[str, bytes]]:
+    """Return an upload with a changed manifest, and with checksums that match it."""
+    manifest = json.loads(files[MANIFEST_FILE]) | changes
+    checksum = plan_checksum(manifest, files[OPERATIONS_FILE])
+    manifest_bytes = canonical_json_bytes(manifest | {"plan_checksum": checksum})
+    source = manifest["source"] or commit.source
+    fields = {
+        "source": source,
+        "artifact": f"{source}/{commit.run_id}",
+        "plan_checksum": checksum,
+        "commit_id": commit_id(commit.run_id, checksum),
+        "artifact_digest": hashlib.sha256(manifest_bytes + files[OPERATIONS_FILE]).hexdigest(),
+    }
+    return commit.model_copy(update=fields), files | {MANIFEST_FILE: manifest_bytes}
+
+
 async def test_invalid_uploads_store_nothing(uploader: Uploader) -> None:
     commit, files = await uploader.plan()
     for changed_files, status in [
@@ -96,6 +119,35 @@ async def test_invalid_uploads_store_nothing(uploader: Uploader) -> None:
         assert (await uploader.send(commit.model_copy(update=changes), files)).status_code == status, changes
     assert await uploader.list_kept() == []
     assert (await uploader.send(commit, files | {"A/unlisted": bytes(LIMIT * 3 // 4)})).status_code == 200
+
+
+async def test_token_cannot_repeat_the_commit_of_another_source(uploader: Uploader) -> None:
+    commit, files = forge(*await uploader.plan(), source=None)  # The plans of other tools name no source.
+    assert (await uploader.send(commit, files)).is_success
+    await uploader.site.app.wait(commit.run_id)
+    rival = await create_token(uploader.site.context, "rival", Role.OPERATOR, sources=["other"])
+    # A repeat with this policy resumes a run that was refused for its deletes.
+    changes = {"source": "other", "artifact": f"other/{commit.run_id}", "policy": Policy(allow_deletes=True)}
+    headers = {"Authorization": f"Bearer {rival.text}"}
+    assert (await uploader.send(commit.model_copy(update=changes), files, headers=headers)).status_code == 403
+
+
+async def test_publisher_does_not_follow_another_plan_that_took_its_run_id(uploader: Uploader) -> None:
+    installation = uploader.site.context
+    commit, files = await uploader.plan()
+    await uploader.send(commit, files, params=WILL_PUBLISH)
+    rival_commit, rival_files = forge(commit, files, source="other")
+    assert (await uploader.send(rival_commit, rival_files)).is_success
+
+    async def is_consumed(sent: PlanCommit) -> bool:
+        return await LocalBackend(installation).is_consumed(sent.binding, sent.run_id, "t/0/0", sent.canonical_bytes())
+
+    assert await is_consumed(rival_commit)
+    assert not await is_consumed(commit)
+    intake = Intake(installation.settings.kafka, await installation.get_ledger(), installation.settings.declares)
+    await intake.handle(encode_commit(commit), MessageLocation("t", 0, 0))
+    with pytest.raises(RefusalError, match="The intake refused"):
+        await is_consumed(commit)
 
 
 async def test_body_is_not_read_without_the_role(uploader: Uploader) -> None:

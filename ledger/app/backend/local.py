@@ -6,6 +6,8 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
+from pydantic import ValidationError
+
 from consumers.writer.admission.staleness import check_ledger_id, check_staleness
 from consumers.writer.history import read_history
 from ledger.app.backend.interface import PassRecord, SourceStatus, StateQuery
@@ -115,7 +117,9 @@ class LocalBackend:
     async def is_consumed(self, binding: DestinationBinding, run_id: str, message: str, body: bytes | None) -> bool:
         ledger = await self.context.get_ledger()
         row = await ledger.get_binding(binding)
-        if row is not None and await ledger.get_run_commit(row.id, run_id) is not None:
+        stored = None if row is None else await ledger.get_run_commit(row.id, run_id)
+        # Somebody else may have committed another plan under this ID. Its outcome must not pass for that of ours.
+        if stored is not None and (body is None or stored.artifact_digest == _parse_artifact_digest(body)):
             return True
         topic, partition, offset = message.split("/")
         location = MessageLocation(topic, int(partition), int(offset))
@@ -207,6 +211,13 @@ class LocalBackend:
     async def find_final_runs(self, run_ids: Sequence[str]) -> Mapping[str, bool]:
         ledger = await self.context.get_ledger()
         return await ledger.find_final_runs(list(run_ids))
+
+
+def _parse_artifact_digest(body: bytes) -> str | None:
+    try:
+        return PlanCommit.model_validate_json(body).artifact_digest
+    except ValidationError:
+        return None
 
 
 async def find_rejected_targets(ledger: Ledger, binding_id: int, approval: Approval) -> set[str]:

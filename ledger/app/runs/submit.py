@@ -294,6 +294,7 @@ async def _repeat_or_resume(
     context: Context, row: BindingRow, commit: PlanCommit, earlier: PlanCommit
 ) -> inbox.StoredCommand:
     """Submit a commit again. This has no effect, unless it now allows the deletes for which the run was refused."""
+    context.require_source(earlier.source)  # The repeat can name another source.
     ledger = await context.get_ledger()
     stored = await ledger.submit_commit(row.id, commit)  # The first principal stays on record.
     if commit.policy.allow_deletes:
