@@ -91,7 +91,9 @@ async def _narrow(ledger: Ledger, binding_id: int, approval: Approval, targets: 
     required = policy.get_approval_policy(original_commit.source)
     rule_reasons = list(match_approval_rules(content.changes, None, required))
     holds = _select_holds(approval, original.manifest, content, rule_reasons)
-    remainder = await asyncio.to_thread(_build_plan, original.manifest, content, holds)
+    # Whoever submitted the first run cannot approve the remainder. The manifest is not trusted to name that run.
+    first_run_id = approval.request.narrows or approval.run_id
+    remainder = await asyncio.to_thread(_build_plan, original.manifest, content, holds, first_run_id)
     request = approval.request.model_copy(
         update={
             "plan_checksum": remainder.manifest.plan_checksum,
@@ -127,10 +129,10 @@ def _select_holds(
     return [Hold(cause="approval_rule", reason=reason) for reason in reasons] + planner_holds
 
 
-def _build_plan(original: PlanManifest, content: PlanContent, holds: list[Hold]) -> PlanArtifact:
+def _build_plan(original: PlanManifest, content: PlanContent, holds: list[Hold], narrows: str) -> PlanArtifact:
     fields = {name: getattr(original, name) for name in PlanHeader.model_fields}
     # The ledger has no snapshots. They stay with the run that ``narrows`` names.
-    fields.update(source_snapshot=[], holds=holds, withdraws=None, narrows=original.narrows or original.run_id)
+    fields.update(source_snapshot=[], holds=holds, withdraws=None, narrows=narrows)
     run_id = generate_run_id(datetime.now(UTC))
     records = build_records(content)
     files = encode_plan(

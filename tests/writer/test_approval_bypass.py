@@ -17,9 +17,10 @@ from consumers.writer.settings import WriterSettings
 from consumers.writer.writer import BindingWriter
 from ledger.app.context import Context
 from ledger.app.runs.decisions import approve_plan, reject_plan
+from ledger.app.runs.submit import send_commit
 from ledger.app.settings import Settings
 from ledger.app.tokens import Role, generate_token, hash_token, revoke_token
-from ledger.core.errors import UsageError
+from ledger.core.errors import ForbiddenError, UsageError
 from ledger.core.principal import Principal
 from ledger.database import errors
 from ledger.events.catalog import EventKind, PlanDecided
@@ -32,7 +33,7 @@ from tests.support.harness.lab import SCHEMA, Lab
 from tests.support.harness.pipeline import Pipeline, open_branch
 from tests.support.ledgers.store import connection_to
 from tests.support.plans.committed import commit_of, cover, in_order, save
-from tests.support.plans.operations import create
+from tests.support.plans.operations import create, delete_nodes
 from tests.support.servers.sandbox import RunningSandbox, build_settings_lookup
 from tests.support.web.api import BASE, served
 
@@ -170,10 +171,11 @@ async def test_nobody_approves_what_they_committed_or_resumed(site: Site) -> Non
     await site.decide(commit, "rejected")
 
 
-async def test_nobody_approves_the_remainder_of_what_they_resumed(site: Site) -> None:
+@pytest.mark.parametrize("narrows", [None, "another-run"], ids=["ordinary plan", "plan that poses as a remainder"])
+async def test_nobody_approves_the_remainder_of_what_they_resumed(site: Site, narrows: str | None) -> None:
     operations = in_order([create("LabHost", {"name": name}, {"name": name}) for name in "ab"])
     root, binding = site.pipeline.root, site.pipeline.binding
-    run_dir = save(root, "run", operations, binding=binding, coverage=cover(operations, {}))
+    run_dir = save(root, "run", operations, binding=binding, coverage=cover(operations, {}), narrows=narrows)
     await site.ledger.submit_commit(1, commit_of(root, run_dir, binding=binding, actor="mallory", ledger_position=None))
     await site.ledger.submit_stop(1, run_id="run", principal=Principal(name="mallory"), reason="")
     await site.assert_unwritten("plan.refused")
@@ -266,6 +268,21 @@ async def test_api_needs_a_second_person(site: Site) -> None:
         assert site.pipeline.mutations() == []
         approved = await approver.post(f"{path}/approve", json=body, headers=second)
     assert (approved.json()["decision"]["actor"], await site.drain(plan.run_id)) == ("ada", "run.applied")
+
+
+async def test_repeating_a_commit_does_not_resume_the_run_of_another_source(site: Site) -> None:
+    pipeline, binding = site.pipeline, site.pipeline.binding
+    delete = delete_nodes(pipeline.sandbox.store.branches[pipeline.branch], pipeline.add("LabHost", name="a"))
+    run_dir = save(pipeline.root, "run", [delete], binding=binding, source=None)  # It fits a commit of any source.
+    commit = commit_of(pipeline.root, run_dir, binding=binding, ledger_position=None, source="netbox")
+    await site.ledger.submit_commit(1, commit)
+    await site.assert_unwritten("plan.refused")
+
+    rival = site.build_context().on_behalf_of(Principal(name="rival", proof="token"), sources=frozenset({"other"}))
+    repeat = commit.model_copy(update={"source": "other", "policy": Policy(allow_deletes=True)})
+    with pytest.raises(ForbiddenError, match="not for source 'netbox'"):
+        await send_commit(rival, repeat, rival.settings.get_destination(binding))
+    await site.assert_unwritten("plan.refused")
 
 
 async def test_bound_approver_decides_only_for_its_sources(site: Site) -> None:

@@ -23,7 +23,7 @@ from tests.support.harness.documents import SCHEMA, DocumentLab, Operation, dest
 from tests.support.harness.lab import BY_NAME, NAME
 from tests.support.harness.pipeline import Pipeline, open_branch
 from tests.support.plans.committed import CREATED_AT, SOURCE
-from tests.support.plans.operations import create, many, step, update
+from tests.support.plans.operations import clear, create, delete_nodes, executed_delete, many, step, update
 from tests.support.plans.sandbox_schema import kind, relationship
 from tests.support.servers.sandbox import RunningSandbox
 
@@ -111,6 +111,40 @@ async def test_peer_cannot_pass_for_another_kind(pipeline: Pipeline, name: str |
     disguised = many("members", "LabRobot", {"id": name or node_id})
     outcome = await pipeline.apply(pipeline.hand_made(create("LabTeam", RED, RED, disguised)))
     assert (outcome.ending, pipeline.mutations()) == ("plan.refused", [])
+
+
+@pytest.mark.parametrize("disguised", ["member of the cascade", "linked peer", "holder of a one-way link"])
+async def test_delete_cannot_give_what_it_affects_another_kind(pipeline: Pipeline, disguised: str) -> None:
+    branch = pipeline.sandbox.store.branches[pipeline.branch]
+    pipeline.scopes = {SOURCE: ["LabHost", "LabTeam", "LabRobot", "LabTenant"]}
+    if disguised == "member of the cascade":
+        host = pipeline.add("LabHost", name="sw1")
+        port = pipeline.add("LabPort", name="e0", host=host)
+        root, member = delete_nodes(branch, host, port).cascade or ()
+        root.links["ports"][port] = "LabRobot"
+        operations = [executed_delete(root, member.model_copy(update={"kind": "LabRobot"}))]
+    elif disguised == "linked peer":
+        person = pipeline.add("LabPerson", name="ada")
+        [root] = delete_nodes(branch, pipeline.add("LabTeam", name="red", members=[person])).cascade or ()
+        root.links["members"][person] = "LabRobot"
+        operations = [executed_delete(root)]
+    else:
+        tenant = pipeline.add("LabTenant", name="acme")
+        site = pipeline.add("LabSite", name="red", tenant=tenant)
+        decoy = update("LabHost", RED, RED, clear("tenant", "LabTenant"), destination_id=site)
+        operations = [delete_nodes(branch, tenant), decoy.model_copy(update={"tier": 1})]
+    outcome = await pipeline.apply(pipeline.hand_made(*operations), policy=Policy(allow_deletes=True))
+    assert (outcome.ending, pipeline.mutations()) == ("plan.refused", [])
+
+
+async def test_cascade_must_state_the_real_kinds_even_without_a_scope(pipeline: Pipeline) -> None:
+    pipeline.scopes = {}
+    host = pipeline.add("LabHost", name="sw1")
+    port = pipeline.add("LabPort", name="e0", host=host)
+    root, member = delete_nodes(pipeline.sandbox.store.branches[pipeline.branch], host, port).cascade or ()
+    plan = pipeline.hand_made(executed_delete(root, member.model_copy(update={"kind": "LabRobot"})))
+    outcome = await pipeline.apply(plan, policy=Policy(allow_deletes=True))
+    assert [(finding.expected, finding.found) for finding in outcome.findings] == [("LabRobot", "LabPort")]
 
 
 async def test_claim_cannot_give_its_node_another_kind(pipeline: Pipeline) -> None:

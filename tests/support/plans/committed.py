@@ -78,6 +78,7 @@ def save(
     coverage: list[CoverageLine] | None = None,
     partial_updates: bool = False,
     source_revision: SourceRevision | None = None,
+    narrows: str | None = None,
 ) -> Path:
     """Write the artifact of a run below ``root`` and return its run directory."""
     run_dir = root / "sync" / run_id
@@ -90,6 +91,7 @@ def save(
         delete_operations_computed=True,
         partial_updates=partial_updates,
         source_revision=source_revision,
+        narrows=narrows,
     )
     write_plan_artifact(run_dir, header, operations, created_at=created_at, coverage=coverage)
     return run_dir

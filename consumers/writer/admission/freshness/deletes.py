@@ -37,11 +37,15 @@ class DeleteCheck:
         self._history = history
         self._secrets = SecretFields(schema)
         self._removed = collect_removed(artifact.operations)
-        self._last_link_writes: dict[tuple[str | None, str], str] = {}
-        """The id of the last operation that writes each relationship, by node id and field."""
+        self._last_link_writes: dict[tuple[PeerPointer, str], str] = {}
+        """The id of the last operation that writes each relationship, by node and field.
+
+        The node includes its kind, because a write that gives it another kind will fail and leave the link in place.
+        """
         for operation in artifact.operations:
             for reference in operation.relationships or ():
-                self._last_link_writes[operation.destination_id, reference.field] = operation.operation_id
+                node = PeerPointer(operation.kind, operation.target)
+                self._last_link_writes[node, reference.field] = operation.operation_id
 
     async def check_remaining(self) -> list[Finding]:
         """Return the findings for all remaining deletes, looking ahead to the links that will be gone by then."""
@@ -105,6 +109,8 @@ class DeleteCheck:
         for reviewed in operation.cascade or ():
             current = graph.objects.get(reviewed.id)
             if current is not None:
+                if current.kind != reviewed.kind:  # Scopes and approval rules go by the kinds that the plan states.
+                    yield self._report_changed(reviewed, "kind", expected=reviewed.kind, found=current.kind)
                 yield from self._compare_values(reviewed, current)
                 if not changes:  # Otherwise the changes above already name these links, and more clearly.
                     yield from self._compare_links(reviewed, current)
@@ -128,7 +134,7 @@ class DeleteCheck:
         """Return whether the plan means an object, the link's holder, to lose its reference to a deleted peer."""
         if link.holder.id in self._removed:
             return True
-        if (link.holder.id, link.field) in self._last_link_writes:
+        if (link.holder, link.field) in self._last_link_writes:
             return self._will_be_rewritten(link)  # If the write is done, the link should be gone by now.
         # Infrahub drops an optional link together with its peer. The review must have shown that link.
         end = self._schema.kinds[link.holder.kind].relationships[link.field]
@@ -138,7 +144,7 @@ class DeleteCheck:
         return link.holder.id in reviewed_peer.links.get(reverse.name, {})
 
     def _will_be_rewritten(self, link: Link) -> bool:
-        operation_id = self._last_link_writes.get((link.holder.id, link.field))
+        operation_id = self._last_link_writes.get((link.holder, link.field))
         return operation_id is not None and not self._history.has_success(operation_id)
 
     # What each of them holds
@@ -160,11 +166,12 @@ class DeleteCheck:
         """Report changed links, except those that the plan drops by deleting the peer or by writing its end."""
         for name, relationship in sorted(self._schema.kinds[current.kind].relationships.items()):
             before, now = reviewed.links.get(name, {}), current.links.get(name, {})  # Peer kinds by node id.
-            for peer in sorted(now.keys() - before.keys()):
-                yield self._report_changed(reviewed, name, expected="no new peer", found=f"{now[peer]} {peer}")
+            for peer, kind in sorted(now.items() - before.items()):  # A peer under another kind was not reviewed.
+                yield self._report_changed(reviewed, name, expected="no new peer", found=f"{kind} {peer}")
             for peer in sorted(before.keys() - now.keys() - self._removed.keys()):
                 reverse = self._schema.find_reverse(relationship, before[peer])
-                is_dropped_by_plan = reverse is not None and (peer, reverse.name) in self._last_link_writes
+                node = PeerPointer(before[peer], peer)
+                is_dropped_by_plan = reverse is not None and (node, reverse.name) in self._last_link_writes
                 if not is_dropped_by_plan:
                     yield self._report_changed(reviewed, name, expected=f"{before[peer]} {peer}", found="no such peer")
 
