@@ -35,6 +35,8 @@ x-ledger: &ledger
   volumes:
     - runs:/runs # the plans and caches of scheduled passes
     - ${SYNCS:-./syncs}:/home/apply-ledger/.config/apply-ledger:ro
+  # A crafted snapshot can exhaust memory; see docs/SECURITY.md.
+  mem_limit: 4g
   restart: unless-stopped
 x-infrahub: &infrahub
   image: registry.opsmill.io/opsmill/infrahub:1.11.9

@@ -40,6 +40,11 @@ MAX_EXPANDED_BYTES = 1024**3
 MAX_ROWS = 2_000_000
 """The maximum number of rows that verification reads. A tiny Parquet file can declare any number."""
 
+MAX_COLUMNS = 2_000
+_MAX_LIST_BYTES = 256 * 1024**2
+_OBJECT_BYTES = 64
+"""A rough size of a value in memory without its text, for each level of nesting."""
+
 
 class ColumnType(Enum):
     """The type of a snapshot column, with that of its values. ``JSON`` takes any, and stores them as canonical JSON."""
@@ -241,12 +246,75 @@ def _read_rows(file: IO[bytes], path: Path) -> Iterator[dict[str, Any]]:
         raise _invalid_error(path, f"{table.metadata.num_rows:,} rows (the limit is {MAX_ROWS:,})")
     if len(set(names)) != len(names):
         raise _invalid_error(path, "duplicate column names")
+    _check_schema(table, path)
+    _check_lists(file, table, path)
     columns = [name for name in names if name != EXTRACT_COLUMN]
     # Other tools may store timestamps, decimals or nested values. Converting is slow, so it is done only for those.
     is_canonical = all(table.schema_arrow.field(name).type in _ARROW_TYPES.values() for name in columns)
     for batch in _read_batches(table, path):
         for row in batch.select(columns).to_pylist():
             yield row if is_canonical else canonical_identity(row, kind=path.stem)
+
+
+def _check_schema(table: pq.ParquetFile, path: Path) -> None:
+    """Refuse a schema under which even a row of nulls is large."""
+    if len(table.schema) > MAX_COLUMNS:
+        raise _invalid_error(path, f"{len(table.schema):,} columns (the limit is {MAX_COLUMNS:,})")
+    types = list(table.schema_arrow.types)
+    while types:
+        type_ = types.pop()
+        if isinstance(type_, pa.BaseExtensionType):
+            type_ = type_.storage_type
+        if pa.types.is_fixed_size_list(type_):
+            raise _invalid_error(path, "a list of fixed size")
+        types.extend(type_.field(index).type for index in range(type_.num_fields))
+    if _estimate_row_bytes(table) > _MAX_BATCH_BYTES:
+        raise _invalid_error(path, f"rows of more than {_MAX_BATCH_BYTES:,} bytes")
+
+
+def _check_lists(file: IO[bytes], table: pq.ParquetFile, path: Path) -> None:
+    """Refuse lists and maps that may not fit in memory. One row can hold all their items, so batches do not help."""
+    repeated = {index: column for index, column in enumerate(table.schema) if column.max_repetition_level}
+    total = 0
+    for group in range(table.num_row_groups):
+        for index, column in repeated.items():
+            chunk = table.metadata.row_group(group).column(index)
+            count, stored_bytes = max(0, chunk.num_values), max(0, chunk.total_uncompressed_size)
+            total += stored_bytes + count * _estimate_value_bytes(column)
+            if column.physical_type == "BYTE_ARRAY" and total <= _MAX_LIST_BYTES:
+                is_text = column.logical_type.type == "STRING"
+                can_measure = is_text and not any(name.startswith("DELTA") for name in chunk.encodings)
+                total += _measure_text(file, table, group, index) if can_measure else count * stored_bytes
+            if total > _MAX_LIST_BYTES:
+                raise _invalid_error(path, f"lists that may take more than {_MAX_LIST_BYTES:,} bytes")
+
+
+def _measure_text(file: IO[bytes], table: pq.ParquetFile, group: int, column: int) -> int:
+    """Return the bytes of text in a column chunk. Reading it as a dictionary keeps repeated values from expanding."""
+    encoded = pq.ParquetFile(file, metadata=table.metadata, read_dictionary=[column])
+    arrays = encoded.reader.read_row_group(group, column_indices=[column], use_threads=False).column(0).chunks
+    total = 0
+    while arrays:
+        array = arrays.pop()
+        if isinstance(array, pa.DictionaryArray):
+            lengths = pa.array([len(text.as_buffer()) for text in array.dictionary], pa.int64())
+            total += lengths.take(array.indices).sum().as_py() or 0
+        elif isinstance(array, pa.StructArray):
+            arrays.extend(array.flatten())
+        elif pa.types.is_nested(array.type):
+            arrays.append(array.values)
+        else:
+            total += array.nbytes
+    return total
+
+
+def _estimate_row_bytes(table: pq.ParquetFile) -> int:
+    return sum(_estimate_value_bytes(column) for column in table.schema)
+
+
+def _estimate_value_bytes(column: pq.ColumnSchema) -> int:
+    depth = column.path.count(".") + 1
+    return int(depth * _OBJECT_BYTES + len(column.path) + max(0, column.length))
 
 
 def _read_batches(table: pq.ParquetFile, path: Path) -> Iterator[pa.RecordBatch]:
@@ -256,7 +324,8 @@ def _read_batches(table: pq.ParquetFile, path: Path) -> Iterator[pa.RecordBatch]
     if largest_group > MAX_EXPANDED_BYTES:
         raise _too_large_error(path)
     # At worst, each row repeats a value that takes up its whole group.
-    batch_size = max(1, min(BATCH_ROWS, _MAX_BATCH_BYTES // largest_group))
+    largest_row = largest_group + _estimate_row_bytes(table)
+    batch_size = max(1, min(BATCH_ROWS, _MAX_BATCH_BYTES // largest_row))
     total = 0
     for batch in table.iter_batches(batch_size=batch_size, use_threads=False):
         total += batch.nbytes

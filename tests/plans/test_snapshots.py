@@ -133,3 +133,33 @@ def test_limit_covers_text_that_a_batch_holds_only_once(
     pq.write_table(table, path)
     with pytest.raises(InvalidPlanError, match="more than 100,000 bytes"):
         snapshot_digest(path)
+
+
+def build_list(item: Any, count: int) -> pa.Array:
+    """Return one row that repeats an item, without expanding it."""
+    items = pa.DictionaryArray.from_arrays(pa.repeat(pa.scalar(0, pa.int8()), count), [item])
+    return pa.ListArray.from_arrays([0, count], items)
+
+
+@pytest.mark.parametrize(
+    ("columns", "found"),
+    [
+        ({"a": build_list(1, 2_000_000)}, "lists that may take"),
+        ({"a": build_list("x" * 100_000, 3000)}, "lists that may take"),
+        ({"a": pa.array([[1]], pa.list_(pa.int8(), 1))}, "fixed size"),
+        ({str(index): [1] for index in range(2001)}, "2,001 columns"),
+    ],
+)
+def test_table_with_huge_rows_is_refused_before_they_are_read(
+    path: Path, columns: dict[str, Any], found: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    pq.write_table(pa.table(columns), path, store_schema=found == "fixed size")
+    monkeypatch.delattr(pq.ParquetFile, "iter_batches")
+    with pytest.raises(InvalidPlanError, match=found):
+        snapshot_digest(path)
+
+
+def test_ordinary_lists_of_other_tools_are_valid(path: Path) -> None:
+    rows = [{"tags": [f"{row:0200}", None], "peers": [{"id": row, "name": "a"}], "none": []} for row in range(2000)]
+    pq.write_table(pa.Table.from_pylist(rows), path, row_group_size=1500)
+    assert snapshot_digest(path)[1] == 2000
