@@ -19,6 +19,7 @@ from ledger.core.errors import ApplyLedgerError, RefusalError, UnavailableError
 from ledger.core.principal import Principal
 from ledger.core.telemetry import span
 from ledger.database.errors import LedgerPermissionError, LedgerSetupError, LedgerUnavailableError
+from ledger.events.commit import PlanCommit
 from ledger.kafka.client import call_brokers, open_consumer
 from ledger.kafka.messages import Message, decode_commit, encode_key
 from ledger.kafka.settings import KafkaSettings
@@ -97,9 +98,23 @@ class Intake:
                 next_action="declare the destination, or commit to its declared URL instead of an alias",
             )
         with span("intake", parent=commit.traceparent, attributes={"apply_ledger.run_id": commit.run_id}):
-            commit = await self._ledger.find_uploaded_commit(commit) or commit  # Only the upload proves who sent it.
+            commit = await self._match_upload(commit)
             binding_id = await self._ledger.register_binding(commit.binding)
             await self._ledger.submit_commit(binding_id, commit)
+
+    async def _match_upload(self, commit: PlanCommit) -> PlanCommit:
+        """Return a commit in its uploader's name, or unchanged if its plan was not uploaded."""
+        if uploaded := await self._ledger.find_uploaded_commit(commit):
+            return uploaded
+        if await self._ledger.names_upload(commit):  # In the inbox, it would use up the uploader's run ID.
+            raise RefusalError(
+                f"The commit of run {commit.run_id} names an uploaded plan, but was not uploaded with a valid token.",
+                checked="the commit of an uploaded plan",
+                expected="a commit that was uploaded with a valid token",
+                found="another commit, or a revoked or expired token",
+                next_action="upload a new commit with a valid token, and publish it unchanged",
+            )
+        return commit
 
     async def _refuse(self, message: Message, location: MessageLocation, error: ApplyLedgerError) -> None:
         # The body may contain a secret, so only its digest is kept.

@@ -55,9 +55,14 @@ class UploadQueries:
         return dict(zip(row["paths"], contents, strict=True))
 
     async def find_uploaded_commit(self, published: PlanCommit) -> PlanCommit | None:
-        """Return a published commit with the identity of its uploader, or None if nobody has uploaded an equal one."""
+        """Return a published commit with the identity of its uploader, or None if no valid token has uploaded it."""
         body = await self._session.fetch_value("uploaded_commit", _hash_commit(published))
         return None if body is None else parse_commit(body, published.run_id)
+
+    async def names_upload(self, commit: PlanCommit) -> bool:
+        """Return whether a commit has the digest or the run ID of any upload."""
+        digest = bytes.fromhex(commit.artifact_digest)
+        return bool(await self._session.fetch_value("names_upload", digest, commit.run_id))
 
     async def count_uncommitted_uploads(self, commit: PlanCommit) -> int:
         """Return how many other uploads of a commit's token have no commit in the inbox."""

@@ -12,11 +12,15 @@ select paths, contents from ledger.upload where artifact_digest = $1 and paths <
 select exists (select from ledger.upload where artifact_digest = $1 and paths <> '{}');
 
 -- name: uploaded_commit
--- Revoking a token also revokes the commits that it has uploaded and that are not published yet.
+-- An uploaded commit can be published only while its token is valid. That of a scheduled pass has no token.
 select c.body
 from ledger.upload_commit c
 left join ledger.api_token t on t.token_id = c.token_id
-where c.digest = $1 and t.revoked_at is null;
+where c.digest = $1 and t.revoked_at is null and coalesce(t.expires_at, 'infinity') > clock_timestamp();
+
+-- name: names_upload
+-- The destination does not matter, because a writer finds uploaded files by their digest alone.
+select exists (select from ledger.upload where artifact_digest = $1 or run_id = $2);
 
 -- name: count_uncommitted_uploads
 -- The uploads of token $1, other than that with digest $2, for which no commit has arrived.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import itertools
 import json
 import shutil
 from collections.abc import AsyncIterator
@@ -19,7 +20,7 @@ from ledger.app.backend.local import LocalBackend
 from ledger.app.runs.submit import prepare_commit
 from ledger.app.runs.uploads import remove_expired_uploads
 from ledger.app.settings import ApiSettings
-from ledger.app.tokens import Role, create_token, parse_token_id
+from ledger.app.tokens import Role, create_token
 from ledger.core.errors import RefusalError
 from ledger.core.principal import Principal
 from ledger.events.commit import PlanCommit, commit_id
@@ -184,24 +185,31 @@ async def test_only_an_operator_of_the_source_changes_anything(uploader: Uploade
                 assert (await client.post(f"{BASE}/producer/{path}", json=body, headers=headers)).status_code == 403
 
 
-async def test_only_an_equal_message_has_the_identity_of_its_uploader(uploader: Uploader) -> None:
+@pytest.mark.parametrize("token_end", ["revoked_at", "expires_at"])
+async def test_only_an_equal_message_commits_an_upload(uploader: Uploader, token_end: str) -> None:
     settings, ledger = uploader.site.context.settings, await uploader.site.context.get_ledger()
     commits = []
-    for _ in range(3):
+    for _ in range(2):
         commit, files = await uploader.plan()
         commits.append(commit.attribute_to(Principal(name="boss", proof="sign_in")))
         assert (await uploader.send(commits[-1], files, params=WILL_PUBLISH)).json()["result"]["receipt"] is None
+    not_uploaded, _ = await uploader.plan()
+    offsets = itertools.count()
 
-    async def publish(commit: PlanCommit) -> str:
-        await Intake(settings.kafka, ledger, settings.declares).handle(
-            encode_commit(commit), MessageLocation("t", 0, 0)
-        )
-        return str((await uploader.site.app.get_run(commit.run_id)).committer)
+    async def publish(commit: PlanCommit, **changes: Any) -> str:
+        message, location = encode_commit(commit.model_copy(update=changes)), MessageLocation("t", 0, next(offsets))
+        await Intake(settings.kafka, ledger, settings.declares).handle(message, location)
+        refusal = await ledger.get_message_refusal(location, message.value)
+        return refusal or str((await uploader.site.app.get_run(commit.run_id)).committer)
 
+    assert "valid token" in await publish(commits[0], policy=Policy(allow_deletes=True))
+    assert "valid token" in await publish(commits[0], artifact_digest="0" * 64)
     assert await publish(commits[0]) == "the operator (token)"
-    assert await publish(commits[1].model_copy(update={"policy": Policy(allow_deletes=True)})) == "boss (claimed)"
-    await ledger.revoke_token(str(parse_token_id(uploader.server.tokens[Role.OPERATOR])))
-    assert await publish(commits[2]) == "boss (claimed)"
+    assert await publish(not_uploaded, actor="ada") == "ada (claimed)"
+    async with connection_to(uploader.dsn) as connection:
+        await connection.execute("set session_replication_role = replica")  # A trigger protects the expiry.
+        await connection.execute(f"update ledger.api_token set {token_end} = clock_timestamp()")
+    assert "valid token" in await publish(commits[1])
 
 
 async def test_upload_stays_for_as_long_as_its_run_may_be_applied(
