@@ -19,7 +19,7 @@ from fastapi.security import HTTPBearer
 from pydantic import ValidationError
 from starlette.datastructures import UploadFile
 from starlette.middleware.body_limit import RequestBodyLimitMiddleware
-from starlette.types import Receive, Scope, Send
+from starlette.types import Message, Receive, Scope, Send
 
 from ledger.app.backend.interface import PassRecord, StateQuery
 from ledger.app.backend.local import LocalBackend
@@ -59,10 +59,13 @@ from ledger.web.auth import (
 )
 from ledger.web.parameters import MAX_BIGINT, ResumeRequest, reject_repeated_keys
 from ledger.web.problems import build_validation_error
-from ledger.web.service import Service
+from ledger.web.service import Service, get_service
 
 MAX_QUERY_BYTES = 16 * 1024**2
 """The size limit of a request without files. It has room for the IDs of 400,000 nodes."""
+
+MAX_UPLOAD_SECONDS = 300
+"""The time in which the body of an upload must arrive, so that a stalled sender does not keep its slot."""
 
 _MIN_COMPRESSED_BYTES = 64 * 1024
 
@@ -76,14 +79,17 @@ class _QueryRoute(APIRoute):
         return MAX_QUERY_BYTES
 
     async def handle(self, scope: Scope, receive: Receive, send: Send) -> None:
-        request, handle = Request(scope), super().handle
+        request = Request(scope)
 
         async def authenticate_and_handle(scope: Scope, receive: Receive, send: Send) -> None:
             await authenticate_api(request, await HTTPBearer(auto_error=False)(request))
             check_permission(get_caller(request), self.permission)
-            await handle(scope, receive, send)
+            await self.handle_authorized(scope, receive, send)
 
         await RequestBodyLimitMiddleware(authenticate_and_handle, self.get_limit(request))(scope, receive, send)
+
+    async def handle_authorized(self, scope: Scope, receive: Receive, send: Send) -> None:
+        await super().handle(scope, receive, send)
 
 
 class _UploadRoute(_QueryRoute):
@@ -93,6 +99,20 @@ class _UploadRoute(_QueryRoute):
         # Only the files of a form are spooled to disk. Any other body would be parsed in memory.
         is_form = request.headers.get("content-type", "").startswith("multipart/form-data;")
         return int(request.app.state.settings.max_upload_bytes) if is_form else MAX_QUERY_BYTES
+
+    async def handle_authorized(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Wait for a slot before reading the body, because an upload is held in memory."""
+        async with get_service(Request(scope)).upload_slots:
+            deadline = asyncio.get_running_loop().time() + MAX_UPLOAD_SECONDS
+
+            async def receive_in_time() -> Message:
+                try:
+                    async with asyncio.timeout_at(deadline):
+                        return await receive()
+                except TimeoutError:
+                    return {"type": "http.disconnect"}
+
+            await super().handle_authorized(scope, receive_in_time, send)
 
 
 class _DryRunRoute(_UploadRoute):
@@ -343,7 +363,7 @@ async def _check_plan(request: Request, call: Call) -> Response:
 
 @asynccontextmanager
 async def _read_upload(request: Request, call: _Call) -> AsyncIterator[tuple[PlanCommit, dict[str, bytes]]]:
-    """Yield the commit and the files of a form. Uploads take turns from here on, because they are held in memory."""
+    """Yield the commit and the files of a form."""
     async with request.form() as form:
         parts = {name: part for name, part in form.items() if isinstance(part, UploadFile)}
         if "commit" not in parts or len(parts) < len(form):
@@ -359,9 +379,8 @@ async def _read_upload(request: Request, call: _Call) -> AsyncIterator[tuple[Pla
             raise build_validation_error(error.errors()) from None
         call.context.require_source(commit.source)
         destination = await _find_destination(call, commit.binding)
-        async with call.service.upload_slots:
-            files = {name: await part.read() for name, part in parts.items()}
-            yield commit.model_copy(update={"binding": destination.binding}), files
+        files = {name: await part.read() for name, part in parts.items()}
+        yield commit.model_copy(update={"binding": destination.binding}), files
 
 
 router = APIRouter()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
 import itertools
 import json
@@ -257,3 +258,24 @@ async def test_scheduled_plan_is_applied_without_its_directory(uploader: Uploade
     assert await uploader.list_kept(days_later=31) == [waiting]
     await installation.app.approve(waiting, reason="CHG-1", token=SecretStr(uploader.server.tokens[Role.APPROVER]))
     assert (await installation.app.wait(waiting)).deleted == 1
+
+
+async def test_stalled_uploads_are_read_two_at_a_time_and_lose_their_slots(
+    uploader: Uploader, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("ledger.web.producers.MAX_UPLOAD_SECONDS", 0.2)
+    changes = []
+
+    async def stall() -> AsyncIterator[bytes]:
+        changes.append(1)
+        try:
+            yield await asyncio.Future[bytes]()
+        finally:
+            changes.append(-1)
+
+    headers = {"Content-Type": "multipart/form-data; boundary=x"}
+    async with uploader.server.client() as client:
+        paths = ["uploads", "producer/dry-run"] * 2
+        requests = [client.post(f"{BASE}/{path}", content=stall(), headers=headers) for path in paths]
+        assert [response.status_code for response in await asyncio.gather(*requests)] == [400] * 4
+    assert max(itertools.accumulate(changes)) <= 2
