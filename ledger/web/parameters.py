@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections import Counter
 from collections.abc import Iterable
 from contextlib import suppress
@@ -109,6 +110,21 @@ def reject_repeated_keys(document: bytes | str) -> None:
     """Raise ``UsageError`` if any JSON object repeats a key. Syntax errors are left to the caller."""
     with suppress(ValueError, RecursionError):
         json.loads(document, object_pairs_hook=_reject_repeated_names)
+
+
+def reject_unstorable_text(document: bytes) -> None:
+    """Raise ``UsageError`` if JSON has text that PostgreSQL cannot store. Syntax errors are left to the caller."""
+    values: list[object] = []
+    with suppress(ValueError, RecursionError):
+        values.append(json.loads(document))
+    while values:
+        value = values.pop()
+        if isinstance(value, dict):
+            values.extend(value.items())
+        elif isinstance(value, list | tuple):
+            values.extend(value)
+        elif isinstance(value, str) and re.search(r"[\x00\ud800-\udfff]", value):
+            raise UsageError("The request has a NUL character or invalid Unicode.", next_action="remove it")
 
 
 def _reject_repeated_names(pairs: Iterable[tuple[str, object]]) -> None:

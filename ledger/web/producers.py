@@ -57,7 +57,7 @@ from ledger.web.auth import (
     check_permission,
     get_caller,
 )
-from ledger.web.parameters import MAX_BIGINT, ResumeRequest, reject_repeated_keys
+from ledger.web.parameters import MAX_BIGINT, ResumeRequest, reject_repeated_keys, reject_unstorable_text
 from ledger.web.problems import build_validation_error
 from ledger.web.service import Service, get_service
 
@@ -170,10 +170,15 @@ _Source = Annotated[SourceName, Body(embed=True)]
 _RunId = Annotated[RunId, Body(embed=True)]
 _Position = Annotated[LedgerPosition, Body()]
 _Ids = Annotated[list[str], Body(embed=True)]
-_Text = Annotated[str, Body(max_length=64 * 1024, pattern=r"^[^\x00]*$")]
+_Text = Annotated[str, Body(max_length=64 * 1024)]
+
+
+async def _check_text(request: Request) -> None:
+    await asyncio.to_thread(reject_unstorable_text, await request.body())
+
 
 # The state includes the values that other sources claim and Infrahub's error messages, which only auditors may read.
-_queries = APIRouter(route_class=_QueryRoute, dependencies=[CAN_AUDIT])
+_queries = APIRouter(route_class=_QueryRoute, dependencies=[CAN_AUDIT, Depends(_check_text)])
 
 
 # Planning and reviewing
@@ -373,6 +378,7 @@ async def _read_upload(request: Request, call: _Call) -> AsyncIterator[tuple[Pla
             )
         text = await parts.pop("commit").read(MAX_BODY_BYTES)  # A longer one is cut off, which makes it invalid.
         reject_repeated_keys(text)
+        reject_unstorable_text(text)
         try:
             commit = PlanCommit.model_validate_json(text)
         except ValidationError as error:

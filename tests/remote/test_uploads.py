@@ -279,3 +279,17 @@ async def test_stalled_uploads_are_read_two_at_a_time_and_lose_their_slots(
         requests = [client.post(f"{BASE}/{path}", content=stall(), headers=headers) for path in paths]
         assert [response.status_code for response in await asyncio.gather(*requests)] == [400] * 4
     assert max(itertools.accumulate(changes)) <= 2
+
+
+@pytest.mark.parametrize("text", ["a\x00", "\ud800"], ids=["NUL", "surrogate"])
+async def test_text_that_cannot_be_stored_is_invalid(uploader: Uploader, text: str) -> None:
+    commit, files = await uploader.plan()
+    body = commit.model_dump(mode="json")
+    async with uploader.server.client() as client:
+        for field in ("traceparent", "committed_at"):
+            form = files | {"commit": json.dumps(body | {field: text}).encode()}
+            assert (await client.post(f"{BASE}/uploads", files=form)).status_code == 422
+        content = json.dumps(body | {"record": {"error": text}, "node_ids": [text], "run_ids": [text]})
+        headers = {"Content-Type": "application/json"}
+        for path in ("pass", "ownership", "final-runs"):
+            assert (await client.post(f"{BASE}/producer/{path}", content=content, headers=headers)).status_code == 422
