@@ -3,7 +3,7 @@
 -- Return a body with the proof that the database can give for its actor.
 --
 -- A writer's login is believed, because the API, the intake and the scheduler use it. From any other login, the actor
--- is a claim. A claim is proven if it is the name of the login itself.
+-- is a claim, and has no subject. A claim is proven if it is the name of the login itself.
 create function ledger.attribute(p_body text) returns text
 language plpgsql strict security definer set search_path = pg_catalog, pg_temp as $$
 declare
@@ -13,6 +13,7 @@ declare
 begin
     if not pg_has_role(v_caller, 'ledger_writer', 'usage') then
         v_proof := 'claim';
+        v_body := v_body - 'subject';
     elsif v_body ? 'via' or v_proof is null then
         -- It has come another way, or is the writer's copy of a commit of version 0.3.0.
         return p_body;

@@ -311,3 +311,10 @@ async def test_renaming_oneself_makes_no_second_person(site: Site, subject: str 
     run = await site.ledger.get_run(1, "run")
     assert run is not None
     assert run.approver == Principal(name="joan", proof="sign_in", via=token[4:20], subject="issuer#2")
+
+
+async def test_committer_cannot_record_a_subject(site: Site) -> None:
+    forged = Principal(name="mallory", proof="sign_in", subject="issuer#1")
+    await site.ledger.submit_commit(1, site.plan("run").attribute_to(forged))
+    await site.ledger.submit_stop(1, run_id="run", principal=forged, reason="")
+    assert [command.principal.subject for command in await site.ledger.list_open_commands(1)] == [None, None]
