@@ -33,8 +33,48 @@ return (
     select jsonb_object_agg(key, value) from jsonb_each_text(ledger.attribute(p_body)::jsonb)
     where key in ('actor', 'proof', 'via', 'subject') and octet_length(value) <= 1024);
 
+-- Refuse a body with a claimed name, if the binding's recorded policy has require_authentication. A branch gets its
+-- policy with its first run. Until then, it is enough that any branch of the server has the setting.
+create function ledger.check_authentication(p_binding ledger.binding, p_body jsonb, p_action text) returns void
+language plpgsql as $$
+declare
+    v_is_required boolean;
+begin
+    if p_body ->> 'proof' <> 'claim' then
+        return;
+    end if;
+    select policy.is_required into v_is_required
+    from ledger.binding b, lateral (
+        select body::jsonb @> '{"require_authentication": true}' as is_required from ledger.event
+        where binding_id = b.id and kind = 'policy.changed' order by position desc limit 1) policy
+    where b.url = p_binding.url
+    order by b.id = p_binding.id desc, policy.is_required desc limit 1;
+    if v_is_required then
+        raise exception 'the destination requires a proven name to % (require_authentication)', p_action
+            using errcode = 'LG036';
+    end if;
+end
+$$;
+
 
 -- Commands
+
+-- Return whether a policy has a value that is neither the committed one nor the strictest.
+create function ledger.widens_policy(p_binding_id bigint, p_run_id text, p_policy jsonb) returns boolean
+language plpgsql stable as $$
+declare
+    c_strictest constant jsonb := '{
+        "on_unknown": "stop", "on_crash": "stop", "allow_destination_change": false, "allow_stale": false,
+        "allow_deletes": false, "freshness": "objects", "deliver": "proposed_change"}';
+    v_committed jsonb;
+begin
+    select body::jsonb -> 'policy' into v_committed from ledger.inbox
+    where binding_id = p_binding_id and run_id = p_run_id and kind = 'commit';
+    return exists (
+        select from jsonb_each(p_policy)
+        where value is distinct from v_committed -> key and value is distinct from c_strictest -> key);
+end
+$$;
 
 create or replace function ledger.check_repeated_commit(p_first ledger.inbox, p_commit jsonb) returns void
 language plpgsql as $$
@@ -86,6 +126,9 @@ begin
     end if;
     perform ledger.check_run_accepts(p_binding_id, p_run_id, p_kind);
     if p_kind = 'resume' then
+        if ledger.widens_policy(p_binding_id, p_run_id, p_body::jsonb -> 'policy') then
+            perform ledger.check_authentication(v_binding, p_body::jsonb, 'widen the policy of a run');
+        end if;
         -- A stop that came too late for the run's last attempt must not stop this one.
         update ledger.inbox set state = 'done', closed_at = clock_timestamp()
         where binding_id = p_binding_id and run_id = p_run_id and kind = 'stop' and state = 'open';
@@ -376,6 +419,9 @@ begin
                    or ledger.has_submitted(p_binding_id, v_request ->> 'narrows', v_principal)) then
             raise exception 'nobody can approve their own commit' using errcode = 'LG033';
         end if;
+    end if;
+    if p_kind = 'plan.approved' then
+        perform ledger.check_authentication(v_binding, v_principal, 'release a plan');
     end if;
 
     v_position := ledger.insert_event(v_binding, null, gen_random_uuid(), p_kind, p_run_id, ledger.encode_json(v_body));

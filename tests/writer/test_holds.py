@@ -13,7 +13,7 @@ from ledger.app.backend.local import find_staleness
 from ledger.audit.verify import verify_binding
 from ledger.core.exit_codes import ExitCode
 from ledger.core.principal import Principal
-from ledger.database.errors import DecisionForbiddenError
+from ledger.database.errors import CommandRefusedError, DecisionForbiddenError
 from ledger.events.catalog import ApprovalRules, EventKind
 from ledger.lifecycle.approval_rules import AGNOSTIC_HOLD
 from ledger.lifecycle.approvals import Approval
@@ -292,3 +292,13 @@ async def test_decision_races_with_a_withdrawal(lab: Lab, kind: str, state: str)
         await submit(lab, hosts(), withdraws={run: [lab.find("a").id]})
     await lab.pipeline.drain(run)
     assert ((await get_approval(lab, run)).state, get_notes(lab)) == (state, "111")
+
+
+async def test_release_needs_a_proven_name_if_commits_do(lab: Lab) -> None:
+    lab.pipeline.require_authentication = True
+    held = await lab.pipeline.apply(await plan(lab, hosts(a="2"), held=True), proof="database_login")
+    with pytest.raises(CommandRefusedError, match="proven name to release"):
+        await release(lab, held.run_id)
+
+    await lab.pipeline.decide("plan.approved", held.run_id)
+    assert (await lab.pipeline.drain(held.run_id)).exit_code is ExitCode.DONE

@@ -13,6 +13,8 @@ from structlog.testing import capture_logs
 from consumers.writer.run import RunOutcome
 from consumers.writer.writer import publish_policy
 from ledger.app.tokens import generate_token
+from ledger.core.principal import WRITER
+from ledger.database.errors import CommandRefusedError
 from ledger.events.commit import Policy
 from ledger.plan.claims import Claim, ClaimChange
 from ledger.plan.errors import OutOfScopeError
@@ -176,6 +178,23 @@ async def test_commit_needs_a_proven_name_that_may_act_for_its_source(
         )
     outcome = await pipeline.apply(pipeline.hand_made(create("LabTeam", RED, RED)), proof=proof, via=token.token_id)
     assert outcome.ending == ending
+
+
+async def test_resume_needs_a_proven_name_only_to_widen_the_policy(pipeline: Pipeline) -> None:
+    pipeline.require_authentication, pipeline.scopes = True, {SOURCE: []}
+    committed, wider = Policy(allow_stale=True), Policy(allow_deletes=True)
+    plan = pipeline.hand_made(create("LabTeam", RED, RED))
+    run_id = (await pipeline.apply(plan, policy=committed, proof="database_login")).run_id
+    for policy in (wider, Policy(freshness="none"), Policy(on_unknown="converge")):
+        with pytest.raises(CommandRefusedError, match="proven name to widen"):
+            await pipeline.resume(run_id, policy)
+    for policy in (committed, Policy(on_crash="stop")):
+        assert list_refused(await pipeline.resume(run_id, policy)) == ["LabTeam"]
+
+    pipeline.scopes = {SOURCE: ["*"]}
+    async with pipeline.open_ledger() as ledger:
+        await ledger.submit_resume(pipeline.binding_id, run_id=run_id, principal=WRITER, reason="", policy=wider)
+    assert (await pipeline.drain(run_id)).ending == "run.applied"
 
 
 async def test_approval_does_not_widen_a_scope(pipeline: Pipeline) -> None:
