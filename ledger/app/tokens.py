@@ -182,14 +182,20 @@ async def create_token(
 
 
 async def revoke_token(context: Context, id_or_name: str) -> list[StoredToken]:
-    """Revoke a token, or all active tokens of a name, and return them. Raise ``NotFoundError`` if there is none."""
-    matches = [token for token in await list_tokens(context) if id_or_name in (token.token_id, token.name)]
+    """Revoke a token, or all active tokens of a name, and return them. Raise ``NotFoundError`` if there is none.
+
+    A name also stands for everyone who has signed in under it, so their sign-ins under other names end too.
+    """
+    tokens = await list_tokens(context)
+    ledger = await context.get_ledger()
+    # The argument may be a token itself, which must not reach the database's log.
+    subjects = {subject for name, subject in await ledger.list_people() if name == id_or_name}
+    matches = [token for token in tokens if id_or_name in (token.token_id, token.name) or token.subject in subjects]
     if not matches:
         # The argument is not quoted, because it may be the token itself.
         raise NotFoundError("No token has this ID or name.", next_action="list the tokens: `apply-ledger token list`")
     active = [token for token in matches if token.active]
     selected = active or matches[-1:]  # If none is active, revoke the newest match all the same.
-    ledger = await context.get_ledger()
     for token in selected:
         await ledger.revoke_token(token.token_id)
     return selected

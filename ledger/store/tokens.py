@@ -102,6 +102,10 @@ class TokenQueries:
         """Return the tokens that were created by name and those of current sign-ins, oldest first."""
         return [StoredToken(**row) for row in await self._session.fetch_all("api_tokens")]
 
+    async def list_people(self) -> list[tuple[str, str]]:
+        """Return each ``(name, subject)`` with which somebody has ever signed in."""
+        return [(row["name"], row["subject"]) for row in await self._session.fetch_all("people")]
+
     async def can_sign_in(self) -> bool:
         """Return whether this login has the role ``ledger_sign_in``, which :meth:`sign_in` needs."""
         return bool(await self._session.fetch_value("can_sign_in"))

@@ -27,6 +27,10 @@ from ledger.api_token
 where parent_id is null and (subject is null or revoked_at is null and expires_at > clock_timestamp())
 order by created_at, token_id;
 
+-- name: people
+-- Each name under which a person has ever signed in.
+select distinct name, subject from ledger.api_token where subject is not null;
+
 -- name: sign_in
 -- action: record the sign-in
 -- Store the token of a person who has signed in.

@@ -318,3 +318,13 @@ async def test_committer_cannot_record_a_subject(site: Site) -> None:
     await site.ledger.submit_commit(1, site.plan("run").attribute_to(forged))
     await site.ledger.submit_stop(1, run_id="run", principal=forged, reason="")
     assert [command.principal.subject for command in await site.ledger.list_open_commands(1)] == [None, None]
+
+
+@pytest.mark.parametrize("name", ["ada", "countess", "logged out"])
+async def test_revoking_any_name_of_a_person_ends_all_their_sign_ins(site: Site, name: str) -> None:
+    await site.sign_in("ada", "issuer#1")
+    await site.sign_in("countess", "issuer#1")
+    await site.admin.end_session(await site.sign_in("logged out", "issuer#1"))
+    await site.sign_in("joan", "issuer#2")
+    await revoke_token(site.build_context(dsn=site.dsns["admin"]), name)
+    assert [token.name for token in await site.admin.list_tokens() if token.active] == ["grace", "joan"]
