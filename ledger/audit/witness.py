@@ -61,12 +61,7 @@ class Witness:
         binding = binding.normalised()
         head, lost = await self._compare(ledger, binding, others)
         await _report(ledger, lost)
-        for reported in await ledger.list_lost_heads():
-            if reported.binding == binding and reported.origin != "topic":
-                lost.append(reported)
-        if lost:
-            highest = max(lost, key=lambda known: known.position)
-            raise LostEventsError(highest.describe_loss(), next_action=ACCEPT_LOSS)
+        await require_no_loss(ledger, binding, lost)
         return head
 
     async def check_changed_logs(self, ledger: Ledger) -> list[KnownHead]:
@@ -144,6 +139,17 @@ class Witness:
                 if head := next(readable_heads, None):
                     bindings.add(head.binding)
         return bindings
+
+
+async def require_no_loss(ledger: Ledger, binding: DestinationBinding, noticed: Iterable[KnownHead] = ()) -> None:
+    """Raise ``LostEventsError`` if a reported loss stops a binding's writers, or the caller has ``noticed`` one."""
+    lost = list(noticed)
+    for reported in await ledger.list_lost_heads():
+        if reported.binding == binding and reported.origin != "topic":
+            lost.append(reported)
+    if lost:
+        highest = max(lost, key=lambda known: known.position)
+        raise LostEventsError(highest.describe_loss(), next_action=ACCEPT_LOSS)
 
 
 async def _report(ledger: Ledger, heads: Iterable[KnownHead]) -> None:

@@ -8,9 +8,11 @@ import uuid
 from collections.abc import AsyncIterator
 from datetime import UTC, datetime
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
+from ledger.app.runs.local_writer import RunWaiter
 from ledger.audit.checkpoint import publish_checkpoint, read_checkpoint
 from ledger.audit.keys import KeyFolder
 from ledger.audit.verify import verify_binding
@@ -80,6 +82,23 @@ async def test_acceptance_covers_earlier_receipts_but_no_larger_or_later_loss(
     await backup.restore()
     for host, position in (("lower", 2), ("higher", 9)):
         assert [head.position for head in await Witness(tmp_path / host).find_lost_heads(ledger)] == [position]
+
+
+async def test_waiting_command_is_told_of_a_reported_loss(ledger: Ledger, private_dsns: dict[str, str]) -> None:
+    binding_id = await ledger.register_binding(BINDING)
+    await ledger.submit_commit(binding_id, make_commit("queued", "0" * 64, binding=BINDING))
+    backup, witness = await Backup.take(private_dsns["admin"]), Witness()
+    await grow(ledger, 1)
+    await witness.check(ledger, BINDING)
+    await backup.restore()
+    async with await Ledger.open(private_dsns["committer"], allow_unsafe_fsync=True) as committer:
+        waiter = RunWaiter(committer, Mock(), binding_id, "queued", lambda *_: None)
+        assert await waiter.is_pending()
+        await witness.check_changed_logs(ledger)
+        with pytest.raises(LostEventsError):
+            await waiter.is_pending()
+        await accept_reported_losses(ledger)
+        assert await waiter.is_pending()
 
 
 async def test_committer_stops_only_itself(ledger: Ledger, private_dsns: dict[str, str]) -> None:

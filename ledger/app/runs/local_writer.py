@@ -18,6 +18,7 @@ from ledger.app.context import Context, ProgressCallback, Reporter
 from ledger.app.destinations import build_infrahub_settings, get_schema_cache
 from ledger.app.lookup import read_manifest
 from ledger.app.settings import DestinationSettings
+from ledger.audit.witness import require_no_loss
 from ledger.core.binding import DestinationBinding, normalise_url
 from ledger.core.text import shorten_text
 from ledger.database.errors import FencedError, LeaseHeldError
@@ -45,9 +46,16 @@ class RunWaiter:
     _finished_operations: set[str] = field(default_factory=set, init=False)
 
     async def is_pending(self) -> bool:
-        """Return whether a command that would start or continue the run is open."""
+        """Return whether a command that would start or continue the run is open.
+
+        Raises:
+            LostEventsError: It is open, but no writer will execute it until somebody accepts a loss of events.
+        """
         commands = await self.ledger.list_open_commands(self.binding_id)
-        return any(command.run_id == self.run_id and command.kind != "stop" for command in commands)
+        is_open = any(command.run_id == self.run_id and command.kind != "stop" for command in commands)
+        if is_open and (row := await self.ledger.get_binding_by_id(self.binding_id)):
+            await require_no_loss(self.ledger, row.binding)
+        return is_open
 
     async def report_queue(self) -> None:
         """Report the runs that are ahead of this one in the inbox."""
