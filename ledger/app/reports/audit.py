@@ -221,7 +221,7 @@ async def open_exported(
     if not report.is_intact:
         raise TamperingError(
             f"The export in {folder} fails verification. {report.problems[0]}",
-            next_action="list all problems with `apply-ledger verify --export`",
+            next_action="list all problems with `apply-ledger verify` and the same --export, --key and --checkpoint",
         )
     async with open_export(folder) as ledger:
         yield verification, ledger
