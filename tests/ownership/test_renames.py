@@ -196,6 +196,23 @@ async def test_rename_that_waits_for_the_correction_of_a_nameless_row_is_a_probl
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("options", [{}, PRUNE], ids=["without prune", "with prune"])
+async def test_object_that_another_source_dropped_last_is_replaced_after_approval(
+    lab: Lab, options: dict[str, Any]
+) -> None:
+    await lab.sync("a", numbered("core", "spare"), config=TRACKED)
+    await lab.sync("b", {"Host": {"core": {}}})
+    spare = lab.find("spare").id
+    await lab.sync("a", numbered("spare", first_id=2), config=TRACKED)
+    await lab.sync("b", {"Host": {}})  # It could not delete the host either, whose port belongs to a.
+
+    run = await lab.plan("a", numbered("core", first_id=2), config=TRACKED, continue_on_error=True, **options)
+    assert set(list_causes(run)) == {"unconfirmed_delete"}
+    await approve(lab, run)
+    assert lab.find("core").id == spare
+
+
+@pytest.mark.slow
 async def test_new_object_takes_the_name_of_a_renamed_one(lab: Lab) -> None:
     await lab.sync("a", numbered("x"), config=TRACKED)
     await lab.sync("b", {"Host": {"x": {"note": "old"}}, "Port": {"mgmt": {"host": "x"}}})

@@ -286,6 +286,36 @@ async def test_row_whose_write_keeps_failing_gets_its_new_id(site: Installation)
     assert (site.find("z"), await list_rejected(site)) == (node_of_b, [])
 
 
+async def reject_swapped_ids_while_a_write_is_held(site: Installation) -> None:
+    """Let the rows a and b exchange their ids, and reject that. The update of b then waits, as it undoes an edit."""
+    for names in ("abc", "bac"):
+        write_tracked(site, *make_tags(names))
+        await site.sync()
+    await decide(site, approve=False)
+    (site.cli.folder / "config.yml").write_text(f"{CONFIGURATION}track_renames: true\non_drift: hold")
+    site.edit("b", "by hand")
+    await site.sync()
+    assert await describe_waiting(site) == {"b": "manual_edit"}
+
+
+@pytest.mark.slow
+async def test_row_whose_write_is_held_gets_its_new_id(site: Installation) -> None:
+    await reject_swapped_ids_while_a_write_is_held(site)
+    before = site.read()
+    site.cli.source(*make_tags("c", "about b"), *make_tags("ab"))  # Now b and c really swap their names.
+    await site.sync()
+    assert site.read() == before
+    assert await describe_waiting(site) == dict.fromkeys("bc", "reassigned_ids")
+
+
+@pytest.mark.slow
+async def test_held_write_can_be_approved_after_its_row_got_a_new_id(site: Installation) -> None:
+    await reject_swapped_ids_while_a_write_is_held(site)
+    await decide(site, approve=True)
+    assert site.read()["b"] == site.read()["a"]
+    assert (await site.sync()).state == "in_sync"
+
+
 @pytest.mark.slow
 async def test_rejection_ends_only_when_a_pass_sees_the_row_again(site: Installation) -> None:
     await site.sync()

@@ -18,6 +18,7 @@ from collections.abc import Sequence, Set
 from typing import NamedTuple
 
 from ledger.lifecycle.held_changes import HeldItem
+from ledger.plan.changes import Change
 from ledger.plan.claims import ClaimChange
 from ledger.plan.ids import NodeId, get_node_target
 from producers.planner.extract.records import NodeRecord, ObjectRef
@@ -92,6 +93,24 @@ def update_ids_of_skipped_rows(
         change = changes_by_node.get(node.id) or _restate_claim(context, node)
         changes_by_node[node.id] = _with_row_ids(change, ids_by_endpoint, issuers[node.kind])
     return list(changes_by_node.values())
+
+
+def claim_new_row_ids(context: PlanningContext, unapplied: Sequence[Change]) -> list[Change]:
+    """Return a change that records only the new row ids, for each ``unapplied`` change that would replace any."""
+    changes = []
+    for change in unapplied:
+        wanted = change.claim.claim if change.claim else None
+        state, previous = context.claims.get(change.target), context.claims.get_own_claim(change.target)
+        if wanted is None or state is None or previous is None:
+            continue
+        replaces_ids = bool(previous.rows) and bool(wanted.rows) and previous.rows != wanted.rows
+        if not replaces_ids:
+            continue
+        claim = previous.model_copy(update={"rows": wanted.rows, "issuer": wanted.issuer})
+        contested = state.find_contested(context.source, claim)
+        record = ClaimChange(kind=state.kind, node=change.target, claim=claim, contested=contested)
+        changes.append(Change(change.target, change.kind, claim=record))
+    return changes
 
 
 def _find_new_row_ids(

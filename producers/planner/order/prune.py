@@ -9,6 +9,8 @@ that the source has dropped the devices sw1 and sw2, and that a new device takes
 
 A replaced node is usually dropped, but a *displaced* one need not be. That is a node whose key a renamed row takes. It
 is a candidate even if it must stay, so that the plan reports its delete as blocked, which explains the skipped rename.
+It counts as dropped even if another source was the last to map it, because that one cannot delete it while it has
+children of this source. A person must confirm that delete.
 
 An *adopted* node existed before any source mapped it. Without ``--prune-adopted``, it is deleted only if it is
 replaced, and a person must then confirm that. Otherwise it stays, and blocks any delete that cascades to it.
@@ -34,6 +36,7 @@ from producers.planner.problems import Problems
 from producers.planner.skipped import find_skipped_nodes
 
 _ADOPTED = Hold(cause="unconfirmed_delete", reason="it replaces objects that this ledger did not create")
+_FOREIGN = Hold(cause="unconfirmed_delete", reason="it replaces objects that another source was the last to map")
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,14 +74,16 @@ def prepare_prune(
         return nothing
 
     skipped = find_skipped_nodes(context, diff.matches, problems)  # A bad row is no evidence that its object is gone.
-    dropped = {node_id for node_id in without_row - skipped if _is_own(context, node_id)}
+    gone = without_row - skipped
+    own = {node_id for node_id in gone if _is_own(context, node_id)}
+    dropped = own | gone.intersection(diff.matches.displaced)
     drafts = diff.list_planned_drafts(problems)
     drafts += [draft for draft in diff.drafts if draft.record in blocked_replacements]
     replaced = _find_replaced(context, read_cascades, diff, drafts, dropped)
 
     candidates = set(replaced)
     if context.options.prune_mode:
-        candidates.update(node_id for node_id in dropped if not is_protected_as_adopted(context, node_id))
+        candidates.update(node_id for node_id in own if not is_protected_as_adopted(context, node_id))
     if not candidates:
         return nothing
     graph = _read_graph(context, read_cascades, candidates)
@@ -92,7 +97,7 @@ def plan_prune(context: PlanningContext, diff: Diff, prune: Prune, problems: Pro
     skipped = find_skipped_nodes(context, diff.matches, problems)
 
     def explain_kept(node_id: str) -> str | None:
-        if not _is_own(context, node_id):
+        if not _is_own(context, node_id) and node_id not in prune.replaced:
             return f"does not belong to {context.source}"
         node = context.destination.nodes.get(node_id)
         is_mapped = node is not None and node.kind in context.mapping.kinds
@@ -109,8 +114,9 @@ def plan_prune(context: PlanningContext, diff: Diff, prune: Prune, problems: Pro
 
 
 def hold_replacements(context: PlanningContext, prune: Prune, dependencies: Dependencies) -> StageHolds:
-    """Return the holds of the deletes that replace an adopted node, or make room for the same key in another kind."""
+    """Return the holds of the deletes that replace an adopted or foreign node, or free a key for another kind."""
     holds = {node_id: _ADOPTED for node_id in prune.replaced if is_protected_as_adopted(context, node_id)}
+    holds |= {node_id: _FOREIGN for node_id in prune.replaced if not _is_own(context, node_id)}
     if context.options.prune_mode:  # It confirms all other deletes.
         return StageHolds(deletes=holds)
     for draft, nodes in dependencies.awaited_deletes.items():

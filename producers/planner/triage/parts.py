@@ -14,7 +14,8 @@ from ledger.lifecycle.held_changes import HeldItem
 from ledger.lifecycle.proposals import Backlog
 from ledger.plan.changes import PlanContent
 from ledger.plan.holds import Hold
-from ledger.plan.split import split_at_holds
+from ledger.plan.split import find_dependants, split_at_holds
+from producers.planner.match.row_ids import claim_new_row_ids, find_nodes_with_distrusted_ids
 from producers.planner.model import PlanningContext
 from producers.planner.ownership.drift import collect_drift_policies
 from producers.planner.triage.decisions import EarlierChanges, find_withdrawals
@@ -53,6 +54,8 @@ def divide_changes(wanted: WantedPlan, queue: QueueReport, withdrawable: Earlier
     holds = {hold for change in content.changes for hold in change.holds}
     safe_content, held_content = split_at_holds(content)
     withdrawals = find_withdrawals(wanted, withdrawable, safe_content, held_content)
+    if queue.backlog.proposal is None and queue.backlog.approved_run is None:  # Nothing may overtake those.
+        safe_content = _replace_distrusted_ids(context, safe_content, held_content)
 
     safe = PlanPart(
         safe_content,
@@ -75,6 +78,24 @@ def divide_changes(wanted: WantedPlan, queue: QueueReport, withdrawable: Earlier
         return [safe, held]
     # The held plan is the only one, so it also takes what the safe plan would have recorded.
     return [replace(held, content=content, withdraws=[*safe.withdraws, *held.withdraws], backlog=safe.backlog)]
+
+
+def _replace_distrusted_ids(context: PlanningContext, safe: PlanContent, held: PlanContent) -> PlanContent:
+    """Return the safe plan with the new row ids of the held changes whose old ids a person has declared wrong.
+
+    Such a row is matched by key until its id is recorded, and so is any row that takes its key. If the id waited with
+    the write, two objects that swap their names meanwhile would get each other's values.
+    """
+    distrusted = find_nodes_with_distrusted_ids(context)
+    if not distrusted:
+        return safe
+    doubted = set()  # For these, the match itself awaits a decision.
+    for change in held.changes:
+        if any(hold.cause in ("reassigned_ids", "similar_key", "destination_changed") for hold in change.holds):
+            doubted.add(change.target)
+    doubted.update(find_dependants(held.changes, doubted))
+    certain = [change for change in held.writes if change.target in distrusted and change.target not in doubted]
+    return replace(safe, changes=[*safe.changes, *claim_new_row_ids(context, certain)])
 
 
 def _needs_safe_plan(context: PlanningContext, safe: PlanPart, held: PlanPart, *, closes_proposal: bool) -> bool:

@@ -16,7 +16,6 @@ from ledger.core.errors import Finding
 from ledger.lifecycle.retries import Attempts, FailedWrite, UnstableWrite, build_repeat_key
 from ledger.plan.canonical import same_bytes
 from ledger.plan.changes import Change, PlanContent
-from ledger.plan.claims import ClaimChange
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.describe import format_object
 from ledger.plan.ids import TargetId
@@ -24,6 +23,7 @@ from ledger.plan.model import PlannedOperation, is_placeholder
 from ledger.plan.report import FAILED_WRITE_PREFIX
 from ledger.plan.split import find_dependants
 from producers.errors import PlanningError
+from producers.planner.match.row_ids import claim_new_row_ids
 from producers.planner.model import PlanningContext
 from producers.planner.problem_report import Occurrence
 from producers.planner.request import PlanRequest
@@ -203,19 +203,5 @@ def keep_new_row_ids(
     ``held`` changes are not recorded, because they may be the very thing that is in doubt.
     """
     planned_or_held = content.targets | held
-    changes = list(content.changes)
-    for change in attempted.changes:
-        wanted = change.claim.claim if change.claim else None
-        if change.target in planned_or_held or wanted is None:
-            continue
-        state, previous = context.claims.get(change.target), context.claims.get_own_claim(change.target)
-        if state is None or previous is None:
-            continue
-        replaces_ids = bool(previous.rows) and bool(wanted.rows) and previous.rows != wanted.rows
-        if not replaces_ids:
-            continue
-        claim = previous.model_copy(update={"rows": wanted.rows, "issuer": wanted.issuer})
-        contested = state.find_contested(context.source, claim)
-        record = ClaimChange(kind=state.kind, node=change.target, claim=claim, contested=contested)
-        changes.append(Change(change.target, change.kind, claim=record))
-    return replace(content, changes=changes)
+    skipped = [change for change in attempted.changes if change.target not in planned_or_held]
+    return replace(content, changes=[*content.changes, *claim_new_row_ids(context, skipped)])
