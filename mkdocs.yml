@@ -55,6 +55,7 @@ nav:
       - how-to/schedules.md
       - how-to/only.md
       - how-to/approvals.md
+      - how-to/producers.md
       - how-to/scopes.md
       - how-to/proposed-changes.md
       - how-to/notifications.md

@@ -302,7 +302,7 @@ async def reject_swapped_ids_while_a_write_is_held(site: Installation) -> None:
 async def test_row_whose_write_is_held_gets_its_new_id(site: Installation) -> None:
     await reject_swapped_ids_while_a_write_is_held(site)
     before = site.read()
-    site.cli.source(*make_tags("c", "about b"), *make_tags("ab"))  # Now b and c really swap their names.
+    write_tracked(site, *make_tags("c", "about b"), *make_tags("ab"))  # Now b and c really swap their names.
     await site.sync()
     assert site.read() == before
     assert await describe_waiting(site) == dict.fromkeys("bc", "reassigned_ids")

@@ -122,12 +122,12 @@ async def test_delete_cannot_give_what_it_affects_another_kind(pipeline: Pipelin
     if disguised == "member of the cascade":
         host = pipeline.add("LabHost", name="sw1")
         port = pipeline.add("LabPort", name="e0", host=host)
-        root, member = delete_nodes(branch, host, port).cascade or ()
+        root, member = delete_nodes(branch, host, port).cascade or []
         root.links["ports"][port] = "LabRobot"
         operations = [executed_delete(root, member.model_copy(update={"kind": "LabRobot"}))]
     elif disguised == "linked peer":
         person = pipeline.add("LabPerson", name="ada")
-        [root] = delete_nodes(branch, pipeline.add("LabTeam", name="red", members=[person])).cascade or ()
+        [root] = delete_nodes(branch, pipeline.add("LabTeam", name="red", members=[person])).cascade or []
         root.links["members"][person] = "LabRobot"
         operations = [executed_delete(root)]
     else:
@@ -143,7 +143,7 @@ async def test_cascade_must_state_the_real_kinds_even_without_a_scope(pipeline: 
     pipeline.scopes = {}
     host = pipeline.add("LabHost", name="sw1")
     port = pipeline.add("LabPort", name="e0", host=host)
-    root, member = delete_nodes(pipeline.sandbox.store.branches[pipeline.branch], host, port).cascade or ()
+    root, member = delete_nodes(pipeline.sandbox.store.branches[pipeline.branch], host, port).cascade or []
     plan = pipeline.hand_made(executed_delete(root, member.model_copy(update={"kind": "LabRobot"})))
     outcome = await pipeline.apply(plan, policy=Policy(allow_deletes=True))
     assert [(finding.expected, finding.found) for finding in outcome.findings] == [("LabRobot", "LabPort")]
