@@ -208,7 +208,7 @@ async def test_only_an_equal_message_commits_an_upload(uploader: Uploader, token
     assert await publish(commits[0]) == "the operator (token)"
     assert await publish(not_uploaded, actor="ada") == "ada (claimed)"
     async with connection_to(uploader.dsn) as connection:
-        await connection.execute("set session_replication_role = replica")  # A trigger protects the expiry.
+        await connection.execute("alter table ledger.api_token disable trigger user")  # It protects the expiry.
         await connection.execute(f"update ledger.api_token set {token_end} = clock_timestamp()")
     assert "valid token" in await publish(commits[1])
 
