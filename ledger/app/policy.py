@@ -59,7 +59,9 @@ async def read_recorded_policy(context: Context, binding: DestinationBinding) ->
     if row is None and base is None:
         return None
     inherits = not context.settings.has_own_entry(binding)
-    return await ledger.read_policy(row.id if row else UNREGISTERED_ID, base.id if base else None, inherits=inherits)
+    binding_id = row.id if row else UNREGISTERED_ID
+    base_id = base.id if base else None
+    return await ledger.read_policy(binding_id, base_id, inherits=inherits)
 
 
 async def has_unrecorded_policy(context: Context, destination: DestinationSettings) -> bool:

@@ -41,7 +41,8 @@ async def verify_projections(ledger: Ledger, reports: Sequence[VerifyReport], pr
     Raises:
         StoreError: The temporary database cannot be started or is full, or a relation cannot be read.
     """
-    urls = {report.url for report in reports} - {report.url for report in reports if not report.is_intact}
+    damaged_urls = {report.url for report in reports if not report.is_intact}
+    urls = {report.url for report in reports} - damaged_urls
     reports = [report for report in reports if report.url in urls]
     if not reports:
         return

@@ -162,7 +162,8 @@ def _compare_rows(table: Table, found_rows: Iterator[dict[str, Any]]) -> Iterato
         if found is None or any(found[column] != expected[column] for column in table.key):
             yield f"{describe(expected)} is missing, or another row has its place."
             return
-        if columns := [column for column in table.columns if found[column] != expected.get(column)]:
+        columns = [column for column in table.columns if found[column] != expected.get(column)]
+        if columns:
             yield f"{describe(expected)} differs from the log in {', '.join(columns)}."
 
 

@@ -62,9 +62,12 @@ async def _read_link_uses(
     nodes = await lookup.read(
         (operation.kind, effects.get_node(operation.target), [reference.field]) for operation, reference in links
     )
-    await lookup.resolve(
-        peer for _, reference in links for peer in list_peers(reference.value) if peer["peer_kind"] in scope.forbidden
-    )
+    forbidden_peers = []
+    for _, reference in links:
+        for linked in list_peers(reference.value):
+            if linked["peer_kind"] in scope.forbidden:
+                forbidden_peers.append(linked)
+    await lookup.resolve(forbidden_peers)
     uses = []
     for operation, reference in links:
         node = nodes.get(effects.get_node(operation.target))

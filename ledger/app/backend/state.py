@@ -154,7 +154,9 @@ async def read_ownership(
         ownership = await ledger.read_ownership(row.id)
     else:
         return Ownership({}, declared, 0)
-    policy = await ledger.read_policy(row.id if row else UNREGISTERED_ID, base.id if base else None)
+    binding_id = row.id if row else UNREGISTERED_ID
+    base_id = base.id if base else None
+    policy = await ledger.read_policy(binding_id, base_id)
     if policy.set_by is not None:
         return replace(ownership, precedence=policy.precedence)
     if declared.source_names:

@@ -164,7 +164,8 @@ async def open_history(
     rows = await select_bindings_in_use(ledger, url, branch)
     await ledger.catch_up()  # Also the tables of merged branches, which have their operations.
     selections = await resolve_filter(ledger, rows, where)
-    if lag := sum(selection.lag for selection in selections):
+    lag = sum(selection.lag for selection in selections)
+    if lag:
         context.reporter.warning(
             f"This history lacks the last {format_count(lag, 'event')}, which the ledger's tables do not include yet."
         )
