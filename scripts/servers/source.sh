@@ -2,9 +2,10 @@
 # Run a disposable NetBox or Nautobot: the REST API only, on loopback, without Docker.
 #
 #   source.sh install NAME HOME   install netbox or nautobot into HOME/NAME, and Redis if the system has none
-#   source.sh start NAME HOME     (re)start with an empty database, and print the URL and token as JSON
+#   source.sh start NAME HOME     (re)start with a fresh database, and print the URL and token as JSON
 #   source.sh stop NAME HOME      stop the server
 #
+# The database is empty, unless SOURCE_DATA names a gzipped SQL dump, which can be of an older version.
 # The first start migrates for about ten minutes. Later ones restore HOME/NAME-VERSION.dump instead.
 # Needs Linux, Python 3.12 or 3.13 (SOURCE_PYTHON), PostgreSQL (PG_BIN), libpq's headers, gcc, git and curl.
 # For root, PostgreSQL runs as "nobody". It and Redis accept any local client.
@@ -12,12 +13,13 @@ set -euo pipefail
 case "$#:${2:-}" in
     3:netbox) version=4.7.3 ;;
     3:nautobot) version=3.2.7 ;;
-    *) sed -n '2,10s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
+    *) sed -n '2,11s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
 esac
 action=$1 name=$2
 mkdir -p "$3/$name/run"
 home=$(cd "$3" && pwd)
-run=$home/$name/run venv=$home/$name/venv dump=$home/$name-$version.dump
+run=$home/$name/run venv=$home/$name/venv
+dump=$home/$name-$version${SOURCE_DATA:+-$(basename "$SOURCE_DATA" .sql.gz)}.dump
 PG_BIN=${PG_BIN:-$(pg_config --bindir 2>/dev/null || true)}
 export PATH=$PATH:$home/redis/bin NETBOX_ROOT=$run NAUTOBOT_ROOT=$run NAUTOBOT_CONFIG=$run/nautobot_config.py
 unset PYTHONDONTWRITEBYTECODE
@@ -109,6 +111,10 @@ start_database() {
     if [ -f "$dump" ]; then
         pg_client pg_restore -d "$name" --no-owner --exit-on-error "$dump"
     else
+        if [ -n "${SOURCE_DATA:-}" ]; then
+            pg_client createuser "$name" # The dump names it as the owner.
+            gunzip --stdout "$SOURCE_DATA" | pg_client psql -qX -d "$name" >"$run/load.log" 2>&1
+        fi
         log "migrating, which takes about ten minutes the first time"
         "${name}_manage" migrate --no-input >"$run/migrate.log" 2>&1
         pg_client pg_dump -Fc -f "$dump.new" "$name"
