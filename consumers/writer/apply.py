@@ -146,7 +146,8 @@ class ApplyLoop:
 
             unknown_outcomes = self._history.count_unknown_since_start(operation_id)
             has_attempts_left = unknown_outcomes < self._settings.max_converge_attempts
-            will_retry = self._policy.on_unknown == "converge" and has_attempts_left and _can_retry(outcome)
+            can_retry = _can_retry(outcome, is_sure_refusal=self._is_sure_refusal)
+            will_retry = self._policy.on_unknown == "converge" and has_attempts_left and can_retry
             is_settled = isinstance(outcome, OperationUnknown) and (self._is_sure_refusal or not outcome.sent)
             if not will_retry:
                 if is_settled:  # Any other check would delay the end of the run, and is left to the next writer.
@@ -383,9 +384,12 @@ def classify_stopped_request(error: ApplyLedgerError, *, sent: bool) -> Operatio
     return _build_unknown(error.code, "Too little time was left on the lease to finish this operation.", sent=sent)
 
 
-def _can_retry(outcome: Outcome) -> bool:
+def _can_retry(outcome: Outcome, *, is_sure_refusal: bool) -> bool:
     """Return whether sending the operation again can settle its outcome."""
-    return isinstance(outcome, OperationUnknown) and outcome.remedy is Remedy.RETRY
+    if not isinstance(outcome, OperationUnknown) or outcome.remedy is not Remedy.RETRY:
+        return False
+    # A denied permission or an invalid token takes a person. An overloaded server also refuses, but recovers.
+    return not (is_sure_refusal and outcome.rejected)
 
 
 def _has_met_merge(outcome: Outcome) -> bool:

@@ -16,6 +16,7 @@ from ledger.core.errors import Remedy
 from ledger.core.exit_codes import ExitCode
 from ledger.database.log import InFlight
 from ledger.events.commit import Policy
+from ledger.infrahub.errors import OutcomeUnknownError
 from ledger.plan.model import PlannedOperation
 from tests.support.fakes.scripted_destination import refused, unknown
 from tests.support.plans.committed import changed_tag, deleted_tag, tag
@@ -188,6 +189,14 @@ async def test_converge_backs_off_before_it_repeats_an_unsent_request(harness: H
     writer = harness.writer(harness.scripted, hooks=WriterHooks(on_progress=skip_wait))
     assert (await writer.drain(RUN, actor="ada")).ending == "run.applied"
     assert waits == [1000, 2000]
+
+
+async def test_converge_does_not_repeat_a_denied_write(harness: Harness) -> None:
+    (operation_id,) = await harness.plan(tag("a"), policy=CONVERGE)
+    denied = OutcomeUnknownError("Denied.", next_action="grant it", sent=True, rejected=True, is_sure_refusal=True)
+    harness.answer(operation_id, denied)
+    assert (await harness.drain()).ending == "run.interrupted"
+    assert harness.scripted.received == [operation_id]
 
 
 async def test_converge_gives_up_and_a_resume_starts_counting_again(harness: Harness) -> None:

@@ -148,7 +148,6 @@ class Delivery:
 
     def _create_mortal_writer(self, *arguments: Any) -> BindingWriter:
         writer = self._create_writer(*arguments)
-        writer.settings = writer.settings.model_copy(update={"converge_wait": 0})  # It would sleep for minutes.
         writer.hooks = replace(writer.hooks, on_failpoint=self._reach)
         return writer
 
