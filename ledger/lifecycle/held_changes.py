@@ -8,19 +8,20 @@ also recognises one that overlaps it, such as the same serial along with a new d
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Container, Sequence, Set
+from collections.abc import Collection, Container, Sequence, Set
 from dataclasses import dataclass
 
 from ledger.events.catalog import ApprovalRequested
 from ledger.events.commit import Policy
 from ledger.lifecycle.approval_rules import list_forced_fields, writes_or_forces
 from ledger.lifecycle.approvals import Approval
-from ledger.plan.canonical import canonical_json_bytes, canonical_json_text, same_bytes
+from ledger.plan.canonical import Identity, canonical_json_bytes, canonical_json_text, same_bytes
 from ledger.plan.changes import Change
 from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
 from ledger.plan.model import PlannedOperation
 from ledger.plan.read import PlanArtifact
+from ledger.plan.split import find_dependants
 
 
 def fingerprint_plan(artifact: PlanArtifact) -> str:
@@ -198,6 +199,39 @@ def list_standalone_claims(changes: Sequence[Change]) -> list[Change]:
 def list_held_claims(approval: Approval, artifact: PlanArtifact) -> list[HeldClaim]:
     """Return the claims of a request's plan that need a decision of their own."""
     return [HeldClaim(change, approval) for change in list_standalone_claims(artifact.content.changes)]
+
+
+@dataclass(frozen=True, slots=True)
+class RejectedMatch:
+    """A row that a rejected plan has matched by a reassigned id. It describes the object that had its key instead.
+
+    Attributes:
+        identity: The key that the row had in that plan.
+        target: What the plan took it for.
+        rename: The doubted rename that was rejected. That is ``target``, or a change which it needed.
+    """
+
+    kind: str
+    endpoint: str
+    row_id: str
+    identity: Identity
+    target: TargetId
+    rename: TargetId
+
+
+def list_rejected_matches(artifact: PlanArtifact, renames: Collection[TargetId]) -> list[RejectedMatch]:
+    """Return the rows of some doubted renames in a plan, and those of the changes that need them."""
+    changes = artifact.content.changes
+    needed_renames = find_dependants(changes, renames) | {target: target for target in renames}
+    matches = []
+    for change in changes:
+        claim = change.claim.claim if change.claim else None
+        rename = needed_renames.get(change.target)
+        if rename is None or claim is None or claim.identity is None:
+            continue
+        for endpoint, row_id in claim.rows.items():
+            matches.append(RejectedMatch(change.kind, endpoint, row_id, claim.identity, change.target, rename))
+    return matches
 
 
 def describe_as_request(artifact: PlanArtifact, source: str, policy: Policy) -> ApprovalRequested:

@@ -238,7 +238,7 @@ def check_committer(
 
 def needs_scope(claim: ClaimChange) -> bool:
     """Return False for a mere release, so that a source can let go of a kind that has left its scope."""
-    return claim.claim is not None or claim.restore is not None or bool(claim.forced or claim.agreed)
+    return claim.claim is not None or claim.restore is not None or bool(claim.forced or claim.agreed or claim.found)
 
 
 def _expand_entry(entry: str, schema: DestinationSchema) -> set[str]:

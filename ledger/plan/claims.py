@@ -139,6 +139,14 @@ class Restoration(StrictModel):
     former_ids: list[str] = Field(default_factory=list)
 
 
+class FoundValues(StrictModel):
+    """What some fields of an object have at the destination, in the shape of a ``Baseline``."""
+
+    values: dict[str, Any] = Field(default_factory=dict)
+    links: dict[str, KeyText | None] = Field(default_factory=dict)
+    peers: dict[str, list[KeyText]] = Field(default_factory=dict)
+
+
 class HeldLoss(StrictModel):
     """What a source gives up with a claim that is held as part of a mass loss, or as a doubted rename.
 
@@ -168,6 +176,7 @@ class ClaimChange(StrictModel):
         contested: The claimed fields that another source owned with a different value when the plan was made. The
             writer refuses the plan if it finds other conflicts than these. Every forced field is among them.
         agreed: The fields that were found with their claimed values, although their baselines differ.
+        found: The new baselines of the fields that the repair of a restored server does not write.
         needs: As ``CoverageLine.needs``, for an object that has no operation.
         loss: What the claim gives up, if it is held for that and the object has no operation.
     """
@@ -178,6 +187,7 @@ class ClaimChange(StrictModel):
     forced: list[str] = Field(default_factory=list)
     contested: dict[str, OwnedValue] = Field(default_factory=dict)
     agreed: list[str] = Field(default_factory=list)
+    found: FoundValues | None = None
     restore: Restoration | None = None
     needs: list[TargetIdText] = Field(default_factory=list)
     loss: HeldLoss | None = None

@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from itertools import chain
 
 from ledger.events.catalog import RUN_END_KINDS, EventKind, OwnershipTransferred, Precedence, SchemaRecorded
+from ledger.ownership.baseline import Baseline
 from ledger.ownership.field_history import FieldHistory
 from ledger.ownership.rules import ObjectOwnership
 from ledger.plan.claims import Claim, ClaimChange
@@ -211,6 +212,8 @@ class _RunEnd:
             owned.set_claim(self._run.source, claim, self._precedence, forced)
             if change.agreed:
                 owned.set_baseline(owned.get_baseline().omit(change.agreed))
+            if change.found:
+                owned.set_baseline(owned.get_baseline().overlay(Baseline(**dict(change.found))))
             return
         # A revert restores a claim even where it leaves the value alone, so only its writes change a baseline.
         baseline = owned.get_baseline()

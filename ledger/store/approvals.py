@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+from collections import defaultdict
 from collections.abc import Sequence
 from itertools import groupby
 from typing import TypeVar
@@ -19,9 +20,12 @@ from ledger.lifecycle.approvals import Approval, fold_approval
 from ledger.lifecycle.held_changes import (
     HeldChange,
     HeldClaim,
+    HeldItem,
+    RejectedMatch,
     describe_as_request,
     list_held_changes,
     list_held_claims,
+    list_rejected_matches,
 )
 from ledger.lifecycle.run import Run
 from ledger.plan.ids import TargetId
@@ -103,6 +107,18 @@ class ApprovalQueries(PlanQueries):
         """Return the claims with a loss that a source may not repeat, oldest rejection first."""
         approvals = await self.list_rejections(binding_id, source)
         return [claim for approval in approvals for claim in await self._list_losses(binding_id, approval)]
+
+    async def list_rejected_matches(self, binding_id: int, rejected: Sequence[HeldItem]) -> list[RejectedMatch]:
+        """Return the rows that the doubted renames among some rejected changes have matched, oldest request first."""
+        renames_by_run = defaultdict(list)
+        for held in sorted(rejected, key=lambda held: held.approval.requested_position):
+            if held.is_doubted_rename:
+                renames_by_run[held.approval.run_id].append(held.target)
+        matches = []
+        for run_id, renames in renames_by_run.items():
+            artifact = await self.read_plan(binding_id, run_id)
+            matches += await asyncio.to_thread(list_rejected_matches, artifact, renames)
+        return matches
 
     async def find_rejected_targets(self, binding_id: int, approval: Approval) -> set[TargetId]:
         """Return the targets of the writes and losses of a rejected request that are still rejected."""

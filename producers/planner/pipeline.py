@@ -70,7 +70,8 @@ class DecidedPlan:
         problems: What cannot be applied until something changes, by root cause.
         omissions: What else stays different from the source.
         selected: The result for each object that ``--only`` names.
-        needs_second_pass: Whether there may be more to plan once Infrahub has copied a template.
+        needs_second_pass: Whether there may be more to plan once Infrahub has copied a template, or once
+            links are restored.
         wants_changes: Whether the source asks for any change, even one that triage has skipped.
     """
 
@@ -159,7 +160,7 @@ async def decide_plan(
         omissions=triage.omissions,
         selected=selected,
         warnings=warnings,
-        needs_second_pass=computed.needs_second_pass,
+        needs_second_pass=computed.needs_second_pass or triage.needs_second_pass,
         wants_changes=bool(wanted.changes),
     )
 

@@ -16,7 +16,7 @@ from ledger.events.commit import Delivery
 from ledger.infrahub.errors import IncompleteExtractionError
 from ledger.infrahub.reader import InfrahubReader
 from ledger.lifecycle.approvals import Approval
-from ledger.lifecycle.held_changes import HeldChange, HeldClaim
+from ledger.lifecycle.held_changes import HeldChange, HeldClaim, RejectedMatch
 from ledger.lifecycle.proposals import Proposal
 from ledger.lifecycle.retries import FailedWrite, RetryPolicy, UnstableWrite
 from ledger.ownership.rules import ObjectOwnership, Ownership
@@ -122,6 +122,7 @@ class LedgerState:
         waiting_claims: Those of them that change only the owners of an object.
         rejected: Its changes that a person has rejected.
         rejected_claims: Its releases that a person has rejected.
+        rejected_matches: Its rows whose reassigned ids a person has rejected, oldest request first.
         proposal: Its open Proposed Change.
         proposed: The changes of that proposal, unless it is a revert.
         proposed_claims: The nodes that other sources claim in their open proposals, each with its proposal.
@@ -149,6 +150,7 @@ class LedgerState:
     waiting_claims: Sequence[HeldClaim] = ()
     rejected: Sequence[HeldChange] = ()
     rejected_claims: Sequence[HeldClaim] = ()
+    rejected_matches: Sequence[RejectedMatch] = ()
     proposal: Proposal | None = None
     proposed: Sequence[HeldChange] = ()
     proposed_claims: Mapping[str, Proposal] = field(default_factory=dict)

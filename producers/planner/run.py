@@ -264,7 +264,8 @@ class PlanningRun:
             return header
         if self._omits_earlier_repair(decided):  # If the hold ended, the old values would pass for manual edits.
             return header
-        is_repair = bool(part.holds) or not decided.wants_changes
+        is_all_well = len(decided.parts) == 1 and not decided.wants_changes
+        is_repair = bool(part.holds) or is_all_well
         return header.model_copy(update={"server": header.server.model_copy(update={"is_repair": is_repair})})
 
     def _omits_earlier_repair(self, decided: DecidedPlan) -> bool:

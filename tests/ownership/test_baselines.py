@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from ledger import Application, PlanOptions
+from ledger import Application, PlanOptions, Policy
 from ledger.app.sync.passes import SyncResult
 from ledger.core.exit_codes import ExitCode
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
@@ -47,7 +47,7 @@ def hosts(**fields: Any) -> Inventory:
     return {"Campus": {"ams": {}, "ber": {}}, "Tag": {"red": {}, "blue": {}}, "Host": {"h": fields}}
 
 
-async def sync_place(app: Application, example: Pipeline, place_kind: str, **options: Any) -> SyncResult:
+def write_place(example: Pipeline, place_kind: str) -> Path:
     links = [mapped(name, reference="LabPlace") for name in ("place", "serves")]
     mapping = [entry(f"Lab{name}", name, ["name"], mapped("name")) for name in ("Campus", "Room")]
     mapping.append(entry("LabHost", "Host", ["name"], mapped("name"), *links))
@@ -55,8 +55,11 @@ async def sync_place(app: Application, example: Pipeline, place_kind: str, **opt
     rows[place_kind].append({"id": 3, "name": "p"})
     rows["Host"] = [{"id": 4, "name": "h", "place": {"id": 3}, "serves": [{"id": 1}, {"id": 3}]}]
     destination = {"name": "infrahub", "settings": {"url": example.sandbox.url, "branch": example.branch}}
-    loaded = write_config(example.folder, rows, mapping, on_drift="keep", destination=destination)
-    return await app.sync(loaded.path, PlanOptions(prune=True, **options))
+    return write_config(example.folder, rows, mapping, on_drift="keep", destination=destination).path
+
+
+async def sync_place(app: Application, example: Pipeline, place_kind: str, **options: Any) -> SyncResult:
+    return await app.sync(write_place(example, place_kind), PlanOptions(**{"prune": True} | options))
 
 
 def get_links(example: Pipeline) -> tuple[set[str], set[str]]:
@@ -87,6 +90,40 @@ async def test_links_are_restored_for_as_long_as_a_replacement_is_denied(
     example.sandbox.faults.clear()
     await sync_place(app, example, "Room")
     assert (get_links(example), example.count("LabRoom")) == (({"p"}, {"c", "p"}), 2)
+
+
+async def approve_request(app: Application, result: SyncResult) -> ExitCode:
+    assert result.held_run is not None
+    await app.approve(result.held_run.run_id, reason="checked", expected_checksum=result.held_run.plan_checksum)
+    return (await app.wait(result.held_run.run_id)).exit_code
+
+
+@pytest.mark.parametrize("continue_on_error", [False, True])
+async def test_next_pass_restores_the_links_of_an_approved_replacement_that_was_denied(
+    app: Application, example: Pipeline, continue_on_error: bool
+) -> None:
+    await sync_place(app, example, "Campus")
+    example.sandbox.faults.add(FaultRule(answer=DENIED, mutation="LabCampusDelete"))
+    assert await approve_request(app, await sync_place(app, example, "Room", prune=False)) is not ExitCode.DONE
+    assert get_links(example) == (set(), {"c"})
+
+    held_again = await sync_place(app, example, "Room", prune=False, continue_on_error=continue_on_error)
+    assert (get_links(example), example.count("LabRoom")) == (({"p"}, {"c", "p"}), 1)
+    assert await approve_request(app, held_again) is ExitCode.DONE
+    assert (get_links(example), example.count("LabRoom")) == (({"p"}, {"c", "p"}), 2)
+
+
+async def test_next_pass_restores_the_links_of_an_applied_replacement_that_is_denied_again(
+    app: Application, example: Pipeline
+) -> None:
+    await sync_place(app, example, "Campus")
+    example.sandbox.faults.add(FaultRule(answer=DENIED, mutation="LabCampusDelete", count=None))
+    plan = await app.plan(write_place(example, "Room"), PlanOptions(prune=True))
+    await app.commit(plan.run, expected_checksum=plan.plan_checksum, policy=Policy(allow_deletes=True))
+    await app.wait(plan.run_id)
+    assert get_links(example) == (set(), {"c"})
+    await sync_place(app, example, "Room")
+    assert get_links(example) == ({"p"}, {"c", "p"})
 
 
 async def fail_second_write(lab: Lab, inventory: Inventory) -> None:

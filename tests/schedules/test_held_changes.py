@@ -286,6 +286,49 @@ async def test_row_whose_write_keeps_failing_gets_its_new_id(site: Installation)
     assert (site.find("z"), await list_rejected(site)) == (node_of_b, [])
 
 
+def write_described(site: Installation, names: str, objects: str) -> None:
+    """Give the source a row for each name. Its description says which object it is."""
+    write_tracked(site, *({"name": name, "description": item} for name, item in zip(names, objects, strict=True)))
+
+
+async def reject_exchanged_ids(site: Installation) -> None:
+    for names in ("abc", "bac"):
+        write_described(site, names, names.upper())
+        await site.sync()
+    await decide(site, approve=False)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("names", ["cab", "abc", "zac", "zab"], ids=["with another", "together", "new", "chain"])
+async def test_rows_that_are_renamed_before_their_new_ids_are_recorded_keep_their_nodes(
+    site: Installation, names: str
+) -> None:
+    await reject_exchanged_ids(site)
+    nodes = [site.find(name) for name in "bac"]
+    write_described(site, names, "BAC")
+    for _ in range(2):
+        await site.sync()
+        assert site.read() == {"a": "A", "b": "B", "c": "C"}
+    await decide(site, approve=True)
+    assert [site.find(name) for name in names] == nodes
+    assert ((await site.sync()).state, await list_rejected(site)) == ("in_sync", [])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("names", ["cab", "abc"])
+async def test_ids_that_are_reassigned_twice_before_they_are_recorded_can_be_rejected_twice(
+    site: Installation, names: str
+) -> None:
+    await reject_exchanged_ids(site)
+    nodes = [site.find(name) for name in "abc"]
+    write_described(site, names, names.upper())
+    await site.sync()
+    await decide(site, approve=False)
+    for _ in range(2):
+        assert (await site.sync()).state == "in_sync"
+    assert ([site.find(name) for name in "abc"], await list_rejected(site)) == (nodes, [])
+
+
 async def reject_swapped_ids_while_a_write_is_held(site: Installation) -> None:
     """Let the rows a and b exchange their ids, and reject that. The update of b then waits, as it undoes an edit."""
     for names in ("abc", "bac"):

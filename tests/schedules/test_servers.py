@@ -15,7 +15,7 @@ from ledger.events.commit import Delivery, Policy
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from scripts.servers.sandbox.store.store import SandboxStore
 from tests.schedules.installation import Installation
-from tests.support.harness.cli import CONFIGURATION, PLAN, SYNC, TOKEN, CommandLine, reviewed
+from tests.support.harness.cli import CONFIGURATION, PLAN, SYNC, TOKEN, CommandLine, make_tags, reviewed
 from tests.support.plans.sandbox_schema import attribute, kind
 from tests.support.proxies.http import http_proxy
 from tests.support.servers.sandbox import RunningSandbox
@@ -94,6 +94,50 @@ async def test_update_times_show_a_restore(site: Installation, store: SandboxSto
     await site.app.plan("config.yml", PlanOptions(full_extract=True))  # This must not use up the evidence.
     await repair(site, await sync(site, "ab", "new"))
     await assert_edits_are_kept(site, "ab", "new")
+
+
+@pytest.mark.parametrize("names", ["ab", "a"], ids=["with other writes", "alone"])
+@pytest.mark.parametrize("deliver", ["direct", "proposed_change"])
+async def test_row_that_is_invalid_during_the_repair_is_written_once_it_is_corrected(
+    site: Installation, store: SandboxStore, names: str, deliver: Delivery
+) -> None:
+    await sync(site, names)
+    backup = store.back_up()
+    await sync(site, names, "new")
+    store.restore(backup)
+    configuration = (site.cli.folder / "config.yml").read_text()
+    site.cli.source({"name": "a", "description": ["not", "text"]}, *make_tags(names[1:], "new"))
+    (site.cli.folder / "config.yml").write_text(configuration)
+    held = await site.app.sync("config.yml", PlanOptions(continue_on_error=True), policy=Policy(deliver=deliver))
+    await repair(site, held)
+    if f"apply-ledger-{held.plan.run_id}" in store.branches:
+        store.merge_branch(f"apply-ledger-{held.plan.run_id}")
+
+    assert (await sync(site, names, "new")).exit_code is ExitCode.DONE
+    assert site.read() == dict.fromkeys(names, "new")
+    await assert_edits_are_kept(site, names, "new")
+
+
+async def test_writes_that_fail_during_the_repair_undo_no_edits_later(site: Installation, store: SandboxStore) -> None:
+    await sync(site, "ab")
+    backup = store.back_up()
+    await sync(site, "abc", "new")
+    store.restore(backup)
+    for name in "ac":
+        site.cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.INVALID_VALUE, contains=f'"{name}"', count=None))
+    site.cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.INVALID_VALUE, contains=site.find("a"), count=None))
+    for _ in range(6):  # Each write is tried twice before it is skipped.
+        held_run = (await site.app.sync("config.yml", PlanOptions(continue_on_error=True))).held_run
+        if held_run is not None:
+            await site.app.approve(held_run.run_id, reason="restored", expected_checksum=held_run.plan_checksum)
+            await site.app.wait(held_run.run_id)
+    write(site, "abcd", "new")
+    await repair(site, await site.app.sync("config.yml", PlanOptions(continue_on_error=True)))
+    assert site.read() == {"a": "old", "b": "new", "d": "new"}
+
+    site.cli.sandbox.faults.clear()
+    assert (await sync(site, "abcd", "new")).exit_code is ExitCode.DONE
+    assert site.read() == dict.fromkeys("abcd", "new")
 
 
 async def test_restore_holds_every_source(site: Installation, store: SandboxStore) -> None:

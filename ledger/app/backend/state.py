@@ -98,6 +98,8 @@ async def _add_earlier_runs(state: LedgerState, ledger: Ledger, row: BindingRow,
     proposal = await ledger.get_open_proposal(row.id, source)
     proposed_run = await ledger.get_run(row.id, proposal.run_id) if proposal else None
     others = await _list_changes_of_others(ledger, row.id, source)
+    rejected = await ledger.list_rejected_changes(row.id, source)
+    rejected_claims = await ledger.list_rejected_claims(row.id, source)
     return replace(
         state,
         proposal=proposal,
@@ -110,8 +112,9 @@ async def _add_earlier_runs(state: LedgerState, ledger: Ledger, row: BindingRow,
         # A revert waits under the name of the source, whose passes say nothing about it.
         waiting=[change for change in waiting if change.approval.request.reverts is None],
         waiting_claims=[claim for claim in waiting_claims if claim.approval.request.reverts is None],
-        rejected=await ledger.list_rejected_changes(row.id, source),
-        rejected_claims=await ledger.list_rejected_claims(row.id, source),
+        rejected=rejected,
+        rejected_claims=rejected_claims,
+        rejected_matches=await ledger.list_rejected_matches(row.id, [*rejected, *rejected_claims]),
     )
 
 

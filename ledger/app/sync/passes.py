@@ -22,6 +22,7 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
+from itertools import dropwhile
 from typing import Literal
 
 from pydantic import BaseModel, ConfigDict
@@ -60,7 +61,6 @@ from ledger.lifecycle.held_changes import fingerprint_plan
 from ledger.lifecycle.retries import RetryPolicy
 from ledger.lifecycle.run import Run
 from ledger.plan import SavedPlan
-from ledger.plan.model import list_deletes
 from ledger.plan.read import load_plan_artifact
 from ledger.store.syncs import PassSummary
 from producers.errors import SyncBusyError
@@ -455,14 +455,16 @@ class Pass:
         return [replace(current, runs=runs, held_run=None), repair]
 
     async def _may_have_unlinked(self, run: Run) -> bool:
-        """Return whether a run has failed between two writes to one object, with a delete still to come."""
-        if run.is_pending or run.proposal is not None or not run.applied or not _has_failed_write(run):
+        """Return whether a run has failed before a delete that an update follows, as in a replacement.
+
+        The links may have been removed by an earlier run, so it does not matter what this one has written.
+        """
+        if run.is_pending or run.proposal is not None or not _has_failed_write(run):
             return False
         operations = (await review_plan(self.context, run.run_id)).plan.operations
-        failed_at = run.unsettled[-1].ordinal
-        written = {operation.target for operation in operations[:failed_at]}
-        remaining = operations[failed_at:]
-        return bool(list_deletes(remaining)) and any(operation.target in written for operation in remaining)
+        remaining = operations[run.unsettled[-1].ordinal :]
+        from_first_delete = dropwhile(lambda operation: not operation.is_executed_delete, remaining)
+        return any(operation.action == "update" for operation in from_first_delete)
 
     # The status of the sync, and the run directories
 

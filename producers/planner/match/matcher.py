@@ -30,7 +30,7 @@ from producers.planner.match.renames import (
     hold_doubtful_keys,
     skip_row_behind,
 )
-from producers.planner.match.row_ids import find_nodes_with_distrusted_ids, find_rows_with_distrusted_ids
+from producers.planner.match.row_ids import CorrectedIds, find_nodes_with_distrusted_ids, find_rows_with_distrusted_ids
 from producers.planner.model import Matches, PlanningContext, Row, encode_node_field, encode_peer_ids
 from producers.planner.problems import Problems
 from producers.planner.skipped import find_reserved_nodes
@@ -42,9 +42,11 @@ def match_rows(context: PlanningContext, source: SourceRows, problems: Problems)
     valid_rows = [row for row in source.rows if row.has_valid_identity]
     valid_rows.sort(key=lambda row: row.ref.parents_first_key)
     reserved = find_reserved_nodes(context, source.rows, source.unidentified, problems)
-    distrusted = find_rows_with_distrusted_ids(context, valid_rows)
+    corrected = CorrectedIds(context)
+    distrusted = find_rows_with_distrusted_ids(context, valid_rows, corrected)
 
     matcher = _Matcher(context, refs, source.referenced, reserved, distrusted)
+    matcher.add_corrected(corrected.find_renamed_rows(valid_rows))
     new_rows = matcher.match(valid_rows)
     _skip_unsafe_creates(matcher, new_rows, reserved, problems)
     matches = Matches(
@@ -62,11 +64,11 @@ def match_rows(context: PlanningContext, source: SourceRows, problems: Problems)
     renames = find_renames(matches, matcher.find_by_key, problems)
     displaced = free_new_keys(context, matches, renames, problems)
     matches = replace(matches, displaced=displaced, unmatched=_list_unmatched_nodes(context, matches, displaced))
-    return replace(matches, holds=hold_doubtful_keys(context, matches, new_rows, renames))
+    return replace(matches, holds=hold_doubtful_keys(context, matches, new_rows, renames, corrected.unrecorded))
 
 
 class _Matcher:
-    """Pairs rows with nodes. Only :meth:`match` adds pairs, and every ``find`` method goes by the pairs so far.
+    """Pairs rows with nodes. Two public methods add pairs, and every ``find`` method goes by the pairs so far.
 
     Args:
         refs: The names of all rows.
@@ -97,13 +99,19 @@ class _Matcher:
         self._distrusted_nodes = find_nodes_with_distrusted_ids(context)
         self._get_index = cache(partial(_index_nodes, context))
 
+    def add_corrected(self, node_ids: Mapping[Row, str]) -> None:
+        """Give some rows the nodes that a person has decided on, ahead of all evidence."""
+        for row, node_id in node_ids.items():
+            if node_id not in self.rows_by_node:
+                self._add_pair(row, self._context.destination.nodes[node_id])
+
     def match(self, rows: Sequence[Row]) -> Sequence[Row]:
         """Match all rows that can be, and return the others. ``rows`` must have parents before children.
 
         Each match can complete the key of a child, or leave another row with only one candidate. So after any success,
         the remaining rows start again with the strongest evidence.
         """
-        pending = rows
+        pending = [row for row in rows if row.ref not in self.nodes_by_ref]
         while self._apply_strongest_evidence(pending):
             pending = [row for row in pending if row.ref not in self.nodes_by_ref]
         return pending

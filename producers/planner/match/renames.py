@@ -135,26 +135,39 @@ def _block_rename(rename: Rename, holder: NodeRecord, sources: Sequence[str], pr
 
 
 def hold_doubtful_keys(
-    context: PlanningContext, matches: Matches, new_rows: Sequence[Row], renames: Sequence[Rename]
+    context: PlanningContext,
+    matches: Matches,
+    new_rows: Sequence[Row],
+    renames: Sequence[Rename],
+    unrecorded: Container[str],
 ) -> StageHolds:
-    """Return the holds of the renames and creates that look accidental, and of the deletes that follow from them."""
+    """Return the holds of the renames and creates that look accidental, and of the deletes that follow from them.
+
+    ``unrecorded`` are the nodes whose row ids a rejection has corrected, but no claim has yet.
+    """
     # Only a key that has changed in the source is in doubt. If a row still has the key that it claimed, it merely
     # undoes a rename by hand or by another source.
     renamed_by_source = [
         rename for rename in renames if rename.node.id not in context.claims.find_renamed(rename.row.ref)
     ]
-    reassigned = _hold_reassigned_ids(context, matches, renamed_by_source)
+    reassigned = _hold_reassigned_ids(context, matches, renamed_by_source, unrecorded)
     similar = hold_similar_keys(context, [*new_rows, *(rename.row for rename in renamed_by_source)])
     return _hold_deletes_of_children(matches, reassigned.merge(similar))
 
 
-def _hold_reassigned_ids(context: PlanningContext, matches: Matches, renames: Sequence[Rename]) -> StageHolds:
+def _hold_reassigned_ids(
+    context: PlanningContext, matches: Matches, renames: Sequence[Rename], unrecorded: Container[str]
+) -> StageHolds:
     """Hold the renames that may follow from reassigned row ids, and the deletes of the nodes whose keys they take.
 
     A source that is rebuilt, or replaced by another system, gives its ids to other rows. Each node would then take
     another object's identity. If a person rejects these renames, ``row_ids`` has the rows matched by key instead.
     """
-    by_id = [rename for rename in renames if rename.node.id in context.get_tracked_nodes(rename.row.record)]
+    by_id = [
+        rename
+        for rename in renames
+        if rename.node.id in unrecorded or rename.node.id in context.get_tracked_nodes(rename.row.record)
+    ]
     if not by_id:
         return StageHolds()
     former_addresses = find_former_addresses(context, matches)
@@ -165,8 +178,10 @@ def _hold_reassigned_ids(context: PlanningContext, matches: Matches, renames: Se
     writes: dict[SourceRecord, Hold] = {}
     deletes: dict[str, Hold] = {}
     for rename in by_id:
-        kind, issuer = rename.node.kind, context.claims.issuers[rename.node.id]
-        if issuer != context.sync.issuer and IssuedIds(kind, issuer) not in former_addresses:
+        kind, issuer = rename.node.kind, context.claims.issuers.get(rename.node.id, "")
+        if any(node.id in unrecorded for node in (rename.node, *rename.holders)):
+            sign = f"keys of {kind} have changed again since their reassigned ids were rejected"
+        elif issuer != context.sync.issuer and IssuedIds(kind, issuer) not in former_addresses:
             sign = "the row ids were recorded at another address of the source, which may have been another system"
         elif mass_rename:
             sign = mass_rename

@@ -3,12 +3,13 @@
 The claim on a node has the id of its row, such as 17 for the device sw1, so that a rename can be followed. An id counts
 only within the system that issued it, so the claim also has its *issuer*: a hash of the source's address.
 
-A recorded id can go wrong in three ways, and each has a section below:
+A recorded id can go wrong in three ways:
 
 * The source has another address. Its ids still count if it is the same system.
 * The row gets a new id while it is skipped. The claim must follow, although nothing else of that row is recorded.
 * The source is rebuilt, and gives its ids to other rows. ``renames`` holds the renames that follow from this. If a
   person rejects them, those ids are *distrusted*: their rows are matched by key, until their new ids are recorded.
+  The keys that count are those in the rejected plan, so a row that is renamed meanwhile keeps its node.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from collections import Counter, defaultdict
 from collections.abc import Sequence, Set
 from typing import NamedTuple
 
-from ledger.lifecycle.held_changes import HeldItem
+from ledger.lifecycle.held_changes import HeldItem, RejectedMatch
 from ledger.plan.changes import Change
 from ledger.plan.claims import ClaimChange
 from ledger.plan.ids import NodeId, get_node_target
@@ -90,7 +91,7 @@ def update_ids_of_skipped_rows(
     issuers = choose_issuers(context, matches)
     changes_by_node: dict[str, ClaimChange] = {change.node: change for change in changes}
     for node, ids_by_endpoint in new_ids.items():
-        change = changes_by_node.get(node.id) or _restate_claim(context, node)
+        change = changes_by_node.get(node.id) or restate_claim(context, node)
         changes_by_node[node.id] = _with_row_ids(change, ids_by_endpoint, issuers[node.kind])
     return list(changes_by_node.values())
 
@@ -160,7 +161,7 @@ def _list_unmatched_namesakes(
     return nodes
 
 
-def _restate_claim(context: PlanningContext, node: NodeRecord) -> ClaimChange:
+def restate_claim(context: PlanningContext, node: NodeRecord) -> ClaimChange:
     """Return a change that records the source's claim on a node as it is."""
     claim, state = context.claims.get_own_claim(node.id), context.claims.get(node.id)
     contested = state.find_contested(context.source, claim) if state else {}
@@ -205,8 +206,97 @@ def find_nodes_with_reassigned_ids(context: PlanningContext, matches: Matches) -
     return node_ids
 
 
-def find_rows_with_distrusted_ids(context: PlanningContext, rows: Sequence[Row]) -> set[Row]:
-    """Return the rows whose ids no longer count, because a person has rejected a rename that followed from one.
+class _RowId(NamedTuple):
+    kind: str
+    endpoint: str
+    value: str | None
+
+    @classmethod
+    def from_row(cls, row: Row) -> _RowId:
+        return cls(row.kind, row.record.entry.endpoint, row.record.row_id)
+
+    @classmethod
+    def from_match(cls, match: RejectedMatch) -> _RowId:
+        return cls(match.kind, match.endpoint, match.row_id)
+
+
+class CorrectedIds:
+    """The node that each reassigned id stands for, from the rejection until a claim records that.
+
+    Suppose that row 17 was sw1, and is sw2 after a rebuild. To reject that rename is to say that row 17 is the object
+    which is called sw2. If the row becomes sw3 before a pass has recorded this, it is sw2 that is renamed.
+
+    Attributes:
+        unrecorded: The corrected ids that are not on record yet, by node id.
+    """
+
+    def __init__(self, context: PlanningContext) -> None:
+        self._context = context
+        self._rejected: dict[_RowId, list[RejectedMatch]] = defaultdict(list)
+        if context.sync.track_renames:
+            for match in context.ledger.rejected_matches:
+                self._rejected[_RowId.from_match(match)].append(match)
+        self._nodes: dict[_RowId, str] = {}
+        for row_id in self._rejected:
+            if node_id := self._find_meant_node(row_id):
+                self._nodes[row_id] = node_id
+        self.unrecorded = {
+            node_id: row_id
+            for row_id, node_id in self._nodes.items()
+            if node_id not in self._list_recorded_nodes(row_id)
+        }
+
+    def find_renamed_rows(self, rows: Sequence[Row]) -> dict[Row, str]:
+        """Return the rows whose keys have changed since the rejection, each with the id of its node."""
+        renamed = {}
+        for row in rows if self._nodes else ():
+            row_id = _RowId.from_row(row)
+            if row_id in self._nodes and row.ref not in map(_build_ref, self._rejected[row_id]):
+                renamed[row] = self._nodes[row_id]
+        return renamed
+
+    def belongs_to_other_row(self, node_id: str, row: Row) -> bool:
+        """Return whether a rejection has given a node to another row than this one."""
+        return node_id in self.unrecorded and self.unrecorded[node_id] != _RowId.from_row(row)
+
+    def find_needed_renames(self, unsettled: Set[str], kept_renames: Set[str]) -> set[str]:
+        """Return the targets of the renames that must stay rejected, so that the ``unsettled`` nodes keep their ids.
+
+        The rejections of one id stay together. Otherwise one of the ``kept_renames`` could outlast its correction.
+        """
+        waiting_ids = {row_id for node_id, row_id in self.unrecorded.items() if node_id in unsettled}
+        needed: set[str] = set()
+        for row_id, rejected in self._rejected.items():
+            renames = {match.rename for match in rejected}
+            if row_id in waiting_ids or not renames.isdisjoint(kept_renames):
+                needed |= renames
+        return needed
+
+    def _find_meant_node(self, row_id: _RowId) -> str | None:
+        """Return the node that has the key of the last rejection, unless a claim has recorded the id since."""
+        context, rejected = self._context, self._rejected[row_id]
+        last, recorded = rejected[-1], self._list_recorded_nodes(row_id)
+        if not recorded <= {match.target for match in rejected}:
+            return None
+        # A child can have kept its id and its node. If it has been renamed since, its old key leads elsewhere.
+        state = context.claims.get(last.target) if last.target in recorded and last.target != last.rename else None
+        if state is not None and last.identity in state.former_identities:
+            return None
+        ref = _build_ref(last)
+        node_ids = [node.id for node in context.destination.find(ref)] or context.claims.find_renamed(ref)
+        return node_ids[0] if len(node_ids) == 1 else None
+
+    def _list_recorded_nodes(self, row_id: _RowId) -> set[str]:
+        claims = self._context.claims
+        return set(claims.find_by_row_id(row_id.kind, row_id.endpoint, row_id.value or "")) - claims.dropped
+
+
+def _build_ref(match: RejectedMatch) -> ObjectRef:
+    return ObjectRef.build(match.kind, match.identity)
+
+
+def find_rows_with_distrusted_ids(context: PlanningContext, rows: Sequence[Row], corrected: CorrectedIds) -> set[Row]:
+    """Return the rows whose recorded ids no longer count, because a person has rejected a rename by one of them.
 
     Half of a swap cannot be matched by key, so this includes every row whose id or key leads to the same nodes. It also
     includes their children. ``rows`` must have parents before children.
@@ -214,19 +304,24 @@ def find_rows_with_distrusted_ids(context: PlanningContext, rows: Sequence[Row])
     node_ids = find_nodes_with_distrusted_ids(context)
     if not node_ids:
         return set()
-    refs = _find_connected_names(context, rows, node_ids)
+    renamed = corrected.find_renamed_rows(rows)
+    refs = _find_connected_names(context, [row for row in rows if row not in renamed], node_ids, corrected)
+    refs.update(row.ref for row in renamed)
     for row in rows:
         if not refs.isdisjoint(row.parents):
             refs.add(row.ref)
     return {row for row in rows if row.ref in refs}
 
 
-def _find_connected_names(context: PlanningContext, rows: Sequence[Row], node_ids: Set[str]) -> set[ObjectRef]:
+def _find_connected_names(
+    context: PlanningContext, rows: Sequence[Row], node_ids: Set[str], corrected: CorrectedIds
+) -> set[ObjectRef]:
     """Return the names of the rows whose id or key leads to one of the nodes, or to another node of such a row."""
     nodes_by_row: dict[Row, list[str]] = {}
     rows_by_node: dict[str, list[Row]] = defaultdict(list)
     for row in rows:
         by_key = [node.id for node in context.destination.find(row.ref)]
+        by_key = [node_id for node_id in by_key if not corrected.belongs_to_other_row(node_id, row)]
         by_id = context.get_tracked_nodes(row.record)
         # Once a reused id is recorded for a node of its own, the node that had it before no longer matters.
         trusted = [node_id for node_id in by_id if node_id not in node_ids]

@@ -144,7 +144,8 @@ def find_undone_edits(context: PlanningContext, matches: Matches, drafts: Sequen
         if _apply_policies(context, [Edit.REPLACE], [context.sync.on_drift, *others]) is Verdict.HOLD:
             holds[draft.record] = _HOLD
         # Only the claim on the old node shows the deletion, so it must not be released before the create.
-        needs.append(Need(get_node_target(NodeId(deleted_id)), draft.operation.target))
+        if not context.overwrites_drift:  # What a restore has lost is no edit, even if its create is skipped.
+            needs.append(Need(get_node_target(NodeId(deleted_id)), draft.operation.target))
     return UndoneEdits(notes, StageHolds(writes=holds), needs)
 
 

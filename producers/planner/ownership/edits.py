@@ -14,12 +14,14 @@ An edit changes no baseline, so every pass finds it again. ``drift`` decides wha
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from enum import Enum, auto
 from functools import cached_property, lru_cache
 from typing import Any, NamedTuple
 
 from ledger.core.schema import Relationship
 from ledger.infrahub.nodes import PeerPointer
+from ledger.ownership.baseline import Baseline
 from ledger.ownership.rules import ObjectOwnership
 from ledger.plan.values import same_value
 from producers.planner.extract.records import NodeRecord
@@ -104,6 +106,29 @@ class EditFinder:
             if current_ids & in_question == claimed_ids & in_question:
                 agreed.append(name)
         return sorted(agreed)
+
+    def find_edited_values(self, node: NodeRecord, names: Collection[str]) -> Baseline:
+        """Return the present values of those of some fields that differ from their baselines."""
+        baseline, edited = self._get_baseline(node.id), Baseline()
+        for name in node.values.keys() & names:
+            if not self._has_value(node, name, baseline.values.get(name)):
+                edited.values[name] = node.values[name]
+        for name in {*node.one, *baseline.links}.intersection(names):
+            expected_id, current_id = baseline.links.get(name), self._find_current_peer((node.id, name))
+            is_known = current_id is not None or self._is_link_read(node, name, expected_id)
+            if is_known and current_id != expected_id and name not in node.inherited:
+                edited.links[name] = current_id
+        for name in (node.many.keys() & names).difference(node.inherited):
+            expected_ids = set(baseline.peers.get(name, ()))
+            current_ids = {peer.id for peer in node.many[name] if self._is_listed_here(node, name, peer)}
+            other_ids = set(self._claims.get_other_peers(node.id, name))  # They are for their own sources to judge.
+            if not (current_ids ^ expected_ids) <= other_ids:
+                edited.peers[name] = sorted((current_ids - other_ids) | (expected_ids & other_ids))
+        return edited
+
+    def _is_listed_here(self, node: NodeRecord, name: str, peer: PeerPointer) -> bool:
+        """Return False if the baseline of a link in a list is kept on the peer's single end."""
+        return not self._context.find_single_ends(node.kind, (node.id, name), peer)
 
     def _has_value(self, node: NodeRecord, name: str, value: Any) -> bool:
         if value is None and name in node.inherited:  # A default, or the value of a profile.

@@ -16,8 +16,9 @@ from ledger.lifecycle.held_changes import HeldChange, HeldClaim, HeldItem, list_
 from ledger.plan.changes import Change, PlanContent
 from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
-from producers.planner.match.row_ids import find_nodes_with_distrusted_ids, find_nodes_with_reassigned_ids
+from producers.planner.match.row_ids import CorrectedIds, find_nodes_with_distrusted_ids, find_nodes_with_reassigned_ids
 from producers.planner.request import LedgerState
+from producers.planner.skipped import find_skipped_nodes
 from producers.planner.triage.wanted import WantedPlan
 
 _Fate = Literal["ended", "replaced", "kept"]
@@ -182,7 +183,12 @@ def _find_unsettled_nodes(wanted: WantedPlan, safe_targets: Set[TargetId]) -> se
     misleading = distrusted & find_nodes_with_reassigned_ids(wanted.context, wanted.computed.matches)  # sw9 has id 17.
     awaiting_new_id = distrusted & changing  # The run that records it may yet fail.
     held_or_skipped = changing - safe_targets
-    return misleading | awaiting_new_id | held_or_skipped
+    kept = misleading | awaiting_new_id | held_or_skipped
+
+    # Until the node sw9 is on record with the id 17, only the rejection says that it has that id.
+    computed = wanted.computed
+    skipped = find_skipped_nodes(wanted.context, computed.matches, computed.problems)
+    return kept | CorrectedIds(wanted.context).find_needed_renames(changing | skipped, kept)
 
 
 def _withdraw_without_losing_holds(ended: list[HeldItem], replaced: list[HeldItem]) -> Withdrawals:

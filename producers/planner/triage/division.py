@@ -38,7 +38,8 @@ from producers.planner.triage.guards import find_guard_holds
 from producers.planner.triage.losses import hold_mass_losses, record_held_loss
 from producers.planner.triage.parts import PlanPart, divide_changes
 from producers.planner.triage.proposals import ProposalQueue
-from producers.planner.triage.relinks import restore_links
+from producers.planner.triage.relinks import restore_links, restore_links_before_holding
+from producers.planner.triage.repairs import record_unrepaired_values
 from producers.planner.triage.retries import RetryVerdicts, find_retries, keep_new_row_ids, order_retries_last
 from producers.planner.triage.selection import Selection
 from producers.planner.triage.wanted import WantedPlan
@@ -50,12 +51,29 @@ class Triage(NamedTuple):
     Attributes:
         parts: A safe plan, a held plan, or both in that order.
         problems: Those of the changes that the pass cannot apply.
+        needs_second_pass: Whether the next plan can hold what this one has to skip.
     """
 
     parts: list[PlanPart]
     problems: list[Problem]
     warnings: list[str]
     omissions: Omissions = Omissions()
+    needs_second_pass: bool = False
+
+
+class _Judgement(NamedTuple):
+    """The changes that remain of the full plan, with their holds.
+
+    Attributes:
+        attempted: The changes among which failures were looked for.
+        retries: The verdicts on those.
+        postpones_deletes: Whether held deletes are skipped until their links are restored.
+    """
+
+    content: PlanContent
+    attempted: PlanContent
+    retries: RetryVerdicts
+    postpones_deletes: bool
 
 
 def triage_changes(
@@ -72,7 +90,7 @@ def triage_changes(
 
     # Guards and rules judge the full plan first, so that --only and max_deletes get nothing past them. For example, the
     # creates of a wrong export stay held although its deletes are skipped.
-    content, attempted, retries = _judge_full_plan(wanted, earlier, queue, request, selection)
+    content, attempted, retries, postpones_deletes = _judge_full_plan(wanted, earlier, queue, request, selection)
     rejections = count_rejected(wanted, earlier)
     if selection is not None:
         content = selection.narrow_changes(content)
@@ -83,10 +101,12 @@ def triage_changes(
     content = _skip_as_problems(content, excess)
 
     report = queue.skip_unready(content)
+    if selection is None:
+        report = report._replace(ready=record_unrepaired_values(wanted, report))
     skipped = wanted.content.written_targets - report.ready.written_targets
     problems = _group_problems(attempted, retries.list_problems(skipped), retries.skipped) + excess_problems
     omissions = Omissions(skipped_writes=len(skipped), rejections=rejections, kept_edits=computed.kept_edits)
-    return Triage(divide_changes(wanted, report, earlier), problems, report.warnings, omissions)
+    return Triage(divide_changes(wanted, report, earlier), problems, report.warnings, omissions, postpones_deletes)
 
 
 def _find_outdated_proposed(wanted: WantedPlan, selection: Selection | None) -> list[HeldChange]:
@@ -110,12 +130,8 @@ def _find_outdated_proposed(wanted: WantedPlan, selection: Selection | None) -> 
 
 def _judge_full_plan(
     wanted: WantedPlan, earlier: EarlierChanges, queue: ProposalQueue, request: PlanRequest, selection: Selection | None
-) -> tuple[PlanContent, PlanContent, RetryVerdicts]:
-    """Skip what was rejected, is on its way or keeps failing, and give the other changes their holds.
-
-    Returns:
-        Those changes, the changes among which failures were looked for, and the verdicts on these.
-    """
+) -> _Judgement:
+    """Skip what was rejected, is on its way or keeps failing, and give the other changes their holds."""
     content = skip_with_dependants(wanted.content, find_rejected(wanted, earlier))
     content = skip_with_dependants(content, queue.find_queued())
 
@@ -131,11 +147,14 @@ def _judge_full_plan(
     content = order_retries_last(content, retries.due)
 
     holds = _find_holds(wanted, earlier, content)
+    relinked = restore_links_before_holding(wanted, content, holds.keys())
+    if relinked is not None:
+        content, holds = relinked, _find_holds(wanted, earlier, relinked)
     if retries.skipped and not request.retry_policy.only_relinks:  # Their nodes still get the new ids of their rows.
         content = keep_new_row_ids(wanted.context, content, attempted, holds.keys())
     changes = [replace(change, holds=holds.get(change.target, ())) for change in content.changes]
     changes = [record_held_loss(wanted.context, change, wanted.losses) for change in changes]
-    return replace(content, changes=changes), attempted, retries
+    return _Judgement(replace(content, changes=changes), attempted, retries, postpones_deletes=relinked is not None)
 
 
 # What is held

@@ -3,18 +3,22 @@
 Suppose that campus ams becomes a room of the same name. The plan unlinks its hosts, deletes the campus, creates the
 room and links the hosts to that. If Infrahub denies the delete, the hosts are left without a place. While plans skip
 the delete, they therefore link the hosts to the campus again, which their source still claims.
+
+The same is done before the delete is held again, as after a failure under ``approve`` or ``apply``. A decision can take
+days, and the hosts would be without a place for all that time.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Mapping, Set
+from collections.abc import Collection, Mapping, Sequence, Set
 
 from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.changes import Change, PlanContent
 from ledger.plan.coverage import CoverageLine, Difference
 from ledger.plan.ids import TargetId
 from ledger.plan.model import collect_removed
+from ledger.plan.split import find_dependants, skip_with_dependants
 from producers.planner.extract.records import NodeRecord
 from producers.planner.model import Draft, Matches, PlanningContext
 from producers.planner.operations import build_operation
@@ -22,6 +26,7 @@ from producers.planner.ownership.edits import Edit, EditFinder, PeerChange
 from producers.planner.triage.wanted import WantedPlan
 
 _REASON = "restores the links that were removed for a replacement which has failed"
+_POSTPONED = "it waits for the next plan, because this one restores the links of a replacement which has failed"
 
 
 def restore_links(
@@ -31,10 +36,30 @@ def restore_links(
 
     ``attempted`` is the plan before the ``failed`` changes and their dependants were skipped.
     """
+    return _add_repairs(content, _build_repairs(wanted, content, attempted, failed))
+
+
+def restore_links_before_holding(wanted: WantedPlan, content: PlanContent, held: Set[TargetId]) -> PlanContent | None:
+    """Return ``content`` with the links to the nodes of its held deletes in place of those, or None if none is missing.
+
+    The next plan holds the deletes, with the steps that remove the links once more.
+    """
+    if not content.deletes:
+        return None
+    waiting = {*held, *find_dependants(content.changes, held)}
+    reasons = {delete.target: _POSTPONED for delete in content.deletes if delete.target in waiting}
+    without_deletes = skip_with_dependants(content, reasons)
+    repairs = _build_repairs(wanted, without_deletes, content, failed=())
+    return _add_repairs(without_deletes, repairs) if repairs else None
+
+
+def _build_repairs(
+    wanted: WantedPlan, content: PlanContent, attempted: PlanContent, failed: Collection[TargetId]
+) -> list[Change]:
     context, matches = wanted.context, wanted.computed.matches
     staying = set(collect_removed(attempted.deletes)).difference(collect_removed(content.deletes))
     if not staying:
-        return content
+        return []
     finder = _UnlinkFinder(context, matches, staying)
     dependants = (attempted.targets - content.targets).difference(failed)
     lines = {change.target: change.line for change in attempted.changes if change.target in dependants}
@@ -46,6 +71,12 @@ def restore_links(
             continue
         if missing := finder.find_missing_peers(node, draft.list_changed_links()):
             repairs.append(_build_repair(context, matches, draft, node, line, missing))
+    return repairs
+
+
+def _add_repairs(content: PlanContent, repairs: Sequence[Change]) -> PlanContent:
+    if not repairs:
+        return content
     repaired: set[str] = {change.target for change in repairs}
     other_lines = [line for line in content.other_lines if line.destination_id not in repaired]
     return content.select([*repairs, *content.changes], other_lines)

@@ -282,7 +282,7 @@ def move_to_other_source(scene: Scene) -> Event | None:
     if device is None or len(scene.model.select(DEVICE, source=scene.source)) <= _MIN_OBJECTS:
         return None
     [other] = set(DEVICE_SOURCES) - {scene.source}
-    if scene.is_mistakable(device.name, other, device) or scene.model.sources[other].awaits_repair:
+    if scene.is_mistakable(device.name, other, device):
         return None
     event = Event(f"{device} moves to {other}", other_source=other)
     for item in scene.model.list_family(device):
@@ -293,8 +293,6 @@ def move_to_other_source(scene: Scene) -> Event | None:
 
 def rebuild_source(scene: Scene) -> Event | None:
     """Give each device the row id of the next. Only a source whose rows all have their nodes can tell this apart."""
-    if scene.model.sources[scene.source].awaits_repair:
-        return None
     devices = scene.model.select(DEVICE, source=scene.source)
     names = {node.identity: node.name for node in scene.servers.read_nodes().values()}
     exported = scene.model.export(scene.source)
@@ -305,7 +303,7 @@ def rebuild_source(scene: Scene) -> Event | None:
     row_ids = [device.row_id for device in devices]
     for device, row_id in zip(devices, [*row_ids[1:], row_ids[0]], strict=True):
         device.row_id = row_id
-    scene.history.note_rebuild(scene.source)
+    scene.history.note_rebuild(scene.source, scene.servers.read_nodes())
     return Event(f"{scene.source} is rebuilt, and its devices exchange their row ids", needs_review=True)
 
 

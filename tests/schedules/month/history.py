@@ -22,6 +22,7 @@ class Edit(NamedTuple):
 
     value: Any
     sources: Set[str]
+    is_given_up: bool = False
 
 
 @dataclass(frozen=True)
@@ -152,10 +153,18 @@ class History:
         self._synced.pop((source, item.identity), None)
         self._created.pop((source, item.identity), None)
 
-    def note_rebuild(self, source: str) -> None:
-        """Note that the rows of a source get other ids, so that only their keys lead to their nodes."""
+    def note_rebuild(self, source: str, nodes: Nodes) -> None:
+        """Note that a source's ids are reassigned. Nothing leads to the node of a row whose key has changed as well."""
+        names = {(node.identity, node.name) for node in nodes.values()}
         for item in self.model.export(source):
-            self._created.pop((source, item.identity), None)
+            if (item.identity, item.name) not in names:
+                self._created.pop((source, item.identity), None)
+
+    def note_repair(self, source: str) -> None:
+        """Note the approval of a repair. It gives up the edits to its source's fields, even in rows that it skips."""
+        for (node_id, field), edit in self._edits.items():
+            if source in edit.sources and self._owners.get((node_id, field), source) == source:
+                self._edits[node_id, field] = edit._replace(is_given_up=True)
 
     def note_rows(self, source: str, nodes: Nodes) -> None:
         """Note what a source serves to a pass."""
@@ -301,7 +310,7 @@ class History:
         edit = self._edits[node.id, field]
         is_adoption = owner is None and writer not in edit.sources
         was_agreed = any(self.has_said(source, node, field, edit.value) for source in SOURCES)
-        if is_adoption or (was_agreed and field != "description"):
+        if is_adoption or edit.is_given_up or (was_agreed and field != "description"):
             policies.add("overwrite")
         return policies
 

@@ -120,7 +120,6 @@ class Source:
         wrong_export: What it serves instead of its own rows, if anything.
         sync_name: The name by which the ledger knows it.
         former_on_drift: Its earlier setting, which binds other sources until the new one is recorded.
-        awaits_repair: Whether a restore of Infrahub holds all its changes, so that no new row id is recorded.
     """
 
     name: str
@@ -131,7 +130,6 @@ class Source:
     token: str = "token-0"
     wrong_export: list[Item] | None = None
     former_on_drift: OnDrift | None = None
-    awaits_repair: bool = False
 
     @property
     def policies(self) -> set[OnDrift]:

@@ -168,8 +168,6 @@ class Month:
             report = self.reports[source] = await self._run_pass_through_outage(source)
             status, held = report.status, await self.list_held(source)
             self._leaving[source] = find_leaving([*held, *report.proposed])
-            causes = {hold.cause for change in [*held, *report.proposed] for hold in change.approval.request.holds}
-            self.model.sources[source].awaits_repair = "destination_changed" in causes
             self._note_pass(source, report, held)
         outcome = Outcome(
             source,
@@ -222,6 +220,9 @@ class Month:
         async with self._checking_writes(source):
             await self.person.review(source, self.servers.read_nodes(), doubted=doubted)
             await self.delivery.apply_queued_runs()
+        causes = {hold.cause for change in self.person.approved for hold in change.approval.request.holds}
+        if "destination_changed" in causes:
+            self.history.note_repair(source)
         self._leaving[source] = find_leaving(await self.list_held(source))
 
     @asynccontextmanager

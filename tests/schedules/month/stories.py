@@ -183,8 +183,6 @@ async def restore(month: Month) -> bool:
     await month.deliver(source)
     before = month.servers.read_nodes()
     store.restore(backup)
-    for settings in month.model.sources.values():
-        settings.awaits_repair = True
     month.note(Event("Infrahub is restored"))
     month.log_changes(before, month.servers.read_nodes())
     await month.run_pass(source)

@@ -1,0 +1,67 @@
+"""What the repair of a restored or replaced server leaves unwritten (ADR 0047).
+
+Suppose that a restore has brought back the old serial of sw1, and that the row of sw1 is invalid during the repair.
+Once the row is corrected, that serial would look like a manual edit, and ``on_drift: keep`` would keep it for good. The
+repair therefore records it as the baseline, so that a later pass replaces it by an ordinary update.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+
+from ledger.lifecycle.held_changes import HeldItem
+from ledger.plan.changes import Change, PlanContent
+from ledger.plan.claims import FoundValues
+from ledger.plan.holds import Hold
+from ledger.plan.ids import NodeId, get_node_target
+from ledger.plan.model import collect_removed
+from producers.planner.extract.records import NodeRecord
+from producers.planner.match.row_ids import restate_claim
+from producers.planner.model import PlanningContext
+from producers.planner.ownership.drift import collect_mapped_fields
+from producers.planner.ownership.edits import EditFinder
+from producers.planner.triage.proposals import QueueReport
+from producers.planner.triage.wanted import WantedPlan
+
+
+def record_unrepaired_values(wanted: WantedPlan, queue: QueueReport) -> PlanContent:
+    """Return ``queue.ready`` with new baselines for the source's fields that it leaves different, if it is a repair."""
+    context, content = wanted.context, queue.ready
+    ledger = context.ledger
+    if ledger.destination_change is None or not context.is_sync or _is_repair_on_its_way(context, queue):
+        return content
+    hold = Hold(cause="destination_changed", reason=ledger.destination_change)
+    rejected: list[HeldItem] = [*ledger.rejected, *ledger.rejected_claims]
+    exempt = {*collect_removed(content.deletes), *(held.target for held in rejected)}
+    edits, mapped = EditFinder(context, wanted.computed.matches), collect_mapped_fields(context)
+
+    changes = {change.target: change for change in content.changes}
+    for node_id in sorted((context.claims.own & context.destination.nodes.keys()) - exempt):
+        node, target = context.destination.nodes[node_id], get_node_target(NodeId(node_id))
+        change = changes.get(target) or Change(target, node.kind, holds=[hold])
+        unwritten = _find_own_fields(context, node, mapped) - change.observed.keys()
+        edited = edits.find_edited_values(node, unwritten)
+        if edited.fields:
+            record = change.claim or restate_claim(context, node)
+            changes[target] = replace(change, claim=record.model_copy(update={"found": FoundValues(**dict(edited))}))
+    return replace(content, changes=list(changes.values()))
+
+
+def _is_repair_on_its_way(context: PlanningContext, queue: QueueReport) -> bool:
+    """Return whether an approved repair, which has these baselines, is proposed or waits for its turn."""
+    approvals = [held.approval for held in context.ledger.waiting if held.approval.run_id == queue.backlog.approved_run]
+    if queue.backlog.proposal is not None:
+        approvals += [held.approval for held in context.ledger.proposed]
+    return any(hold.cause == "destination_changed" for approval in approvals for hold in approval.request.holds)
+
+
+def _find_own_fields(context: PlanningContext, node: NodeRecord, mapped: Mapping[str, Sequence[str]]) -> set[str]:
+    """Return the fields of a node that this source sets, and that no other one owns."""
+    claim, state = context.claims.get_own_claim(node.id), context.claims.get(node.id)
+    if claim is None or state is None:
+        return set()
+    names = set(claim.links)  # The row of the peer may set them.
+    if claim.identity is not None:
+        names.update(mapped.get(node.kind, ()))
+    return {name for name in names if state.owners.get(name, context.source) == context.source}
