@@ -288,7 +288,7 @@ async def test_row_whose_write_keeps_failing_gets_its_new_id(site: Installation)
 
 def write_described(site: Installation, names: str, objects: str) -> None:
     """Give the source a row for each name. Its description says which object it is."""
-    write_tracked(site, *({"name": name, "description": item} for name, item in zip(names, objects, strict=True)))
+    write_tracked(site, *(make_tags(name, item)[0] for name, item in zip(names, objects, strict=True)))
 
 
 async def reject_exchanged_ids(site: Installation) -> None:

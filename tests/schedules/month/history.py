@@ -65,7 +65,7 @@ class Writes:
     Attributes:
         unapproved: The source's changes that were held or rejected beforehand, and have not been approved.
         approved: The ids of the nodes whose changes the person has approved.
-        is_complete: False if the source's claims may wait for a merge. It then knows only the nodes that it wrote.
+        is_complete: False if the source's claims may wait for a merge or a repair. It knows only what it wrote.
     """
 
     source: str

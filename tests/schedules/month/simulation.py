@@ -6,7 +6,7 @@ import random
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
 
 from ledger.lifecycle.held_changes import HeldChange
@@ -59,6 +59,7 @@ class Month:
     counts: Counter[str] = field(default_factory=Counter)
     reports: dict[str, PassReport] = field(default_factory=dict)  # The last one of each source.
     _leaving: dict[str, set[str]] = field(default_factory=dict)  # By source, for ``Scene.leaving``.
+    _unrepaired: set[str] = field(default_factory=set)  # The sources whose claims wait with the repair of a restore.
 
     async def run(self, stories: Sequence[Story]) -> None:
         """Run the month, and raise ``AssertionError`` at the first invariant that does not hold."""
@@ -168,6 +169,9 @@ class Month:
             report = self.reports[source] = await self._run_pass_through_outage(source)
             status, held = report.status, await self.list_held(source)
             self._leaving[source] = find_leaving([*held, *report.proposed])
+            self._unrepaired.discard(source)
+            if _has_repair(await self.person.list_waiting(source)):
+                self._unrepaired.add(source)
             self._note_pass(source, report, held)
         outcome = Outcome(
             source,
@@ -220,8 +224,9 @@ class Month:
         async with self._checking_writes(source):
             await self.person.review(source, self.servers.read_nodes(), doubted=doubted)
             await self.delivery.apply_queued_runs()
-        causes = {hold.cause for change in self.person.approved for hold in change.approval.request.holds}
-        if "destination_changed" in causes:
+            if _has_repair(self.person.approved):
+                self._unrepaired.discard(source)
+        if _has_repair(self.person.approved):
             self.history.note_repair(source)
         self._leaving[source] = find_leaving(await self.list_held(source))
 
@@ -238,7 +243,7 @@ class Month:
     def _check_writes(self, writes: Writes) -> None:
         self.log_changes(writes.before, writes.after)
         require(ON_WRITES, self.history, writes)
-        self.history.note_writes(writes)
+        self.history.note_writes(replace(writes, is_complete=False) if writes.source in self._unrepaired else writes)
 
     def log_changes(self, before: Nodes, after: Nodes) -> None:
         self.log += [f"    - {node}" for node in before.values() if node.id not in after]
@@ -263,3 +268,7 @@ class Month:
             source,
             set().union(*self._leaving.values()),
         )
+
+
+def _has_repair(changes: Sequence[Held]) -> bool:
+    return any(hold.cause == "destination_changed" for change in changes for hold in change.approval.request.holds)
