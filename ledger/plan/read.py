@@ -185,8 +185,9 @@ class PlanArtifact:
         """The plan's changes. This parses ``coverage`` and ``claims``."""
         return join_records(self.operations, self.coverage, self.claims)
 
-    def read_observed(self) -> ObservedValues | None:
-        """Return the values that the updates of a verified plan replace, or None without ``partial_updates``."""
+    @cached_property
+    def observed(self) -> ObservedValues | None:
+        """The values that the updates of a verified plan replace, or None without ``partial_updates``."""
         lines = self.raw.coverage_lines
         if lines is None or not self.manifest.partial_updates:
             return None

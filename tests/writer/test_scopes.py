@@ -21,6 +21,7 @@ from ledger.plan.errors import OutOfScopeError
 from ledger.plan.ids import TargetId
 from ledger.plan.manifest import PlanHeader
 from ledger.plan.write import write_plan_artifact
+from scripts.servers.sandbox import FaultRule
 from tests.support.harness.documents import SCHEMA, DocumentLab, Operation, destroy, reconcile, upsert
 from tests.support.harness.lab import BY_NAME, NAME
 from tests.support.harness.pipeline import Pipeline, open_branch
@@ -33,6 +34,7 @@ _KINDS = [
     kind("Team", [NAME], [relationship("members", "LabMember", "members", cardinality="many")], hfid=BY_NAME),
     kind("Robot", [NAME], hfid=BY_NAME, generics=["LabMember"]),
     kind("Person", [NAME], [relationship("team", "LabTeam", "members")], hfid=BY_NAME, generics=["LabMember"]),
+    kind("Login", [NAME], hfid=BY_NAME, generics=["CoreGenericAccount"]),
 ]
 _MEMBER = kind("Member", []) | {"used_by": ["LabRobot", "LabPerson"]}
 RED = {"name": "red"}
@@ -99,6 +101,22 @@ async def test_hand_made_plan_cannot_conceal_the_peers_that_it_removes(pipeline:
     assert list_refused(await pipeline.apply(pipeline.hand_made(*plans[way]))) == ["LabPerson"]
 
 
+@pytest.mark.parametrize("action", ["create", "update"])
+async def test_link_that_is_added_during_a_run_without_freshness_stays(pipeline: Pipeline, action: str) -> None:
+    pipeline.freshness_batch_size = 1
+    team, robot = pipeline.add("LabTeam", name="red"), {"name": "r2"}
+    members = many("members", "LabRobot", robot)
+    write = create("LabTeam", RED, RED, members)
+    if action == "update":
+        write = update("LabTeam", RED, RED, members, destination_id=team)
+    plan = pipeline.hand_made(create("LabRobot", robot, robot), write.model_copy(update={"tier": 1}))
+    pipeline.sandbox.faults.add(FaultRule(), before=lambda: pipeline.add("LabPerson", name="ada", team=team))
+
+    outcome = await pipeline.apply(plan, policy=Policy(freshness="none"))
+    assert list_refused(outcome) == ["LabPerson"]
+    assert DocumentLab(pipeline).get_peers("red", "members") == {"ada"}
+
+
 async def test_peer_of_another_kind_may_stay_in_a_list(pipeline: Pipeline) -> None:
     pipeline.add("LabTeam", name="red", members=[pipeline.add("LabPerson", name="ada")])
     lab = DocumentLab(pipeline)
@@ -149,14 +167,20 @@ async def test_cascade_must_state_the_real_kinds_even_without_a_scope(pipeline: 
     assert [(finding.expected, finding.found) for finding in outcome.findings] == [("LabRobot", "LabPort")]
 
 
-async def test_claim_cannot_give_its_node_another_kind(pipeline: Pipeline) -> None:
-    node = TargetId(pipeline.add("LabPerson", name="ada"))
+@pytest.mark.parametrize(
+    ("scopes", "real_kind"), [({SOURCE: ["LabRobot"]}, "LabPerson"), ({}, "LabLogin")], ids=["scope", "no scope"]
+)
+async def test_claim_cannot_give_its_node_another_kind(
+    pipeline: Pipeline, scopes: dict[str, list[str]], real_kind: str
+) -> None:
+    pipeline.scopes = scopes
+    node = TargetId(pipeline.add(real_kind, name="ada"))
     claim = ClaimChange(kind="LabRobot", node=node, claim=Claim(identity=RED, values=RED))
     header = PlanHeader(config_version="1", source=SOURCE, source_snapshot=[], delete_operations_computed=True)
     run_dir = pipeline.root / SOURCE / "claim"
     run_dir.mkdir(parents=True)
     write_plan_artifact(run_dir, header, [], created_at=CREATED_AT, claims=[claim])
-    assert list_refused(await pipeline.apply(run_dir)) == ["LabPerson"]
+    assert list_refused(await pipeline.apply(run_dir)) == [real_kind]
 
 
 async def test_unlisted_source_is_refused_if_a_scope_is_required(pipeline: Pipeline) -> None:
@@ -180,20 +204,17 @@ async def test_commit_needs_a_proven_name_that_may_act_for_its_source(
     assert outcome.ending == ending
 
 
-async def test_resume_needs_a_proven_name_only_to_widen_the_policy(pipeline: Pipeline) -> None:
+async def test_claimed_name_can_neither_resume_nor_stop_a_run(pipeline: Pipeline) -> None:
     pipeline.require_authentication, pipeline.scopes = True, {SOURCE: []}
-    committed, wider = Policy(allow_stale=True), Policy(allow_deletes=True)
-    plan = pipeline.hand_made(create("LabTeam", RED, RED))
-    run_id = (await pipeline.apply(plan, policy=committed, proof="database_login")).run_id
-    for policy in (wider, Policy(freshness="none"), Policy(on_unknown="converge")):
-        with pytest.raises(CommandRefusedError, match="proven name to widen"):
-            await pipeline.resume(run_id, policy)
-    for policy in (committed, Policy(on_crash="stop")):
-        assert list_refused(await pipeline.resume(run_id, policy)) == ["LabTeam"]
+    run_id = (await pipeline.apply(pipeline.hand_made(create("LabTeam", RED, RED)), proof="database_login")).run_id
+    with pytest.raises(CommandRefusedError, match="proven name to resume"):
+        await pipeline.resume(run_id)
 
     pipeline.scopes = {SOURCE: ["*"]}
     async with pipeline.open_ledger() as ledger:
-        await ledger.submit_resume(pipeline.binding_id, run_id=run_id, principal=WRITER, reason="", policy=wider)
+        await ledger.submit_resume(pipeline.binding_id, run_id=run_id, principal=WRITER, reason="", policy=Policy())
+    with pytest.raises(CommandRefusedError, match="proven name to stop"):
+        await pipeline.stop(run_id)
     assert (await pipeline.drain(run_id)).ending == "run.applied"
 
 

@@ -16,7 +16,7 @@ from pathlib import Path
 from consumers.writer.admission.freshness.monitor import FreshnessMonitor
 from consumers.writer.admission.freshness.observations import lacks_observed_values
 from consumers.writer.admission.ownership import OwnershipResult, check_ownership
-from consumers.writer.admission.scope import confirm_scope
+from consumers.writer.admission.scope import ScopeCheck
 from consumers.writer.admission.staleness import check_ledger_id, check_staleness
 from consumers.writer.history import RunHistory
 from ledger.core.binding import DestinationBinding
@@ -141,7 +141,7 @@ class Admission:
         is_valid = not findings
         findings += await self._check_committer()
         findings += await self._check_scope(artifact, is_valid=is_valid)
-        findings += await self._check_loss(artifact)
+        findings += await self._check_loss(artifact) or self._check_server(artifact)
         ownership = OwnershipResult()
         if is_valid:  # These checks interpret the operations, so they need valid ones.
             ownership = await self._check_ownership(artifact)
@@ -160,7 +160,7 @@ class Admission:
             artifact=artifact,
             destination=writes,
             schema=self.destination.schema,
-            observed=artifact.read_observed(),
+            observed=artifact.observed,
             notes=ownership.notes,
             freshness=self.freshness,
             branches=self.destination.branches,
@@ -180,7 +180,6 @@ class Admission:
             findings += self._check_format(artifact)
             findings += self._check_commit(artifact)
             findings += self._check_destination(artifact)
-            findings += self._check_server(artifact)
             findings += self._check_deletes(artifact)
             findings += validate_operations(artifact.operations, self.destination.schema)
         return artifact, findings
@@ -312,7 +311,11 @@ class Admission:
         findings = await asyncio.to_thread(lambda: scope.check(artifact.content.changes))
         if findings or not is_valid:
             return findings
-        return await confirm_scope(scope, artifact, self.history, self.destination.reader)
+        check = ScopeCheck(scope, artifact, self.history, self.destination.reader)
+        findings = await check.check_remaining()
+        if check.has_doubtful_links:
+            self.freshness.watch_scope(check)
+        return findings
 
     async def _check_ownership(self, artifact: PlanArtifact) -> OwnershipResult:
         source = self.commit.source

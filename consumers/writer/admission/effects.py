@@ -65,8 +65,7 @@ class PlanEffects:
         self.existing: dict[str, str] = {}
         self.names: dict[str, NodeKey] = {}
         self.removed = collect_removed(artifact.operations)
-        self._operations = artifact.operations
-        self._observed = artifact.read_observed()
+        self._observed = artifact.observed
         self._schema = schema
         self._history = history
         self._nodes_by_key: dict[bytes, str] = {}  # The nodes that earlier operations write, by object key.
@@ -74,24 +73,30 @@ class PlanEffects:
 
     @classmethod
     async def read(
-        cls, artifact: PlanArtifact, schema: DestinationSchema, history: RunHistory, reader: NodeReader
+        cls,
+        artifact: PlanArtifact,
+        schema: DestinationSchema,
+        history: RunHistory,
+        reader: NodeReader,
+        *,
+        until: int | None = None,
     ) -> PlanEffects:
-        """Return the effects of the remaining operations."""
+        """Return the effects of the remaining operations, or of those before the ordinal ``until``."""
         effects = cls(artifact, schema, history)
-        await effects._add_operations(reader)
+        await effects._add_operations(artifact.operations[history.done : until], reader)
         return effects
 
     def get_node(self, target: str) -> str:
         """Return the node id for the id of a create whose node exists. Any other id is returned unchanged."""
         return self._history.node_ids.get(target) or self.existing.get(target, target)
 
-    async def _add_operations(self, reader: NodeReader) -> None:
+    async def _add_operations(self, operations: Sequence[PlannedOperation], reader: NodeReader) -> None:
         """Add the operations in order, so that an identity means what it will mean at that point of the run.
 
         Each step of a batch needs the one before it. Matching the creates tells which node each operation writes. Its
         links are then resolved, and only afterwards do its nodes become known by the identities that it gives them.
         """
-        writes = [operation for operation in self._operations[self._history.done :] if operation.action != "delete"]
+        writes = [operation for operation in operations if operation.action != "delete"]
         for _, tier in groupby(writes, key=lambda operation: operation.tier):
             for batch in iter_batches(tier, READ_BATCH_SIZE):
                 lookup = NodeLookup(reader, self._schema, self._get_known_node, removed=self.removed)

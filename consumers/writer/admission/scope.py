@@ -2,7 +2,8 @@
 
 A plan can be made by hand. It can call an account a tag and name it by its id, or empty a list of peers without saying
 what was in it. So the writer reads each link that could lead to a forbidden kind, and the kind of each claimed node.
-Most plans of a source without a scope need no request.
+Somebody can add such a link during the run, so the links are read again for each batch. The freshness check would not
+do for this, because the committer can turn it off, and the plan supplies the values that it compares.
 
 The objects of the operations need no such check: Infrahub refuses the id of another kind, and the check of deletes
 compares each cascade with the real one.
@@ -26,24 +27,52 @@ from ledger.plan.read import PlanArtifact
 _Link = tuple[PlannedOperation, RelationshipReference]
 
 
-async def confirm_scope(scope: Scope, artifact: PlanArtifact, history: RunHistory, reader: NodeReader) -> list[Finding]:
-    """Return the findings that ``Scope.check`` cannot see in a valid plan. The reader's errors propagate."""
-    lookup = NodeLookup(reader, scope.schema)
-    uses = []
-    links = await asyncio.to_thread(_list_doubtful_links, scope, artifact.operations[history.done :])
-    if links:
-        effects = await PlanEffects.read(artifact, scope.schema, history, reader)  # A create may meet an existing node.
-        uses += await _read_link_uses(scope, links, effects, lookup)
-    findings = scope.report(uses)
+class ScopeCheck:
+    """Finds what ``Scope.check`` cannot see in a valid plan. The reader's errors propagate.
 
-    # Infrahub also accepts a name in place of an id, so an id that is not found may still lead to any object.
-    for node in await _find_missing(_collect_linked_nodes(links), lookup):
-        findings.append(report_missing(f"{node.kind} {quote_name(node.id)}", node.id))
+    Call :meth:`check_remaining` once, and then :meth:`check_next` for each batch. ``history`` tells how far the run is.
 
-    if scope.entries is not None:
-        missing = await _find_missing(_collect_claimed_nodes(artifact), lookup)
-        findings += scope.report(await _find_disguised_claims(scope, missing, lookup))
-    return findings
+    Attributes:
+        has_doubtful_links: Whether :meth:`check_remaining` has met a relationship that can lead to a forbidden kind.
+    """
+
+    def __init__(self, scope: Scope, artifact: PlanArtifact, history: RunHistory, reader: NodeReader) -> None:
+        self.has_doubtful_links = False
+        self._scope = scope
+        self._artifact = artifact
+        self._history = history
+        self._reader = reader
+
+    async def check_remaining(self) -> list[Finding]:
+        """Return the findings for the claims, and for all operations that have not succeeded."""
+        scope = self._scope
+        links = await asyncio.to_thread(_list_doubtful_links, scope, self._artifact.operations[self._history.done :])
+        self.has_doubtful_links = bool(links)
+        findings = await self._check_links(links, until=None)
+
+        # Infrahub also accepts a name in place of an id, so an id that is not found may still lead to any object.
+        lookup = NodeLookup(self._reader, scope.schema)
+        for node in await _find_missing(_collect_linked_nodes(links), lookup):
+            findings.append(report_missing(f"{node.kind} {quote_name(node.id)}", node.id))
+
+        if scope.forbidden:
+            missing = await _find_missing(_collect_claimed_nodes(self._artifact), lookup)
+            findings += scope.report(await _find_disguised_claims(scope, missing, lookup))
+        return findings
+
+    async def check_next(self, count: int) -> list[Finding]:
+        """Return the findings for the links that the next ``count`` operations write."""
+        until = self._history.done + count
+        links = _list_doubtful_links(self._scope, self._artifact.operations[self._history.done : until])
+        return await self._check_links(links, until=until)
+
+    async def _check_links(self, links: Sequence[_Link], *, until: int | None) -> list[Finding]:
+        if not links:
+            return []
+        schema = self._scope.schema
+        # A create may meet an existing node.
+        effects = await PlanEffects.read(self._artifact, schema, self._history, self._reader, until=until)
+        return self._scope.report(await _read_link_uses(self._scope, links, effects, NodeLookup(self._reader, schema)))
 
 
 def _list_doubtful_links(scope: Scope, operations: Sequence[PlannedOperation]) -> list[_Link]:
@@ -94,9 +123,12 @@ def _collect_linked_nodes(links: Sequence[_Link]) -> set[PeerPointer]:
 
 
 def _collect_claimed_nodes(artifact: PlanArtifact) -> set[PeerPointer]:
+    """Return the claimed nodes whose kind no write proves. A claim waits for the write of its node."""
     creates = {operation.target for operation in artifact.operations if operation.action == "create"}
     claims = [claim for claim in artifact.claims or () if needs_scope(claim) and claim.node not in creates]
-    return {PeerPointer(claim.kind, claim.node) for claim in claims}
+    updates = [operation for operation in artifact.operations if operation.action == "update"]
+    updated = {PeerPointer(operation.kind, operation.target) for operation in updates}
+    return {PeerPointer(claim.kind, claim.node) for claim in claims} - updated
 
 
 async def _find_missing(nodes: Collection[PeerPointer], lookup: NodeLookup) -> list[PeerPointer]:

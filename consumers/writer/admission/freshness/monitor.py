@@ -2,7 +2,8 @@
 
 The whole plan is checked before the first write. A long run would outlast that check, so each batch of operations is
 checked again when the run reaches it, and each delete just before it is sent. In a plan of 1,000 updates, operations
-200 to 399 are read again once operation 199 is applied.
+200 to 399 are read again once operation 199 is applied. Links that can leave the source's scope are read again with
+each batch too, even if freshness is not checked.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from typing import Literal
 from consumers.writer.admission.freshness.deletes import DeleteCheck
 from consumers.writer.admission.freshness.observations import lacks_observed_values
 from consumers.writer.admission.freshness.writes import WriteCheck
+from consumers.writer.admission.scope import ScopeCheck
 from consumers.writer.history import RunHistory
 from ledger.core.errors import Finding, RefusalError
 from ledger.core.schema import DestinationSchema
@@ -43,6 +45,7 @@ class FreshnessMonitor:
         self._mode: FreshnessMode = "none"
         self._writes: WriteCheck | None = None  # Stays None in mode "none".
         self._deletes: DeleteCheck | None = None  # Stays None if the plan executes no delete.
+        self._scope: ScopeCheck | None = None
         self._batch = range(0)  # The ordinals that the last check covers.
         self._batch_read_at = 0.0
 
@@ -80,21 +83,27 @@ class FreshnessMonitor:
         self._set_result("stale" if findings else "fresh")
         return findings
 
+    def watch_scope(self, check: ScopeCheck) -> None:
+        """Repeat the check of the scope for each batch, in every mode."""
+        self._scope = check
+
     def is_due(self, ordinal: int) -> bool:
         """Return whether the operation needs :meth:`check_batch` before it is sent."""
-        if self._writes is None:
+        if self._writes is None and self._scope is None:
             return False
         return ordinal not in self._batch or time.monotonic() - self._batch_read_at > MAX_AGE
 
     async def check_batch(self, start: int) -> list[Finding]:
         """Return the findings for the batch that begins at ordinal ``start``, the run's next operation."""
-        if self._writes is None:
-            return []
-        self._set_result("unchecked")
         size = self._choose_batch_size(start)
         self._start_batch(start, size)
-        findings = await self._writes.check_next(size)
-        self._set_result("stale" if findings else "fresh")
+        findings = []
+        if self._writes is not None:
+            self._set_result("unchecked")
+            findings = await self._writes.check_next(size)
+            self._set_result("stale" if findings else "fresh")
+        if self._scope is not None and not findings:
+            findings = await self._scope.check_next(size)
         return findings
 
     async def check_delete(self, operation: PlannedOperation) -> list[Finding]:
