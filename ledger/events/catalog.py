@@ -331,7 +331,7 @@ class PolicyChanged(Body):
 
     Attributes:
         require_scope: Only the sources in `scopes` are accepted.
-        require_authentication: Only commits with a proven name are accepted.
+        require_authentication: Only commands and decisions with a proven name are accepted.
         set_by: `worker` if a worker has declared the policy, or `default_branch` for a branch's copy of such a policy.
             Only a worker that starts can then change it. Otherwise, any writer can.
     """

@@ -59,23 +59,6 @@ $$;
 
 -- Commands
 
--- Return whether a policy has a value that is neither the committed one nor the strictest.
-create function ledger.widens_policy(p_binding_id bigint, p_run_id text, p_policy jsonb) returns boolean
-language plpgsql stable as $$
-declare
-    c_strictest constant jsonb := '{
-        "on_unknown": "stop", "on_crash": "stop", "allow_destination_change": false, "allow_stale": false,
-        "allow_deletes": false, "freshness": "objects", "deliver": "proposed_change"}';
-    v_committed jsonb;
-begin
-    select body::jsonb -> 'policy' into v_committed from ledger.inbox
-    where binding_id = p_binding_id and run_id = p_run_id and kind = 'commit';
-    return exists (
-        select from jsonb_each(p_policy)
-        where value is distinct from v_committed -> key and value is distinct from c_strictest -> key);
-end
-$$;
-
 create or replace function ledger.check_repeated_commit(p_first ledger.inbox, p_commit jsonb) returns void
 language plpgsql as $$
 declare
@@ -109,6 +92,7 @@ begin
     if p_kind not in ('resume', 'stop') then
         raise exception 'a command must be a resume or a stop' using errcode = 'LG021';
     end if;
+    perform ledger.check_authentication(v_binding, p_body::jsonb, p_kind || ' a run');
     select * into v_first from ledger.inbox
     where binding_id = p_binding_id
       and (command_id = p_command_id or (run_id = p_run_id and kind = p_kind and state = 'open'))
@@ -126,9 +110,6 @@ begin
     end if;
     perform ledger.check_run_accepts(p_binding_id, p_run_id, p_kind);
     if p_kind = 'resume' then
-        if ledger.widens_policy(p_binding_id, p_run_id, p_body::jsonb -> 'policy') then
-            perform ledger.check_authentication(v_binding, p_body::jsonb, 'widen the policy of a run');
-        end if;
         -- A stop that came too late for the run's last attempt must not stop this one.
         update ledger.inbox set state = 'done', closed_at = clock_timestamp()
         where binding_id = p_binding_id and run_id = p_run_id and kind = 'stop' and state = 'open';
@@ -420,9 +401,7 @@ begin
             raise exception 'nobody can approve their own commit' using errcode = 'LG033';
         end if;
     end if;
-    if p_kind = 'plan.approved' then
-        perform ledger.check_authentication(v_binding, v_principal, 'release a plan');
-    end if;
+    perform ledger.check_authentication(v_binding, v_principal, 'decide on a plan');
 
     v_position := ledger.insert_event(v_binding, null, gen_random_uuid(), p_kind, p_run_id, ledger.encode_json(v_body));
     v_body := v_principal || jsonb_build_object('reason', p_reason);

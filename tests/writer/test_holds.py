@@ -294,11 +294,16 @@ async def test_decision_races_with_a_withdrawal(lab: Lab, kind: str, state: str)
     assert ((await get_approval(lab, run)).state, get_notes(lab)) == (state, "111")
 
 
-async def test_release_needs_a_proven_name_if_commits_do(lab: Lab) -> None:
+async def test_decision_needs_a_proven_name_if_commits_do(lab: Lab) -> None:
     lab.pipeline.require_authentication = True
     held = await lab.pipeline.apply(await plan(lab, hosts(a="2"), held=True), proof="database_login")
-    with pytest.raises(CommandRefusedError, match="proven name to release"):
-        await release(lab, held.run_id)
+    async with lab.pipeline.open_ledger() as ledger:
+        checksum = (await get_approval(lab, held.run_id)).request.plan_checksum
+        for kind in (EventKind.PLAN_REJECTED, EventKind.PLAN_APPROVED):
+            with pytest.raises(CommandRefusedError, match="proven name to decide"):
+                await ledger.decide_plan(
+                    lab.pipeline.binding_id, held.run_id, kind, checksum, reason="no", by=Principal(name="eve")
+                )
 
     await lab.pipeline.decide("plan.approved", held.run_id)
     assert (await lab.pipeline.drain(held.run_id)).exit_code is ExitCode.DONE
