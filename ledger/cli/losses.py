@@ -34,7 +34,8 @@ def accept_loss(
 ) -> int:
     """Accept that a failover or a restore has lost events, so that writing can go on.
 
-    The log records who accepted it, and why. All earlier plans for the destination are then refused.
+    The log records who accepted it, and why. All earlier plans for the destination are then refused, and the next
+    pass of each source is held.
     """
     if not yes:
         require_terminal("the loss", "add --yes to continue without asking")
@@ -51,7 +52,9 @@ def accept_loss(
     ]
     write_rows(rows, output, stream="losses", columns=("binding", "position", "origin"))
     print_warning("A token that was revoked shortly before the loss works again. Repeat any such revocations now.")
-    stderr.print("Repeat recent rejections and pauses too. Review each source's next plan for duplicates.")
+    stderr.print("Repeat recent rejections and pauses too.")
+    stderr.print("Lost commits are gone, even those that came through Kafka. Ask each producer to plan again.")
+    stderr.print("The next pass of each source is held. Check it for duplicates before you release it.")
     print_next("apply-ledger token list")
     return ExitCode.DONE
 

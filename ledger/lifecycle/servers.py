@@ -4,6 +4,8 @@ A *change* is another server at the address, or a restore. Suppose that a log ha
 A, and then server B. It has two changes, and plans that know of fewer are refused. B is *unaccepted* until a plan for
 it is approved or has started. If A answers again before that, the address was only misdirected, and the second change
 no longer counts.
+
+An accepted loss of events is a change too, because the log then no longer describes the server either (ADR 0053).
 """
 
 from __future__ import annotations
@@ -14,7 +16,7 @@ from datetime import datetime
 
 @dataclass(frozen=True, slots=True)
 class ServerChange:
-    """A replacement or a restore of the server.
+    """A replacement or a restore of the server, or a loss of events.
 
     Attributes:
         reason: A clause that completes "The plan is held, because ...".
@@ -30,11 +32,11 @@ class ServerChange:
 
 @dataclass(frozen=True, slots=True)
 class ServerHistory:
-    """The ``server.identified`` events of one log.
+    """The ``server.identified`` and ``loss.accepted`` events of one log.
 
     Attributes:
         deployment_id: That of the present server, if it is known.
-        url, position: The address and the position of the last event.
+        url, position: The address and the position of the last ``server.identified``.
     """
 
     deployment_id: str | None = None
@@ -60,6 +62,13 @@ class ServerHistory:
             reason = f"another Infrahub answers at this address (deployment {deployment_id}, not {self.deployment_id})"
             changes = (*changes, ServerChange(reason, position, recorded_at, replaced_id=self.deployment_id))
         return replace(self, deployment_id=deployment_id, changes=changes)
+
+    def with_loss(self, position: int, recorded_at: datetime) -> ServerHistory:
+        """Return the history after a loss of events was accepted. Unaccepted servers stay last, and can still go."""
+        reason = "the log has lost events, so a row that was renamed meanwhile may be created a second time"
+        final = [change for change in self.changes if change.replaced_id is None]
+        unaccepted = [change for change in self.changes if change.replaced_id is not None]
+        return replace(self, changes=(*final, ServerChange(reason, position, recorded_at), *unaccepted))
 
     def with_run(self) -> ServerHistory:
         """Return the history after a run was approved or has started, which makes all changes final."""

@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import Any, NamedTuple
 
 from ledger.database.connections import Session
-from ledger.events.catalog import ServerIdentified
+from ledger.events.catalog import EventKind, ServerIdentified
 from ledger.lifecycle.proposals import Proposal
 from ledger.lifecycle.servers import ServerChange, ServerHistory
 from ledger.ownership.rules import ObjectOwnership
@@ -30,19 +30,22 @@ class ServerQueries:
     async def read_server_history(self, binding_id: int, base_id: int | None = None) -> ServerHistory:
         """Return the servers of a log. A branch that has identified none expects that of the default branch."""
         rows = await self._session.fetch_all("server_events", binding_id)
-        if not rows and base_id is not None:
+        history = ServerHistory()
+        if base_id is not None and all(row["kind"] == EventKind.LOSS_ACCEPTED for row in rows):
             base = await self.read_server_history(base_id)
             replaced_id = base.changes[-1].replaced_id if base.changes else None
-            return ServerHistory(replaced_id or base.deployment_id)
+            history = ServerHistory(replaced_id or base.deployment_id)
 
-        history = ServerHistory()
-        for position, recorded_at, raw_body, has_runs in rows:
-            body = ServerIdentified.model_validate_json(raw_body)
-            history = replace(history, deployment_id=body.expected_id, url=body.url, position=position)
-            history = history.with_server(body.deployment_id, position, recorded_at)
-            if body.restore is not None:
-                change = ServerChange(body.restore, position, recorded_at)
-                history = replace(history, changes=(*history.changes, change))
+        for kind, position, recorded_at, raw_body, has_runs in rows:
+            if kind == EventKind.LOSS_ACCEPTED:
+                history = history.with_loss(position, recorded_at)
+            else:
+                body = ServerIdentified.model_validate_json(raw_body)
+                history = replace(history, deployment_id=body.expected_id, url=body.url, position=position)
+                history = history.with_server(body.deployment_id, position, recorded_at)
+                if body.restore is not None:
+                    change = ServerChange(body.restore, position, recorded_at)
+                    history = replace(history, changes=(*history.changes, change))
             if has_runs:
                 history = history.with_run()
         return history

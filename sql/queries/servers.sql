@@ -1,8 +1,8 @@
 -- Which server a log is about, and what would show that it was restored.
 
 -- name: server_events
--- The server.identified events, each with whether a run started, or was requested and approved, before the next one.
-select position, recorded_at, body, exists (
+-- The events of a ServerHistory, each with whether a run started, or was requested and approved, before the next one.
+select kind, position, recorded_at, body, exists (
     select from ledger.event run
     where run.binding_id = $1 and run.kind in ('run.started', 'run.resumed', 'delivery.started')
       and run.position between e.position and e.next_position
@@ -12,9 +12,9 @@ select position, recorded_at, body, exists (
       and request.position > e.position and approval.position < e.next_position
 ) as has_runs
 from (
-    select position, recorded_at, body,
+    select kind, position, recorded_at, body,
            lead(position, 1, 9223372036854775807) over (order by position) as next_position
-    from ledger.event where binding_id = $1 and kind = 'server.identified'
+    from ledger.event where binding_id = $1 and kind in ('server.identified', 'loss.accepted')
 ) e
 order by position;
 

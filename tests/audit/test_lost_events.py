@@ -19,6 +19,7 @@ from ledger.audit.verify import verify_binding
 from ledger.audit.witness import Witness
 from ledger.core.exit_codes import ExitCode
 from ledger.database.errors import LostEventsError
+from ledger.lifecycle.servers import ServerHistory
 from ledger.store.ledger import Ledger
 from scripts.servers.sandbox import FaultRule
 from tests.support.harness.cli import SYNC, TOKEN, CommandLine, accept_test_cluster, make_tags, reviewed
@@ -41,6 +42,12 @@ async def grow(ledger: Ledger, count: int) -> None:
     for _ in range(count):
         commit = make_commit(uuid.uuid4().hex, "0" * 64, binding=BINDING)
         await ledger.submit_commit(await ledger.register_binding(BINDING), commit)
+
+
+def release_next_pass(cli: CommandLine) -> None:
+    held = cli.read(ExitCode.APPROVAL_MISSING, *SYNC)["plan"]
+    assert [hold["cause"] for hold in held["holds"]] == ["destination_changed"]
+    cli.expect(ExitCode.DONE, "approve", *reviewed(held), "--reason", "no duplicates")
 
 
 @pytest.mark.parametrize(("kept", "added"), [(1, 0), (1, 5), (0, 0)], ids=["shorter", "grown again", "lost whole"])
@@ -196,8 +203,47 @@ async def test_commands_write_nothing_after_a_restore_until_the_loss_is_accepted
     cli.expect(ExitCode.ERROR, *ACCEPT, "--branch", "other")
     assert cli.mutations() == 0
 
-    assert "revocations" in cli.expect(ExitCode.DONE, *ACCEPT, "--actor", "grace")
+    advice = cli.expect(ExitCode.DONE, *ACCEPT, "--actor", "grace")
+    assert "revocations" in advice
+    assert "Kafka" in advice
     cli.expect(ExitCode.STALE, "apply", *reviewed(planned), "--allow-stale")
-    cli.sync()
+    release_next_pass(cli)
     assert cli.mutations() == 2
     assert "grace (claimed) accepted the loss of events up to 1" in cli.expect(ExitCode.DONE, "verify")
+
+
+@pytest.mark.slow
+async def test_row_whose_id_was_lost_is_not_created_again_without_a_decision(
+    cli: CommandLine, private_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    accept_test_cluster(monkeypatch)
+    cli.variables["APPLY_LEDGER_DSN"] = private_dsns["writer"]
+
+    def write_rows(names: str) -> None:
+        cli.source(*make_tags(names))
+        with (cli.folder / "config.yml").open("a") as configuration:
+            configuration.write("track_renames: true\n")
+
+    write_rows("a")
+    cli.sync()
+    backup = await Backup.take(private_dsns["admin"])
+    write_rows("ab")
+    cli.sync()
+    await backup.restore()
+    cli.expect(ExitCode.DONE, *ACCEPT)
+
+    write_rows("ac")
+    assert "has lost events" in cli.expect(ExitCode.APPROVAL_MISSING, *SYNC)
+    assert cli.mutations() == 2
+
+    write_rows("abd")
+    release_next_pass(cli)
+    write_rows("abde")
+    cli.sync()
+    assert cli.mutations() == 4
+
+
+def test_loss_does_not_accept_a_server_that_has_answered_by_mistake() -> None:
+    misdirected = ServerHistory("right").with_server("wrong").with_loss(7, datetime.now(UTC))
+    assert misdirected.is_unaccepted
+    assert [change.position for change in misdirected.with_server("right").changes] == [7]

@@ -16,6 +16,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable
 from concurrent.futures import Executor, ProcessPoolExecutor
 from contextlib import ExitStack
+from functools import partial
 from itertools import pairwise
 from pathlib import Path
 
@@ -30,6 +31,7 @@ from tests.support.servers.sandbox import RunningSandbox
 
 _EVENTS = "select e.* from ledger.event e join ledger.binding b on b.id = binding_id where url = $1 order by position"
 _APPLIED = "select 1 from ledger.event where kind = 'run.applied' and run_id = any($1)"
+_REQUESTED = "select body::json ->> 'plan_checksum' from ledger.event where kind = 'approval.requested' and run_id = $1"
 _UNRELAYED = """select 1 from ledger.binding b left join ledger.relay r on r.binding_id = b.id
                 where r.position is distinct from b.head_position"""
 
@@ -83,8 +85,20 @@ class Drill:
         )
         assert not any(len(sandbox.journal) for sandbox in site.sandboxes), "An earlier plan was continued."
         self._acknowledged.clear()
+        self._release_held_passes()
         self._play_round("nothing fails", lambda: None)
         self._check(may_fork=True)
+
+    def _release_held_passes(self) -> None:
+        say("The first pass of each producer is held, and is released.")
+        self._rows += 1
+        for producer in self._site.producers:
+            run_id = producer.commit(self._rows)
+            wait_until("the run waits", partial(self._database.query, _REQUESTED, run_id))
+            [[checksum]] = self._database.query(_REQUESTED, run_id)
+            self._site.administer("approve", run_id, "--expected-checksum", checksum, "--reason", "drill")
+            wait_until("the run is applied", partial(self._database.query, _APPLIED, [run_id]))
+            self._acknowledged.append(run_id)
 
     def _play_round(self, description: str, fault: Callable[[], None]) -> None:
         """Let each producer add a row and change the others. Cause a fault amid a write to the first destination."""
