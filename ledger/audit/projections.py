@@ -56,7 +56,7 @@ async def verify_projections(ledger: Ledger, reports: Sequence[VerifyReport], pr
                 return
             for relation in complete:
                 await _compare(expected, snapshot, relation, reports)
-            _note_cursors(snapshot.bindings, reports)
+            _check_cursors(snapshot.bindings, reports)
 
         # These are read after the loading, which also finds the plans that a writer has stored since the snapshot.
         others = {relation: await expected.list_columns(relation) for relation in RELATIONS if not relation.is_complete}
@@ -166,11 +166,21 @@ def _describe_fault(row: DifferingRow) -> str:
     return f"differs from the log in {', '.join(row.columns)}"
 
 
-def _note_cursors(bindings: Sequence[SnapshotBinding], reports: Sequence[VerifyReport]) -> None:
+def _check_cursors(bindings: Sequence[SnapshotBinding], reports: Sequence[VerifyReport]) -> None:
     own_reports = _match_reports(bindings, reports)
     for binding in bindings:
-        if report := own_reports.get(binding.id):
-            report.tables_position = min(binding.cursor or 0, report.head_position)
+        report = own_reports.get(binding.id)
+        if report is None:
+            continue
+        cursor = binding.cursor or 0
+        report.tables_position = min(cursor, report.head_position)
+        if cursor < binding.due_position:  # Rows that were removed together with the cursor match the log up to there.
+            report.add_problem(
+                Check.TABLES,
+                None,
+                f"The tables end at event {cursor:,} and lack the run that ended with event {binding.due_position:,}, "
+                "although no writer is at work. They were set back, or the writer failed before it had updated them.",
+            )
 
 
 def _match_reports(

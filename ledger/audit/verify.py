@@ -198,6 +198,11 @@ class VerifyReport(LogHead):
         """Whether every check passed."""
         return self.problem_count == 0
 
+    @property
+    def tables_lag(self) -> int:
+        """The number of events that the tables lack. It is 0 if they were not compared."""
+        return 0 if self.tables_position is None else self.head_position - self.tables_position
+
     def add_problem(self, check: Check, position: int | None, message: str) -> None:
         """Record a failed check."""
         self.problem_count += 1
@@ -222,7 +227,7 @@ class VerifyReport(LogHead):
         sentences = self.describe_losses()
         if self.tables_position is None:
             sentences.append("The tables were not compared with the log.")
-        elif lag := self.head_position - self.tables_position:
+        elif lag := self.tables_lag:
             sentences.append(f"The tables lack the last {format_count(lag, 'event')}, and so does what reads them.")
         if self.signed_position is None:
             sentences.append("No checkpoint was checked, so a complete rewrite of the log would not be detected.")

@@ -85,7 +85,10 @@ def _print_report(report: VerifyReport) -> None:
         for sentence in report.describe_losses():  # It may explain a checkpoint that does not match.
             print_line(f"  {sentence}", "yellow")
         return
-    print_line(f"Verification passed: {summary}", "bold green")
+    if report.tables_lag:
+        print_line(f"Verification passed for the log, but the tables are behind: {summary}", "bold yellow")
+    else:
+        print_line(f"Verification passed: {summary}", "bold green")
     for sentence in report.describe_proof():
         print_line(f"  {sentence}")
     for sentence in report.describe_limits():

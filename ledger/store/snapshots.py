@@ -66,7 +66,13 @@ RELATIONS = (
 
 
 class SnapshotBinding(NamedTuple):
-    """A binding at the time of a snapshot. ``cursor`` is the position of its projections, if it has a cursor."""
+    """A binding at the time of a snapshot.
+
+    Attributes:
+        cursor: The position of its projections, if it has a cursor.
+        due_position: The end of the last applied run, which the projections must have reached. It is 0 while a writer
+            is at work, or if there was a migration since.
+    """
 
     id: int
     url: str
@@ -74,6 +80,7 @@ class SnapshotBinding(NamedTuple):
     head_position: int
     head_hash: bytes
     cursor: int | None
+    due_position: int
 
 
 class Snapshot(NamedTuple):

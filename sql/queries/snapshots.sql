@@ -7,9 +7,16 @@ set local datestyle = 'ISO';
 set local bytea_output = 'hex';
 
 -- name: snapshot_bindings
--- The fields of SnapshotBinding.
+-- The fields of SnapshotBinding. A writer updates the tables after each run, while it still has the lease. A migration
+-- may empty them.
 select id, url, branch, head_position, head_hash,
-       (select max(position) from ledger.projection_cursor where binding_id = b.id) as cursor
+       (select max(position) from ledger.projection_cursor where binding_id = b.id) as cursor,
+       coalesce((
+           select position from ledger.event
+           where binding_id = b.id and kind = 'run.applied'
+             and recorded_at > (select max(applied_at) from ledger.schema_migration)
+             and (b.lease_expires_at > now()) is not true
+           order by position desc limit 1), 0) as due_position
 from ledger.binding b order by id;
 
 -- name: relation_columns

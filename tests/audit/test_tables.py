@@ -186,6 +186,21 @@ async def test_lagging_tables_pass_and_are_reported(recording: Recorder, private
     assert "The tables lack the last 2 events" in report.describe_limits()[0]
 
 
+@pytest.mark.parametrize("excuse", [None, "writer", "migration"])
+async def test_tables_that_were_emptied_with_their_cursor_fail(copy_dsns: dict[str, str], excuse: str | None) -> None:
+    async with connection_to(copy_dsns["projector"]) as connection:
+        for (table,) in await connection.fetch(PROJECTIONS):
+            await connection.execute(f"delete from ledger.{table}")
+    expiry = "now() + '1 hour'" if excuse == "writer" else "now()"
+    lease = f"lease_owner = 'w', lease_host = 'h', lease_taken_at = now(), lease_expires_at = {expiry}"
+    await edit(copy_dsns, f"update ledger.binding set {lease}")
+    if excuse == "migration":
+        await edit(copy_dsns, "update ledger.schema_migration set applied_at = now()")
+    report = await verify_as_reader(copy_dsns)
+    assert ("no writer is at work" in list_messages(report), report.is_intact) == (not excuse, bool(excuse))
+    assert report.tables_lag == report.head_position
+
+
 @pytest.mark.slow
 async def test_intact_ledger_passes_while_a_writer_works(
     recording: Recorder, private_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
