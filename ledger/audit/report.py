@@ -7,6 +7,7 @@ the two always agree, and the memory does not grow with the number of changes.
 from __future__ import annotations
 
 import asyncio
+import json
 import tempfile
 from collections import Counter, defaultdict
 from collections.abc import AsyncIterator, Sequence
@@ -28,6 +29,7 @@ from ledger.events.loaded import parse_body
 from ledger.lifecycle.run import Run
 from ledger.plan.claims import ClaimChange
 from ledger.plan.describe import format_value
+from ledger.plan.holds import Hold
 from ledger.store.changes import LoggedRun, Selection
 from ledger.store.ledger import Ledger
 
@@ -36,6 +38,7 @@ MAX_EXAMPLES = 10
 
 _RUNS_PER_QUERY = 500
 _CHUNK_LENGTH = 256 * 1024
+_NOT_SETTINGS = {"set_by"}
 
 Write = list[FieldChange]
 """The fields of one object that one operation has written."""
@@ -68,6 +71,16 @@ class ForcedConflict(NamedTuple):
     owner: str | None
 
 
+class ReleasedGuards(NamedTuple):
+    """The holds of a run that a person has released at the time ``at``, and the ``reason`` that they gave."""
+
+    run: Run
+    holds: Sequence[Hold]
+    at: datetime | None
+    reason: str
+    is_waived: bool = False
+
+
 class SettingChange(NamedTuple):
     """One setting that a ``policy.changed`` event has changed."""
 
@@ -89,7 +102,7 @@ class Summary:
     runs: set[LoggedRun] = field(default_factory=set)
     counts: dict[tuple[date, str], Counter[str]] = field(default_factory=lambda: defaultdict(Counter))
     unapproved_deletes: dict[LoggedRun, Deletes] = field(default_factory=lambda: defaultdict(Deletes))
-    released_guards: list[tuple[Run, list[str]]] = field(default_factory=list)
+    released_guards: list[ReleasedGuards] = field(default_factory=list)
     forced_conflicts: list[ForcedConflict] = field(default_factory=list)
     claimed_names: Counter[tuple[Principal, str]] = field(default_factory=Counter)
     policy_changes: list[SettingChange] = field(default_factory=list)
@@ -114,12 +127,14 @@ class Summary:
             if deletes.count <= MAX_EXAMPLES:
                 deletes.examples.append(first)
 
-    def add_run(self, run: Run) -> None:
-        """Note the guards that were released for a run, and the names in it that nothing proves."""
-        if run.approval is not None and run.approval.grant is not None:
-            guards = [hold.reason for hold in run.approval.request.holds if hold.cause != "approval_rule"]
+    def add_run(self, run: Run, waived: Sequence[Hold]) -> None:
+        """Note the guards that were waived or released for a run, and the names in it that nothing proves."""
+        if waived:
+            self.released_guards.append(ReleasedGuards(run, waived, run.committed_at, run.reason, is_waived=True))
+        if run.approval is not None and (grant := run.approval.grant) is not None:
+            guards = [hold for hold in run.approval.request.holds if hold.cause != "approval_rule"]
             if guards:
-                self.released_guards.append((run, guards))
+                self.released_guards.append(ReleasedGuards(run, guards, grant.at, grant.reason))
         for role, principal in (("committer", run.committer), ("approver", run.approver), ("releaser", run.releaser)):
             if principal is not None and not principal.is_proven:
                 self.claimed_names[principal, role] += 1
@@ -181,7 +196,14 @@ async def _add_runs(ledger: Ledger, selection: Selection, summary: Summary) -> N
             forced = await _list_forced_conflicts(ledger, selection, run)
             summary.forced_conflicts += forced
             if selects_all_objects or forced or logged in summary.runs:
-                summary.add_run(run)
+                summary.add_run(run, await _list_waived_holds(ledger, run))
+
+
+async def _list_waived_holds(ledger: Ledger, run: Run) -> Sequence[Hold]:
+    body = await ledger.get_plan_body(run.plan_checksum)
+    if body is None or '"waived":' not in body:
+        return ()
+    return [Hold.model_validate(hold) for hold in json.loads(body).get("waived") or ()]
 
 
 async def _list_forced_conflicts(ledger: Ledger, selection: Selection, run: Run) -> list[ForcedConflict]:
@@ -209,13 +231,13 @@ async def _list_forced_conflicts(ledger: Ledger, selection: Selection, run: Run)
 
 async def _list_policy_changes(ledger: Ledger, selection: Selection) -> list[SettingChange]:
     changes = []
-    before = PolicyChanged(precedence=Precedence()).model_dump(mode="json")
+    before = PolicyChanged(precedence=Precedence()).model_dump(mode="json", exclude=_NOT_SETTINGS)
     kinds = [EventKind.POLICY_CHANGED]
     for event in await ledger.list_events_of_kinds(selection.binding.id, 0, selection.until, kinds, limit=None):
         policy = parse_body(event)
         if policy is None:
             continue
-        settings = policy.model_dump(mode="json")
+        settings = policy.model_dump(mode="json", exclude=_NOT_SETTINGS)
         if event.position > selection.after:
             changed = [name for name in before | settings if before.get(name) != settings.get(name)]
             changes += [SettingChange(event, name, before.get(name), settings.get(name)) for name in changed]

@@ -167,6 +167,7 @@ class PlanHeader(StrictModel):
         is_split: The plan is the safe or the held one of two, so applying it does not bring the source in sync.
         reverts: The id of the run that the plan undoes.
         holds: Why the whole plan must wait for a person's decision. The writer enforces this.
+        waived: The holds that ``--allow-rowcount-drop`` has released in advance. The audit report lists them.
         withdraws: The waiting, proposed or rejected changes that this plan's pass has replaced, or that the source no
             longer asks for. Each is a ``PlannedOperation.target``, by run id.
         narrows: The run that first asked for these changes, if the plan is what is left of that run after some of its
@@ -191,6 +192,7 @@ class PlanHeader(StrictModel):
     is_split: bool = False
     reverts: NonEmptyText | None = None
     holds: list[Hold] | None = None
+    waived: list[Hold] | None = None
     withdraws: dict[str, list[str]] | None = None
     narrows: NonEmptyText | None = None
 

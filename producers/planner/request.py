@@ -74,7 +74,7 @@ class PlanOptions:
         return "created" if self.prune else None
 
     def waives(self, cause: HoldCause) -> bool:
-        """Return whether these options release a change that an earlier pass has held for a cause."""
+        """Return whether these options release the holds of a cause, also those of earlier passes."""
         match HOLD_CAUSES[cause].waiver:
             case "prune":
                 return self.prune_mode is not None
@@ -116,7 +116,7 @@ class LedgerState:
         fingerprints: Those of the source's last applied plan, which are the confirmed ones. Empty if it has none.
         ownership: The claims of all sources. None plans as if this were the only source, and claims nothing.
         server: The server that answers, as the manifest records it.
-        destination_change: How the server was replaced or restored, until the source has applied a repair.
+        destination_change: How the server or the log was replaced or restored, until the source has applied a repair.
         past_writes: None unless the destination is a default branch.
         waiting: The source's changes that wait for a decision, oldest request first.
         waiting_claims: Those of them that change only the owners of an object.

@@ -160,7 +160,7 @@ class PlanningRun:
         times, cache.timestamps = cache.timestamps, {}  # Planning needs the memory.
         state = await check_for_restore(self.request, self.directory.parent, destination.nodes, times)
         if state.destination_change is not None and "incremental" in (cache.mode, self.source_mode):
-            raise FullReadRequiredError("Infrahub was replaced or restored")
+            raise FullReadRequiredError("Infrahub or the ledger was replaced or restored")
         self.request = replace(self.request, ledger=state)
 
     def build_context(
@@ -293,7 +293,12 @@ class PlanningRun:
         operations, lines, claims = build_records(part.content)
         coverage: list[CoverageLine | UnchangedLine] = [*lines, *unchanged]
         withdraws = group_by_run(part.withdraws)
-        triaged = {"holds": list(part.holds), "source_fingerprints": part.fingerprints, "withdraws": withdraws}
+        triaged = {
+            "holds": list(part.holds),
+            "source_fingerprints": part.fingerprints,
+            "withdraws": withdraws,
+            "waived": list(part.waived),
+        }
         manifest = write_plan_artifact(
             directory,
             header.model_copy(update={name: value for name, value in triaged.items() if value}),

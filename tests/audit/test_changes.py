@@ -181,7 +181,7 @@ async def test_report_lists_exceptions_that_wrote_nothing(recording: Recorder, p
     tags, ledger = Tags(recording), recording.ledger
 
     async def limit_deletes(limit: int) -> int:
-        policy = PolicyChanged(precedence=Precedence(), max_deletes=limit)
+        policy = PolicyChanged(precedence=Precedence(), max_deletes=limit, set_by="worker" if limit > 5 else None)
         event = recording.build_event("policy.changed", policy, key=limit)
         return (await recording.writer.append(recording.lease, [event])).last_position
 
@@ -196,6 +196,7 @@ async def test_report_lists_exceptions_that_wrote_nothing(recording: Recorder, p
     report = await read_report(ledger, ChangeFilter(start, end))
     assert re.search("Run tags-2 of b.* red BuiltinTag color", report["forced"])
     assert re.findall(r"max_deletes \d+ \d+", report["policy"]) == ["max_deletes 5 500"]
+    assert "set_by" not in report["policy"]
     assert "eve (claimed) failover" in report["losses"]
     assert "forced" not in await read_report(ledger, ALL.with_object(["blue"]))
 

@@ -95,12 +95,11 @@ def _iter_rejected_repeats(wanted: WantedPlan, earlier: EarlierChanges) -> Itera
 def find_lasting_holds(
     wanted: WantedPlan, earlier: EarlierChanges, new_holds: Iterable[tuple[TargetId, Hold]]
 ) -> list[tuple[TargetId, Hold]]:
-    """Return the earlier holds of the wanted changes with their targets, except those that an option waives.
+    """Return the earlier holds of the wanted changes with their targets.
 
     One of the ``new_holds`` replaces an earlier hold of the same cause, whose numbers may be out of date.
     """
     renewed = {(target, hold.cause) for target, hold in new_holds}
-    options = wanted.context.options
     repeats = [(wanted.find_repeat(change), change.hold) for change in [*earlier.waiting, *earlier.forbidden]]
     for claim in [*earlier.waiting_claims, *earlier.rejected_claims]:
         repeats.append((wanted.find_repeated_loss(claim), claim.hold))
@@ -110,7 +109,7 @@ def find_lasting_holds(
             continue
         if hold.cause == "mass_delete" and repeat.action == "update" and repeat.target not in wanted.losses:
             continue  # The lost value is back, and the rest of the update was never in doubt.
-        if not options.waives(hold.cause) and (repeat.target, hold.cause) not in renewed:
+        if (repeat.target, hold.cause) not in renewed:
             holds.append((repeat.target, hold))
     return holds
 

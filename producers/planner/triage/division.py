@@ -43,6 +43,8 @@ from producers.planner.triage.retries import RetryVerdicts, find_retries, keep_n
 from producers.planner.triage.selection import Selection
 from producers.planner.triage.wanted import WantedPlan
 
+_Holds = Mapping[TargetId, list[Hold]]
+
 
 class Triage(NamedTuple):
     """The result of triage.
@@ -72,7 +74,7 @@ def triage_changes(
 
     # Guards and rules judge the full plan first, so that --only and max_deletes get nothing past them. For example, the
     # creates of a wrong export stay held although its deletes are skipped.
-    content, attempted, retries = _judge_full_plan(wanted, earlier, queue, request, selection)
+    content, attempted, retries, waived = _judge_full_plan(wanted, earlier, queue, request, selection)
     rejections = count_rejected(wanted, earlier)
     if selection is not None:
         content = selection.narrow_changes(content)
@@ -86,7 +88,8 @@ def triage_changes(
     skipped = wanted.content.written_targets - report.ready.written_targets
     problems = _group_problems(attempted, retries.list_problems(skipped), retries.skipped) + excess_problems
     omissions = Omissions(skipped_writes=len(skipped), rejections=rejections, kept_edits=computed.kept_edits)
-    return Triage(divide_changes(wanted, report, earlier), problems, report.warnings, omissions)
+    parts = [_record_waivers(part, waived) for part in divide_changes(wanted, report, earlier)]
+    return Triage(parts, problems, report.warnings, omissions)
 
 
 def _find_outdated_proposed(wanted: WantedPlan, selection: Selection | None) -> list[HeldChange]:
@@ -101,7 +104,8 @@ def _find_outdated_proposed(wanted: WantedPlan, selection: Selection | None) -> 
     repeats = wanted.content.select([change for change in wanted.content.writes if change.target in targets])
     approved = {hold.cause for hold in proposed[0].approval.request.holds}
     held = set()
-    for target, holds in _find_holds(wanted, EarlierChanges(), repeats).items():
+    holds_by_target, _ = _find_holds(wanted, EarlierChanges(), repeats)
+    for target, holds in holds_by_target.items():
         causes = {hold.cause for hold in holds} - approved
         if any(HOLD_CAUSES[cause].waiver is None for cause in causes):  # The proposing pass may have had a waiver.
             held.add(target)
@@ -110,11 +114,12 @@ def _find_outdated_proposed(wanted: WantedPlan, selection: Selection | None) -> 
 
 def _judge_full_plan(
     wanted: WantedPlan, earlier: EarlierChanges, queue: ProposalQueue, request: PlanRequest, selection: Selection | None
-) -> tuple[PlanContent, PlanContent, RetryVerdicts]:
+) -> tuple[PlanContent, PlanContent, RetryVerdicts, _Holds]:
     """Skip what was rejected, is on its way or keeps failing, and give the other changes their holds.
 
     Returns:
-        Those changes, the changes among which failures were looked for, and the verdicts on these.
+        Those changes, the changes among which failures were looked for, the verdicts on these, and the holds that an
+        option has waived.
     """
     content = skip_with_dependants(wanted.content, find_rejected(wanted, earlier))
     content = skip_with_dependants(content, queue.find_queued())
@@ -130,19 +135,19 @@ def _judge_full_plan(
     content = restore_links(wanted, content, attempted, retries.skipped)
     content = order_retries_last(content, retries.due)
 
-    holds = _find_holds(wanted, earlier, content)
+    holds, waived = _find_holds(wanted, earlier, content)
     if retries.skipped and not request.retry_policy.only_relinks:  # Their nodes still get the new ids of their rows.
         content = keep_new_row_ids(wanted.context, content, attempted, holds.keys())
     changes = [replace(change, holds=holds.get(change.target, ())) for change in content.changes]
     changes = [record_held_loss(wanted.context, change, wanted.losses) for change in changes]
-    return replace(content, changes=changes), attempted, retries
+    return replace(content, changes=changes), attempted, retries, waived
 
 
 # What is held
 
 
-def _find_holds(wanted: WantedPlan, earlier: EarlierChanges, content: PlanContent) -> dict[TargetId, list[Hold]]:
-    """Return the holds of each change that has any. Some are those of changes that are already skipped."""
+def _find_holds(wanted: WantedPlan, earlier: EarlierChanges, content: PlanContent) -> tuple[_Holds, _Holds]:
+    """Return the holds in force, and those that an option waives. Some are of changes that are already skipped."""
     context = wanted.context
     holds = [
         *hold_mass_losses(context, wanted.computed.matches, content, wanted.losses),
@@ -155,10 +160,21 @@ def _find_holds(wanted: WantedPlan, earlier: EarlierChanges, content: PlanConten
         holds += [(target, AGNOSTIC_HOLD) for target in agnostic]
     holds += find_lasting_holds(wanted, earlier, new_holds=holds)
 
-    holds_by_target = defaultdict(list)
+    in_force, waived = defaultdict(list), defaultdict(list)
     for target, hold in holds:
-        holds_by_target[target].append(hold)
-    return holds_by_target
+        if context.options.waives(hold.cause):
+            waived[target].append(hold)
+        else:
+            in_force[target].append(hold)
+    return in_force, waived
+
+
+def _record_waivers(part: PlanPart, waived: _Holds) -> PlanPart:
+    """Tell auditors which mass losses a plan has without a hold. ``--prune`` is routine, and has its own record."""
+    holds: set[Hold] = set()
+    for change in part.content.changes:
+        holds.update(hold for hold in waived.get(change.target, ()) if hold.cause == "mass_delete")
+    return replace(part, waived=sorted(holds, key=lambda hold: hold.reason))
 
 
 def _collect_stage_holds(computed: ComputedPlan) -> list[tuple[TargetId, Hold]]:

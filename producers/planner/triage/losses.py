@@ -127,8 +127,6 @@ def hold_mass_losses(
 
     New rows do not make up for missing ones: a wrong export or a wrong key replaces every object with another.
     """
-    if context.options.allow_rowcount_drop:
-        return []
     lost_nodes: dict[tuple[str, str | None], set[str]] = defaultdict(set)
     for change in content.changes:
         for loss in losses.get(change.target, ()):

@@ -30,6 +30,7 @@ class PlanPart:
 
     Attributes:
         holds: Why it must wait. It is safe if it has none.
+        waived: Why it would wait without ``--allow-rowcount-drop``.
         fingerprints: The settings that count as confirmed once it is applied.
         withdraws: The waiting, rejected and proposed changes that it ends or replaces.
         duplicate_of: A run that already waits with the same changes, so that this plan need not be committed.
@@ -38,6 +39,7 @@ class PlanPart:
 
     content: PlanContent
     holds: Sequence[Hold] = ()
+    waived: Sequence[Hold] = ()
     fingerprints: Mapping[str, str] | None = None
     withdraws: Sequence[HeldItem] = ()
     duplicate_of: str | None = None
