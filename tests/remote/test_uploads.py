@@ -4,14 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import io
 import itertools
 import json
 import shutil
+import sys
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from typing import Any
 
 import httpx
+import pyarrow as pa
+import pyarrow.parquet as pq
 import pytest
 from pydantic import SecretStr
 
@@ -121,6 +125,28 @@ async def test_invalid_uploads_store_nothing(uploader: Uploader) -> None:
         assert (await uploader.send(commit.model_copy(update=changes), files)).status_code == status, changes
     assert await uploader.list_kept() == []
     assert (await uploader.send(commit, files | {"A/unlisted": bytes(LIMIT * 3 // 4)})).status_code == 200
+
+
+def build_understated_snapshot() -> bytes:
+    """Return a snapshot whose 600 rows share a text of 1 MiB, and whose footer says that they take one byte."""
+    texts = pa.DictionaryArray.from_arrays([0] * 600, ["x" * 2**20])
+    file = io.BytesIO()
+    pq.write_table(pa.table({"text": texts}), file, store_schema=False, dictionary_pagesize_limit=2**22)
+    doubled = 2 * pq.read_metadata(file).row_group(0).total_byte_size  # Thrift stores this in groups of seven bits.
+    true_size = bytes([*(doubled >> shift & 0x7F | 0x80 for shift in (0, 7, 14)), doubled >> 21])
+    return file.getvalue().replace(true_size, b"\x82\x80\x80\x00")
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="Only Linux enforces the limit.")
+async def test_snapshot_with_false_metadata_is_not_expanded_in_the_server(
+    uploader: Uploader, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("ledger.plan.trial_read.MAX_MEMORY_BYTES", 400 * 1024**2)
+    commit, files = await uploader.plan()
+    response = await uploader.send(commit, files | {"A/BuiltinTag.parquet": build_understated_snapshot()})
+    assert response.status_code == 409
+    assert "400 MiB of memory" in response.text
+    assert (await uploader.send(commit, files)).status_code == 200
 
 
 async def test_token_cannot_repeat_the_commit_of_another_source(uploader: Uploader) -> None:

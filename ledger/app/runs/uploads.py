@@ -22,9 +22,10 @@ from ledger.events.commit import PlanCommit
 from ledger.kafka.messages import decode_commit, encode_commit
 from ledger.plan.describe import short_repr
 from ledger.plan.errors import raise_for_findings
-from ledger.plan.files import is_run_file, write_run_files
+from ledger.plan.files import is_run_file, resolve_inside, write_run_files
 from ledger.plan.manifest import decode_manifest, parse_manifest
 from ledger.plan.read import RawPlanArtifact
+from ledger.plan.trial_read import try_reading_snapshots
 from ledger.plan.verify import verify_plan
 from producers.commit import read_run_files
 
@@ -37,7 +38,7 @@ async def share_plan(context: Context, commit: PlanCommit) -> None:
     settings, store = context.settings, context.settings.artifact_root
     read_files = partial(asyncio.to_thread, read_run_files, settings.cache_dir, commit)
     # The scheduler and the API commit for others. With the embedded database, all workers are on this host.
-    if context.remote and settings.dsn is not None and not (await context.get_ledger()).is_committer:
+    if context.is_on_behalf and settings.dsn is not None and not (await context.get_ledger()).is_committer:
         await _store(context, commit, await read_files(), sent=commit)
     elif not isinstance(store, Path) and await asyncio.to_thread(store.publish, commit.artifact, await read_files()):
         context.reporter.info(f"Run {commit.run_id} is stored at {store}/{commit.artifact}")
@@ -111,11 +112,12 @@ async def _unpack(commit: PlanCommit, files: Mapping[str, bytes]) -> AsyncIterat
 
 def _verify(commit: PlanCommit, raw: RawPlanArtifact) -> None:
     # This comes first, because an invalid manifest could have the same snapshot read any number of times.
-    planned_source = parse_manifest(decode_manifest(raw.manifest_bytes)).source
+    manifest = parse_manifest(decode_manifest(raw.manifest_bytes))
+    try_reading_snapshots([resolve_inside(raw.run_dir, record.path) for record in manifest.source_snapshot])
     raise_for_findings(verify_plan(artifact=raw, run_id=commit.run_id, config_version=commit.config_version))
-    if planned_source not in (None, commit.source):
+    if manifest.source not in (None, commit.source):
         raise UsageError(
-            f"The plan is of source {short_repr(planned_source)}, but its commit names '{commit.source}'.",
+            f"The plan is of source {short_repr(manifest.source)}, but its commit names '{commit.source}'.",
             next_action="copy the source from the plan's manifest",
         )
 
