@@ -389,7 +389,7 @@ async def _wait_and_print(
     write_result(result.model_dump(mode="json"), output, stream="run-summary")
     if output is OutputFormat.TABLE:
         print_run(result)
-    print_advice(result, run, get_replan_command(app.settings.cache_dir, run), target)
+    print_advice(app.settings, result, run, get_replan_command(app.settings.cache_dir, run), target)
     return result.exit_code
 
 

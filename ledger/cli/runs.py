@@ -15,6 +15,7 @@ from ledger.app.destinations import Target, get_default_address
 from ledger.app.lookup import get_replan_command
 from ledger.app.reports.bindings import BindingView, list_bindings
 from ledger.app.runs.execution import format_continue_command, format_run_arguments, list_runs
+from ledger.app.settings import Settings
 from ledger.cli.invocation import call_app, get_settings
 from ledger.cli.options import MAX_LIMIT, OutputOption, RunArgument
 from ledger.cli.output import (
@@ -102,7 +103,7 @@ def show_run(context: typer.Context, run: RunArgument, output: OutputOption = Ou
         # A plan that was sent to another destination may have a run on both.
         is_ambiguous = result.policy.allow_destination_change
         target = Target(result.url, result.branch) if is_ambiguous else suggest_target(result.url)
-        print_advice(result, run, plan_command, target)
+        print_advice(get_settings(context), result, run, plan_command, target)
 
 
 def _print_run_table(latest: Sequence[Run], bindings: Sequence[BindingView]) -> None:
@@ -233,18 +234,23 @@ def _format_omitted(total: int) -> Iterator[Text]:
         yield Text(f"  … {total - MAX_ITEMS:,} more; see --output json", style="dim")
 
 
-def print_advice(run: Run, name: str, plan_command: str, target: Target = Target()) -> None:
+def print_advice(settings: Settings, run: Run, name: str, plan_command: str, target: Target = Target()) -> None:
     """Print a run's findings and the suggested next commands to stderr.
 
     Args:
+        settings: Tell whether the user has the database, or only its server.
         run: The run.
         name: The name of the run in the suggested commands.
         plan_command: The command that creates a new plan from the same source.
         target: The options with which the user has named the destination. The suggested commands repeat them.
     """
+    page = None
+    if settings.server is not None and settings.dsn is None:
+        page = f"{settings.server}/bindings/{run.binding_id}/runs/{run.run_id}"
     if run.status == "deferred":
         stderr.print(f"{run.message}\nThis run stays approved. The first pass after that one has ended proposes it.")
-        print_next(f"apply-ledger resume {_format_selection(name, target)}   (to propose it then without a pass)")
+        resume = f"open {page}" if page else f"apply-ledger resume {_format_selection(name, target)}"
+        print_next(f"{resume}   (resuming it then proposes it without a pass)")
         return
     print_findings(run.findings)
     if run.truncation is not None:
@@ -252,8 +258,8 @@ def print_advice(run: Run, name: str, plan_command: str, target: Target = Target
     if run.already_finished and run.state is RunState.APPLIED:
         stderr.print(f"This run was already applied at {format_time(run.ended_at)}; nothing was sent again.")
     if run.already_finished and run.state is RunState.REFUSED:
-        stderr.print("This is the result of the earlier commit. Use `resume` to check the plan again.")
-    for command in suggest_commands(run, name, plan_command, target):
+        stderr.print("This is the result of the earlier commit. Resume the run to check the plan again.")
+    for command in suggest_commands(run, name, plan_command, target, page=page):
         print_next(command)
 
 
@@ -282,32 +288,38 @@ def suggest_decision(approval: Approval | None, name: str) -> str | None:
     return commands.get(approval.state)
 
 
-def suggest_commands(run: Run, name: str, plan_command: str, target: Target = Target()) -> list[str]:
-    """Return the commands that a user may want to run next, the most likely one first."""
+def suggest_commands(
+    run: Run, name: str, plan_command: str, target: Target = Target(), *, page: str | None = None
+) -> list[str]:
+    """Return the commands that a user may want to run next, the most likely one first.
+
+    ``page`` is the run's page in the dashboard. If given, it takes the place of the commands that need the database.
+    """
     selection = _format_selection(name, target)
     if run.status == "running":
-        return [f"apply-ledger runs show {name}   (to check progress; `apply-ledger stop {selection}` stops it)"]
+        stop = f"stop it at {page}" if page else f"`apply-ledger stop {selection}` stops it"
+        return [f"apply-ledger runs show {name}   (to check progress; {stop})"]
     if run.is_pending or run.state is RunState.OPEN:
-        if run.served:
+        if run.served or page:
             return [f"apply-ledger runs show {name}"]
         work = "apply-ledger work   (executes all queued commands)"
         apply = format_continue_command(run, name, target)
         return [work] if apply is None else [work, f"{apply}   (applies the queue up to this run)"]
     if run.state is RunState.APPLIED:
-        return [f"apply-ledger replay --run {run.run_id}"]
+        return [f"open {page}" if page else f"apply-ledger replay --run {run.run_id}"]
     if run.state is RunState.PROPOSED:
         return [f"review and merge {run.proposal.url}"] if run.proposal and run.proposal.is_open else []
     if run.duplicate_of:
         return [f"apply-ledger runs show {run.duplicate_of}"]
     decision = suggest_decision(run.approval, selection)
     if decision is not None:
-        return [decision]
-    return _suggest_recovery(run, selection, plan_command)
+        return [f"open {page}/review" if page else decision]
+    resume = f"open {page} and resume the run" if page else f"apply-ledger resume {selection} --reason TEXT"
+    return _suggest_recovery(run, resume, plan_command)
 
 
-def _suggest_recovery(run: Run, selection: str, plan_command: str) -> list[str]:
+def _suggest_recovery(run: Run, resume: str, plan_command: str) -> list[str]:
     """Suggest how to go on after a run that did not complete. Its findings name any option that overrides them."""
-    resume = f"apply-ledger resume {selection} --reason TEXT"
     # The new plan's own suggestion would write to the default branch.
     delivery = "; apply it with --propose" if run.policy.deliver == "proposed_change" else ""
     if not run.is_resumable or run.needs_new_plan:

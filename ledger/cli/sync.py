@@ -180,7 +180,8 @@ class _Dialogue:
             if run.planned > plan.parts[-1].operations_count:
                 print_warning(f"It also has other changes. Before approving it, see `apply-ledger show {run.run_id}`.")
         sync_name = plan.run_dir.parent.name
-        print_advice(run, f"{sync_name}/{run.run_id}", get_replan_command(self._settings.cache_dir, plan.run), target)
+        plan_command = get_replan_command(self._settings.cache_dir, plan.run)
+        print_advice(self._settings, run, f"{sync_name}/{run.run_id}", plan_command, target)
         if run.failure is not None and run.failure.is_about_write and plan.is_repeatable:
             stderr.print("With --continue-on-error, `sync` skips such a write and applies the rest.")
 

@@ -190,6 +190,19 @@ def test_service_has_the_same_run_and_the_status_of_the_pass(remote: CommandLine
     assert [path.name for path in (service.cli.folder / "runs").iterdir()] == [".receipts"]
 
 
+def test_advice_names_the_page_of_the_run_instead_of_a_command_that_needs_the_database(
+    remote: CommandLine, service: Service
+) -> None:
+    applied = remote.expect(0, *SYNC)
+    remote.source(*make_tags("abcd"))
+    remote.sandbox.faults.add(FaultRule(branch=remote.branch, answer=FaultAnswer.DROP, write=True))
+    interrupted = remote.expect(5, *SYNC)
+    for advice in (applied, interrupted):
+        assert "apply-ledger resume" not in advice
+        assert "apply-ledger replay" not in advice
+        assert f"next: open {service.url}/bindings/" in advice
+
+
 def test_open_proposal_is_not_repeated(remote: CommandLine) -> None:
     remote.branch = "main"
     remote.source(*make_tags("p"), name="proposing")
