@@ -236,6 +236,11 @@ def check_committer(
     return []
 
 
+def list_unknown_entries(entries: Iterable[str], schema: DestinationSchema) -> list[str]:
+    """Return the entries of a scope that match no kind or generic, and so allow nothing."""
+    return [entry for entry in entries if not any(fnmatchcase(kind, entry) for kind in schema.kinds)]
+
+
 def needs_scope(claim: ClaimChange) -> bool:
     """Return False for a mere release, so that a source can let go of a kind that has left its scope."""
     return claim.claim is not None or claim.restore is not None or bool(claim.forced or claim.agreed)

@@ -121,6 +121,15 @@ def test_mistakes_in_a_sync_are_reported_with_the_error_that_planning_would_give
     assert "BuiltinTagg" in problem
 
 
+def test_scope_entry_that_matches_no_kind_gets_a_warning(cli: CommandLine) -> None:
+    cli.declare('scopes = { tags = ["BuiltinTagg", "Dcmi*", "Builtin*", "DcimCableEnd"] }')
+    problem = cli.expect(0, "doctor")
+    assert "did you mean BuiltinTag?" in problem
+    assert "Dcmi*" in problem
+    assert "Builtin*" not in problem
+    assert "DcimCableEnd" not in problem
+
+
 def test_every_destination_sync_and_receiver_of_the_settings_is_checked(cli: CommandLine) -> None:
     def declare(kind: str) -> None:
         cli.declare(

@@ -23,7 +23,7 @@ from ledger.app.settings import DestinationSettings, NotificationSettings
 from ledger.app.worker.notifications import create_client
 from ledger.core.errors import ApplyLedgerError, SafeText, format_sentence
 from ledger.core.schema import DestinationSchema
-from ledger.core.text import format_count
+from ledger.core.text import format_count, with_close_match
 from ledger.database.errors import ACCEPT_LOSS
 from ledger.infrahub import server
 from ledger.infrahub.branches import BranchClient
@@ -31,6 +31,7 @@ from ledger.infrahub.errors import DestinationReadError
 from ledger.infrahub.gateway import InfrahubGateway, open_gateway
 from ledger.infrahub.reader import InfrahubReader
 from ledger.lifecycle.approval_rules import validate_approval_kinds
+from ledger.lifecycle.scopes import list_unknown_entries
 from ledger.ownership.precedence import resolve_precedence
 from ledger.plan.remote import ObjectStore
 from ledger.store.losses import select_highest
@@ -142,6 +143,12 @@ async def _check_server(context: Context, gateway: InfrahubGateway, destination:
     validate_approval_kinds(destination.require_approval, schema)
     resolve_precedence(destination.precedence, schema)
     yield _ok(f"Branch {destination.branch!r} is readable and has {format_count(len(schema.kinds), 'kind')}.")
+    for source, entries in destination.scopes.items():
+        if unknown := [with_close_match(entry, schema.kinds) for entry in list_unknown_entries(entries, schema)]:
+            yield _warn(
+                f"The scope of source {source!r} names a kind that the schema lacks: {', '.join(unknown)}.",
+                "Correct or remove the entry in apply-ledger.toml, and restart any worker.",
+            )
     if branch.is_default and await _is_writer(context):
         with suppress(DestinationReadError):  # The check of a sync's kinds reports a server that does not tell.
             if not await server.may_edit_default_branch(gateway):
