@@ -76,8 +76,8 @@ class Context:
     Attributes:
         principal: Who commands are recorded for. The database adds its login to a claim.
         sources: The sources that the principal may act for, or None for any.
-        remote: Whether the caller is somewhere else. This host's environment and run directories then do not choose
-            destinations, and errors do not reveal local paths.
+        is_on_behalf: Whether this process serves a caller that is somewhere else. This host's environment and run
+            directories then do not choose destinations, and errors do not reveal local paths.
         traceparent: The W3C trace context that a commit continues.
         clock: Returns the current time, with a time zone. It dates plans and problems, and times the backoff.
         witness: Notices that a log has lost events. All copies of a context share it.
@@ -95,7 +95,7 @@ class Context:
         self.reporter = reporter or LogReporter()
         self.principal = Principal(name=actor or get_current_user())
         self.sources: frozenset[str] | None = None
-        self.remote = False
+        self.is_on_behalf = False
         self.traceparent = os.environ.get("TRACEPARENT")
         self.clock: Callable[[], datetime] = partial(datetime.now, UTC)
         self.witness = Witness(settings.cache_dir / ".receipts", settings.checkpoint_dir)
@@ -149,14 +149,14 @@ class Context:
         context.reporter = LogReporter()
         context.principal = principal
         context.sources = sources
-        context.remote = True
+        context.is_on_behalf = True
         context.traceparent = traceparent
         return context
 
     @property
     def environ(self) -> Mapping[str, str]:
         """The caller's environment variables. A remote caller has none."""
-        return {} if self.remote else os.environ
+        return {} if self.is_on_behalf else os.environ
 
     async def get_dsns(self) -> Dsns:
         """Return the connection string of each database role, starting the embedded server if necessary."""

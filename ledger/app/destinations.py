@@ -105,7 +105,7 @@ def resolve_run_destination(
 ) -> DestinationSettings:
     """Return the declared destination for a run's binding, or raise ``ConfigurationError`` if there is none."""
     settings = context.settings
-    if context.remote or settings.restricts_destinations:
+    if context.is_on_behalf or settings.restricts_destinations:
         return settings.get_destination(binding)
     origin = find_plan_origin(settings.cache_dir, run)
     config_file = target.config_file or origin.config_file

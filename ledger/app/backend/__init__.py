@@ -15,7 +15,7 @@ from ledger.app.context import Context
 
 def get_backend(context: Context) -> Backend:
     """Return the server in the settings, or else the database. A server never passes a request on to another."""
-    if context.settings.server is None or context.remote:
+    if context.settings.server is None or context.is_on_behalf:
         return LocalBackend(context)
     from ledger.app.backend.remote import RemoteBackend  # Its message types are slow to build.
 

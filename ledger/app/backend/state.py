@@ -74,7 +74,7 @@ async def read_state(
             known, ledger, source, deployment_id, row=row, base=base, is_default_branch=branch.is_default
         )
     except LedgerUnavailableError as error:
-        if context.remote:  # The producer tries again.
+        if context.is_on_behalf:  # The producer tries again.
             raise
         context.reporter.warning(
             f"{error.message} Planning without ownership: conflicts and renames are not detected, and the writer will "

@@ -146,7 +146,7 @@ def _select_checksum(approval: Approval, expected: str | None) -> str:
 
 def _get_decider(context: Context, token: SecretStr | None) -> SecretStr | Principal:
     """Return the approver's token or, if there is none, the caller."""
-    if token is None and not context.remote:
+    if token is None and not context.is_on_behalf:
         token = context.settings.approver_token
     text = token.get_secret_value().strip() if token else ""
     if not text:

@@ -211,7 +211,7 @@ def _find_plan(context: Context, run: str) -> Path:
     try:
         return find_run_directory(context.settings.cache_dir, run)
     except NotFoundError:
-        if not context.remote:
+        if not context.is_on_behalf:
             raise
     raise NotFoundError(  # The original error names local paths, which a remote caller must not see.
         f"There is no saved plan {run}.",
