@@ -110,8 +110,11 @@ async def test_link_that_is_added_during_a_run_without_freshness_stays(pipeline:
     if action == "update":
         write = update("LabTeam", RED, RED, members, destination_id=team)
     plan = pipeline.hand_made(create("LabRobot", robot, robot), write.model_copy(update={"tier": 1}))
-    pipeline.sandbox.faults.add(FaultRule(), before=lambda: pipeline.add("LabPerson", name="ada", team=team))
 
+    def join_team() -> None:
+        pipeline.add("LabPerson", name="ada", team=team)
+
+    pipeline.sandbox.faults.add(FaultRule(), before=join_team)
     outcome = await pipeline.apply(plan, policy=Policy(freshness="none"))
     assert list_refused(outcome) == ["LabPerson"]
     assert DocumentLab(pipeline).get_peers("red", "members") == {"ada"}

@@ -314,7 +314,7 @@ class Admission:
         check = ScopeCheck(scope, artifact, self.history, self.destination.reader)
         findings = await check.check_remaining()
         if check.has_doubtful_links:
-            self.freshness.watch_scope(check)
+            self.freshness.watch_scope(check.check_next)
         return findings
 
     async def _check_ownership(self, artifact: PlanArtifact) -> OwnershipResult:

@@ -11,12 +11,12 @@ from __future__ import annotations
 import asyncio
 import math
 import time
+from collections.abc import Awaitable, Callable
 from typing import Literal
 
 from consumers.writer.admission.freshness.deletes import DeleteCheck
 from consumers.writer.admission.freshness.observations import lacks_observed_values
 from consumers.writer.admission.freshness.writes import WriteCheck
-from consumers.writer.admission.scope import ScopeCheck
 from consumers.writer.history import RunHistory
 from ledger.core.errors import Finding, RefusalError
 from ledger.core.schema import DestinationSchema
@@ -45,7 +45,7 @@ class FreshnessMonitor:
         self._mode: FreshnessMode = "none"
         self._writes: WriteCheck | None = None  # Stays None in mode "none".
         self._deletes: DeleteCheck | None = None  # Stays None if the plan executes no delete.
-        self._scope: ScopeCheck | None = None
+        self._check_scope: Callable[[int], Awaitable[list[Finding]]] | None = None
         self._batch = range(0)  # The ordinals that the last check covers.
         self._batch_read_at = 0.0
 
@@ -83,13 +83,13 @@ class FreshnessMonitor:
         self._set_result("stale" if findings else "fresh")
         return findings
 
-    def watch_scope(self, check: ScopeCheck) -> None:
-        """Repeat the check of the scope for each batch, in every mode."""
-        self._scope = check
+    def watch_scope(self, check: Callable[[int], Awaitable[list[Finding]]]) -> None:
+        """Call a check of the scope with the size of each batch, in every mode."""
+        self._check_scope = check
 
     def is_due(self, ordinal: int) -> bool:
         """Return whether the operation needs :meth:`check_batch` before it is sent."""
-        if self._writes is None and self._scope is None:
+        if self._writes is None and self._check_scope is None:
             return False
         return ordinal not in self._batch or time.monotonic() - self._batch_read_at > MAX_AGE
 
@@ -102,8 +102,8 @@ class FreshnessMonitor:
             self._set_result("unchecked")
             findings = await self._writes.check_next(size)
             self._set_result("stale" if findings else "fresh")
-        if self._scope is not None and not findings:
-            findings = await self._scope.check_next(size)
+        if self._check_scope is not None and not findings:
+            findings = await self._check_scope(size)
         return findings
 
     async def check_delete(self, operation: PlannedOperation) -> list[Finding]:
