@@ -44,6 +44,8 @@ from producers.planner.triage.retries import RetryVerdicts, find_retries, keep_n
 from producers.planner.triage.selection import Selection
 from producers.planner.triage.wanted import WantedPlan
 
+_Holds = Mapping[TargetId, list[Hold]]
+
 
 class Triage(NamedTuple):
     """The result of triage.
@@ -67,12 +69,14 @@ class _Judgement(NamedTuple):
     Attributes:
         attempted: The changes among which failures were looked for.
         retries: The verdicts on those.
+        waived: The holds that an option has waived.
         postpones_deletes: Whether held deletes are skipped until their links are restored.
     """
 
     content: PlanContent
     attempted: PlanContent
     retries: RetryVerdicts
+    waived: _Holds
     postpones_deletes: bool
 
 
@@ -90,7 +94,9 @@ def triage_changes(
 
     # Guards and rules judge the full plan first, so that --only and max_deletes get nothing past them. For example, the
     # creates of a wrong export stay held although its deletes are skipped.
-    content, attempted, retries, postpones_deletes = _judge_full_plan(wanted, earlier, queue, request, selection)
+    content, attempted, retries, waived, postpones_deletes = _judge_full_plan(
+        wanted, earlier, queue, request, selection
+    )
     rejections = count_rejected(wanted, earlier)
     if selection is not None:
         content = selection.narrow_changes(content)
@@ -106,7 +112,8 @@ def triage_changes(
     skipped = wanted.content.written_targets - report.ready.written_targets
     problems = _group_problems(attempted, retries.list_problems(skipped), retries.skipped) + excess_problems
     omissions = Omissions(skipped_writes=len(skipped), rejections=rejections, kept_edits=computed.kept_edits)
-    return Triage(divide_changes(wanted, report, earlier), problems, report.warnings, omissions, postpones_deletes)
+    parts = [_record_waivers(part, waived) for part in divide_changes(wanted, report, earlier)]
+    return Triage(parts, problems, report.warnings, omissions, postpones_deletes)
 
 
 def _find_outdated_proposed(wanted: WantedPlan, selection: Selection | None) -> list[HeldChange]:
@@ -121,7 +128,8 @@ def _find_outdated_proposed(wanted: WantedPlan, selection: Selection | None) -> 
     repeats = wanted.content.select([change for change in wanted.content.writes if change.target in targets])
     approved = {hold.cause for hold in proposed[0].approval.request.holds}
     held = set()
-    for target, holds in _find_holds(wanted, EarlierChanges(), repeats).items():
+    holds_by_target, _ = _find_holds(wanted, EarlierChanges(), repeats)
+    for target, holds in holds_by_target.items():
         causes = {hold.cause for hold in holds} - approved
         if any(HOLD_CAUSES[cause].waiver is None for cause in causes):  # The proposing pass may have had a waiver.
             held.add(target)
@@ -146,22 +154,24 @@ def _judge_full_plan(
     content = restore_links(wanted, content, attempted, retries.skipped)
     content = order_retries_last(content, retries.due)
 
-    holds = _find_holds(wanted, earlier, content)
+    holds, waived = _find_holds(wanted, earlier, content)
     relinked = restore_links_before_holding(wanted, content, holds.keys())
     if relinked is not None:
-        content, holds = relinked, _find_holds(wanted, earlier, relinked)
+        content = relinked
+        holds, waived = _find_holds(wanted, earlier, content)
     if retries.skipped and not request.retry_policy.only_relinks:  # Their nodes still get the new ids of their rows.
         content = keep_new_row_ids(wanted.context, content, attempted, holds.keys())
     changes = [replace(change, holds=holds.get(change.target, ())) for change in content.changes]
     changes = [record_held_loss(wanted.context, change, wanted.losses) for change in changes]
-    return _Judgement(replace(content, changes=changes), attempted, retries, postpones_deletes=relinked is not None)
+    content = replace(content, changes=changes)
+    return _Judgement(content, attempted, retries, waived, postpones_deletes=relinked is not None)
 
 
 # What is held
 
 
-def _find_holds(wanted: WantedPlan, earlier: EarlierChanges, content: PlanContent) -> dict[TargetId, list[Hold]]:
-    """Return the holds of each change that has any. Some are those of changes that are already skipped."""
+def _find_holds(wanted: WantedPlan, earlier: EarlierChanges, content: PlanContent) -> tuple[_Holds, _Holds]:
+    """Return the holds in force, and those that an option waives. Some are of changes that are already skipped."""
     context = wanted.context
     holds = [
         *hold_mass_losses(context, wanted.computed.matches, content, wanted.losses),
@@ -174,10 +184,21 @@ def _find_holds(wanted: WantedPlan, earlier: EarlierChanges, content: PlanConten
         holds += [(target, AGNOSTIC_HOLD) for target in agnostic]
     holds += find_lasting_holds(wanted, earlier, new_holds=holds)
 
-    holds_by_target = defaultdict(list)
+    in_force, waived = defaultdict(list), defaultdict(list)
     for target, hold in holds:
-        holds_by_target[target].append(hold)
-    return holds_by_target
+        if context.options.waives(hold.cause):
+            waived[target].append(hold)
+        else:
+            in_force[target].append(hold)
+    return in_force, waived
+
+
+def _record_waivers(part: PlanPart, waived: _Holds) -> PlanPart:
+    """Tell auditors which mass losses a plan has without a hold. ``--prune`` is routine, and has its own record."""
+    holds: set[Hold] = set()
+    for change in part.content.changes:
+        holds.update(hold for hold in waived.get(change.target, ()) if hold.cause == "mass_delete")
+    return replace(part, waived=sorted(holds, key=lambda hold: hold.reason))
 
 
 def _collect_stage_holds(computed: ComputedPlan) -> list[tuple[TargetId, Hold]]:
