@@ -47,6 +47,7 @@ class RunRecord(BaseModel):
         reverts: The id of the run that the plan undoes.
         prune: Which objects the plan was asked to prune, as in its manifest.
         allow_rowcount_drop: Whether the guard against mass deletes was switched off.
+        ignore_unclaimed: Whether the plan is of a pass, which records no deletes for unclaimed objects.
         only: The kinds and objects to which the plan was narrowed.
         selected: The result for each of those objects.
         disposable: Whether a later pass may remove the directory, unless the plan has been committed.
@@ -69,6 +70,7 @@ class RunRecord(BaseModel):
     reverts: str | None = None
     prune: str | None = None
     allow_rowcount_drop: bool = False
+    ignore_unclaimed: bool = False
     only: list[str] = []
     disposable: bool = False
     source_settings: dict[str, str] = {}

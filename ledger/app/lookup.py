@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Collection
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -109,6 +110,18 @@ def find_plan_origin(root: Path, run: str) -> PlanOrigin:
         return read_plan_origin(find_run_directory(root, run))
     except ApplyLedgerError:
         return PlanOrigin()
+
+
+def find_run_with_origin(root: Path, source: str, run: str) -> str:
+    """Return ``run`` if this host has its files, or else the source's latest run that names a file or a document."""
+    with suppress(ApplyLedgerError):
+        return get_run_name(find_run_directory(root, run))
+    with suppress(ApplyLedgerError, OSError):
+        for run_dir in sorted((root / require_run_id(source)).iterdir(), reverse=True):
+            origin = read_plan_origin(run_dir)
+            if origin.configuration or origin.document:
+                return get_run_name(run_dir)
+    return run
 
 
 def format_plan_command(origin: PlanOrigin, binding: DestinationBinding | None) -> str:

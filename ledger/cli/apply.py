@@ -22,6 +22,8 @@ from ledger.app.runs.execution import WaitOptions, find_waitable_run, format_app
 from ledger.app.runs.submit import Receipt, resume_run, stop_run
 from ledger.cli.invocation import call_app, create_stop_event, get_settings
 from ledger.cli.options import (
+    APPLYING_SECTION,
+    SOURCE_SECTION,
     ActorOption,
     DestinationOptions,
     MovedConfigOption,
@@ -29,6 +31,7 @@ from ledger.cli.options import (
     OutputOption,
     ReasonOption,
     RunArgument,
+    VerboseOption,
     WaitTimeoutOption,
     ask,
     build_unused_option_error,
@@ -54,14 +57,25 @@ ChecksumOption = Annotated[
 WaitOption = Annotated[bool, typer.Option("--wait/--no-wait", help="Wait for the result, as `apply` does.")]
 OnUnknownOption = Annotated[
     OnUnknown,
-    typer.Option("--on-unknown", help="If it is unclear whether an operation was written: stop, or send it again."),
+    typer.Option(
+        "--on-unknown",
+        help="If it is unclear whether an operation was written: stop, or send it again.",
+        rich_help_panel=APPLYING_SECTION,
+    ),
 ]
 OnCrashOption = Annotated[
-    OnCrash, typer.Option("--on-crash", help="If the writer dies during the run: resume it, or stop it.")
+    OnCrash,
+    typer.Option(
+        "--on-crash", help="If the writer dies during the run: resume it, or stop it.", rich_help_panel=APPLYING_SECTION
+    ),
 ]
 FreshnessOption = Annotated[
     FreshnessMode | None,
-    typer.Option("--freshness", help="Whether to check that the plan's objects are unchanged. Default: objects."),
+    typer.Option(
+        "--freshness",
+        help="Whether to check that the plan's objects are unchanged. Default: objects.",
+        rich_help_panel=APPLYING_SECTION,
+    ),
 ]
 AllowDeletesOption = Annotated[
     bool,
@@ -79,11 +93,20 @@ def _build_policy(
     freshness: FreshnessOption = None,
     allow_deletes: AllowDeletesOption = False,
     allow_stale: Annotated[
-        bool, typer.Option("--allow-stale", help="Apply even if this source has since applied a newer plan.")
+        bool,
+        typer.Option(
+            "--allow-stale",
+            help="Apply even if this source has since applied a newer plan.",
+            rich_help_panel=APPLYING_SECTION,
+        ),
     ] = False,
     allow_destination_change: Annotated[
         bool,
-        typer.Option("--allow-destination-change", help="Apply even if the plan was made for another destination."),
+        typer.Option(
+            "--allow-destination-change",
+            help="Apply even if the plan was made for another destination.",
+            rich_help_panel=APPLYING_SECTION,
+        ),
     ] = False,
 ) -> Policy:
     return Policy(
@@ -98,15 +121,29 @@ def _build_policy(
 
 
 def _build_policy_changes(
-    on_unknown: Annotated[OnUnknown | None, typer.Option("--on-unknown", help=_AS_COMMITTED)] = None,
-    on_crash: Annotated[OnCrash | None, typer.Option("--on-crash", help=_AS_COMMITTED)] = None,
-    freshness: Annotated[FreshnessMode | None, typer.Option("--freshness", help=_AS_COMMITTED)] = None,
+    on_unknown: Annotated[
+        OnUnknown | None, typer.Option("--on-unknown", help=_AS_COMMITTED, rich_help_panel=APPLYING_SECTION)
+    ] = None,
+    on_crash: Annotated[
+        OnCrash | None, typer.Option("--on-crash", help=_AS_COMMITTED, rich_help_panel=APPLYING_SECTION)
+    ] = None,
+    freshness: Annotated[
+        FreshnessMode | None, typer.Option("--freshness", help=_AS_COMMITTED, rich_help_panel=APPLYING_SECTION)
+    ] = None,
     allow_deletes: Annotated[
         bool | None, typer.Option("--allow-deletes/--no-allow-deletes", help=_AS_COMMITTED)
     ] = None,
-    allow_stale: Annotated[bool | None, typer.Option("--allow-stale/--no-allow-stale", help=_AS_COMMITTED)] = None,
+    allow_stale: Annotated[
+        bool | None,
+        typer.Option("--allow-stale/--no-allow-stale", help=_AS_COMMITTED, rich_help_panel=APPLYING_SECTION),
+    ] = None,
     allow_destination_change: Annotated[
-        bool | None, typer.Option("--allow-destination-change/--no-allow-destination-change", help=_AS_COMMITTED)
+        bool | None,
+        typer.Option(
+            "--allow-destination-change/--no-allow-destination-change",
+            help=_AS_COMMITTED,
+            rich_help_panel=APPLYING_SECTION,
+        ),
     ] = None,
 ) -> PolicyChanges:
     return PolicyChanges(
@@ -121,9 +158,17 @@ def _build_policy_changes(
 
 def _build_target(
     url: Annotated[
-        str | None, typer.Option("--url", help="Destination to write to. Default: INFRAHUB_ADDRESS, then the plan's.")
+        str | None,
+        typer.Option(
+            "--url",
+            help="Destination to write to. Default: INFRAHUB_ADDRESS, then the plan's.",
+            rich_help_panel=SOURCE_SECTION,
+        ),
     ] = None,
-    branch: Annotated[str | None, typer.Option("--branch", help="Branch to write to. Default: the plan's.")] = None,
+    branch: Annotated[
+        str | None,
+        typer.Option("--branch", help="Branch to write to. Default: the plan's.", rich_help_panel=SOURCE_SECTION),
+    ] = None,
     config_file: MovedConfigOption = None,
 ) -> Target:
     return Target(url, branch, config_file)
@@ -163,8 +208,12 @@ def apply(
     context: typer.Context,
     *,
     run: Annotated[str | None, typer.Argument(metavar="RUN", help="<sync-name>/<run-id>, or just the run ID.")] = None,
-    name: Annotated[str | None, typer.Option("--name", help="The sync that --run-id belongs to.")] = None,
-    run_id: Annotated[str | None, typer.Option("--run-id", help="The plan to apply, instead of RUN.")] = None,
+    name: Annotated[
+        str | None, typer.Option("--name", help="The sync that --run-id belongs to.", rich_help_panel=SOURCE_SECTION)
+    ] = None,
+    run_id: Annotated[
+        str | None, typer.Option("--run-id", help="The plan to apply, instead of RUN.", rich_help_panel=SOURCE_SECTION)
+    ] = None,
     expected_checksum: ChecksumOption = None,
     reason: ReasonOption = "",
     actor: ActorOption = None,
@@ -173,9 +222,13 @@ def apply(
     wait_timeout: WaitTimeoutOption = None,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Run the writer's checks, and stop there.")] = False,
     replan: Annotated[
-        bool, typer.Option("--replan", help="Plan again, and stop unless the result is equivalent.")
+        bool,
+        typer.Option(
+            "--replan", help="Plan again, and stop unless the result is equivalent.", rich_help_panel=APPLYING_SECTION
+        ),
     ] = False,
     output: OutputOption = OutputFormat.TABLE,
+    verbose: VerboseOption = False,
 ) -> int:
     """Commit a reviewed plan and wait for the result. If no worker serves the destination, this process writes it.
 
@@ -201,7 +254,7 @@ def apply(
         receipt = await commit_plan(
             app, saved, expected_checksum=expected_checksum, reason=reason, policy=policy, target=target
         )
-        return await _wait_and_print(app, receipt, saved, target, wait_timeout, output)
+        return await _wait_and_print(app, receipt, saved, target, wait_timeout, output, verbose=verbose)
 
     return call_app(context, submit, actor=actor, traced=True)
 
@@ -218,6 +271,7 @@ def resume(
     wait: WaitOption = True,
     wait_timeout: WaitTimeoutOption = None,
     output: OutputOption = OutputFormat.TABLE,
+    verbose: VerboseOption = False,
 ) -> int:
     """Continue a stopped, failed, interrupted or refused run from its first unfinished operation.
 
@@ -229,7 +283,7 @@ def resume(
     async def submit(app: Context) -> int:
         receipt = await resume_run(app, run, reason=reason, policy=policy, target=target)
         if wait:
-            return await _wait_and_print(app, receipt, run, target, wait_timeout, output)
+            return await _wait_and_print(app, receipt, run, target, wait_timeout, output, verbose=verbose)
         _print_receipt(receipt, f"Run {receipt.run_id} is queued to resume.", output)
         return ExitCode.DONE
 
@@ -262,6 +316,7 @@ def approve(
     wait: WaitOption = True,
     wait_timeout: WaitTimeoutOption = None,
     output: OutputOption = OutputFormat.TABLE,
+    verbose: VerboseOption = False,
 ) -> int:
     """Approve a waiting plan, or lift a rejection. Without a worker, this process applies the plan if it can.
 
@@ -283,7 +338,7 @@ def approve(
         stderr.print(f"Run {approval.run_id} is {'released' if approval.releaser else approval.state}.")
         receipt = await find_waitable_run(app, run, target) if wait else None
         if receipt is not None:
-            return await _wait_and_print(app, receipt, run, target, wait_timeout, output)
+            return await _wait_and_print(app, receipt, run, target, wait_timeout, output, verbose=verbose)
         write_result(approval.model_dump(mode="json"), output, stream="approval")
         stderr.print("It is queued for the destination's writer. If none is running, start `apply-ledger work`.")
         print_next(f"apply-ledger runs show {approval.run_id}")
@@ -380,15 +435,23 @@ def _find_moved_configuration(context: typer.Context, run: str, name: str) -> Pa
 
 
 async def _wait_and_print(
-    app: Context, receipt: Receipt, run: str, target: Target, timeout: float | None, output: OutputFormat
+    app: Context,
+    receipt: Receipt,
+    run: str,
+    target: Target,
+    timeout: float | None,
+    output: OutputFormat,
+    *,
+    verbose: bool,
 ) -> int:
     """Wait for a run, print it and return its exit code. Ctrl-C stops the run, whereas SIGTERM leaves it open."""
-    stderr.print(f"Using {describe_ledger(app.settings)}", style="dim")
+    if verbose:
+        stderr.print(f"Using {describe_ledger(app.settings)}", style="dim")
     wait = WaitOptions(timeout, stop=create_stop_event(signal.SIGINT), detach=create_stop_event(signal.SIGTERM))
     result = await wait_for_run(app, receipt, wait, target)
     write_result(result.model_dump(mode="json"), output, stream="run-summary")
     if output is OutputFormat.TABLE:
-        print_run(result)
+        print_run(result, verbose=verbose)
     print_advice(result, run, get_replan_command(app.settings.cache_dir, run), target)
     return result.exit_code
 

@@ -18,7 +18,7 @@ from pkgutil import resolve_name
 from typing import TYPE_CHECKING, Annotated, NamedTuple
 
 import typer
-from typer.core import TyperGroup
+from typer.core import TyperCommand, TyperGroup
 from typer.exceptions import TyperException
 from typer.main import get_group
 
@@ -50,6 +50,7 @@ class LazyCommand(NamedTuple):
 SECTIONS = {
     "Plan and apply": (
         LazyCommand("sync", "sync:sync", "Plan, ask for confirmation, and apply."),
+        LazyCommand("status", "schedules:show_status", "Show the state of each sync, and what waits for a person."),
         LazyCommand("plan", "plan:plan", "Compare a source with its destination and save the changes."),
         LazyCommand("diff", "plan:plan", "Another name for `plan`."),
         LazyCommand("show", "plan:show", "Review a saved plan."),
@@ -98,6 +99,25 @@ SECTIONS = {
 COMMANDS = {entry.name: entry for entries in SECTIONS.values() for entry in entries}
 
 
+class SectionedCommand(TyperCommand):
+    """A command whose help has a section for each ``rich_help_panel``. Typer does that only in its Rich format."""
+
+    def format_options(self, ctx: Context, formatter: HelpFormatter) -> None:
+        """Write the arguments, the options without a section, and then the sections."""
+        sections: dict[str, list[tuple[str, str]]] = {"Arguments": [], "Options": []}
+        for parameter in self.get_params(ctx):
+            record = parameter.get_help_record(ctx)
+            if record is None:
+                continue
+            default_title = "Arguments" if parameter.param_type_name == "argument" else "Options"
+            title = getattr(parameter, "rich_help_panel", None) or default_title
+            sections.setdefault(title, []).append(record)
+        for title, records in sections.items():
+            if records:
+                with formatter.section(title):
+                    formatter.write_dl(records)
+
+
 class LazyGroup(TyperGroup):
     """The root command, which loads subcommands on demand and lists them in sections."""
 
@@ -117,7 +137,7 @@ class LazyGroup(TyperGroup):
         if isinstance(target, typer.Typer):
             app.add_typer(target, name=entry.name)
         else:
-            app.command(entry.name)(target)
+            app.command(entry.name, cls=SectionedCommand)(target)
         command = get_group(app).commands[entry.name]
         command.short_help = entry.summary
         return command
@@ -160,7 +180,7 @@ def _store_global_options(
             "--config", help="Settings file. Default: ./apply-ledger.toml, then the user's.", show_default=False
         ),
     ] = None,
-    verbose: Annotated[bool, typer.Option("--verbose", "-v", help="Log more detail on stderr.")] = False,
+    verbose: Annotated[bool, typer.Option("--verbose", "-v", help="Show and log more detail.")] = False,
     _version: Annotated[
         bool, typer.Option("--version", help="Show the version and exit.", is_eager=True, callback=_show_version)
     ] = False,

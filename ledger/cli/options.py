@@ -23,6 +23,11 @@ MAX_LIMIT = 1_000_000_000
 
 T = TypeVar("T")
 
+# The sections of a command's help. The everyday options have none, and come first.
+SOURCE_SECTION = "Other sources and destinations"
+PLANNING_SECTION = "Planning"
+APPLYING_SECTION = "Applying"
+
 
 @dataclass(frozen=True)
 class OptionGroup:
@@ -65,6 +70,17 @@ def _require_finite(seconds: float | None) -> float | None:
     return seconds
 
 
+def _combine_verbose(context: typer.Context, verbose: bool) -> bool:
+    """Let ``--verbose`` mean the same before and after the name of a command."""
+    if context.obj is None:  # The shell asks for completions.
+        return verbose
+    context.obj.verbose |= verbose
+    return bool(context.obj.verbose)
+
+
+VerboseOption = Annotated[
+    bool, typer.Option("--verbose", "-v", callback=_combine_verbose, help="Also show how plans and runs work.")
+]
 OutputOption = Annotated[OutputFormat, typer.Option("--output", "-o", help="Format of the data on stdout.")]
 RunArgument = Annotated[str, typer.Argument(metavar="RUN", help="<sync-name>/<run-id>, or just the run ID.")]
 UrlOption = Annotated[str | None, typer.Option("--url", help="Only the destination with this URL.")]
@@ -72,10 +88,20 @@ BranchOption = Annotated[str | None, typer.Option("--branch", help="Only the des
 
 ReasonOption = Annotated[str, typer.Option("--reason", help="Reason to record in the ledger, such as a change number.")]
 ActorOption = Annotated[
-    str | None, typer.Option("--actor", help="Name to record in the ledger, as a claim. Default: this user.")
+    str | None,
+    typer.Option(
+        "--actor",
+        help="Name to record in the ledger, as a claim. Default: this user.",
+        rich_help_panel=APPLYING_SECTION,
+    ),
 ]
 MovedConfigOption = Annotated[
-    Path | None, typer.Option("--config-file", help="The configuration or document, if it has moved since planning.")
+    Path | None,
+    typer.Option(
+        "--config-file",
+        help="The configuration or document, if it has moved since planning.",
+        rich_help_panel=SOURCE_SECTION,
+    ),
 ]
 WaitTimeoutOption = Annotated[
     float | None,
@@ -84,6 +110,7 @@ WaitTimeoutOption = Annotated[
         min=0,
         callback=_require_finite,
         help="Stop waiting after this many seconds and exit with 8. The run stays open.",
+        rich_help_panel=APPLYING_SECTION,
     ),
 ]
 
@@ -110,9 +137,9 @@ def build_unused_option_error(option: str, condition: str) -> UsageError:
 
 
 def allow_only(context: typer.Context, mode: str, *allowed: str) -> None:
-    """Raise ``UsageError`` if the option ``mode`` is given with any option except ``allowed`` and ``--output``."""
+    """Raise ``UsageError`` if the option ``mode`` is given with any option except ``allowed`` and those for output."""
     given = _list_given_options(context)
-    extra = ", ".join(option for option in given if option not in (mode, "--output", *allowed))
+    extra = ", ".join(option for option in given if option not in (mode, "--output", "--verbose", *allowed))
     if mode in given and extra:
         raise UsageError(f"{mode} cannot be combined with {extra}.", next_action=f"remove {extra}")
 

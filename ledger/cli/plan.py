@@ -19,12 +19,15 @@ from ledger.app.planning.review import Review, review_plan
 from ledger.app.runs.execution import format_apply_command, format_run_arguments
 from ledger.cli.invocation import call_app
 from ledger.cli.options import (
+    PLANNING_SECTION,
+    SOURCE_SECTION,
     BranchOption,
     DestinationAndFileOptions,
     OptionGroup,
     OutputOption,
     RunArgument,
     UrlOption,
+    VerboseOption,
     allow_only,
     build_unused_option_error,
     with_option_groups,
@@ -32,6 +35,7 @@ from ledger.cli.options import (
 from ledger.cli.output import (
     OutputFormat,
     get_stdout_console,
+    print_line,
     print_next,
     print_warning,
     write_document,
@@ -41,14 +45,19 @@ from ledger.cli.output import (
 from ledger.cli.runs import suggest_decision, suggest_target
 from ledger.core.errors import UsageError
 from ledger.core.exit_codes import ExitCode
+from ledger.core.text import format_count
 from ledger.events.commit import Policy
 from ledger.review.document import build_review_document
-from ledger.review.render import render_markdown, render_review
+from ledger.review.render import render_changes, render_markdown, render_review
+from ledger.review.resources import SUMMARY_LIMIT
 from producers.config_loader import find_configuration
 from producers.planner.request import PlanOptions
 from producers.planner.result import Plan
 
-DetailOption = Annotated[bool, typer.Option("--detail", help="Show every resource with its fields.")]
+DEFAULT_CONFIG_FILE = Path("config.yml")
+"""The file that ``init`` writes."""
+
+DetailOption = Annotated[bool, typer.Option("--detail", help="Show every change with its fields.")]
 DetailedExitcodeOption = Annotated[
     bool, typer.Option("--detailed-exitcode", help="Exit with 2 if the plan creates, updates or deletes anything.")
 ]
@@ -59,22 +68,46 @@ class SourceSelection:
     """The options that say what to plan."""
 
     name: Annotated[
-        str | None, typer.Option("--name", help="Name of a sync below --directory, or of a document's source.")
+        str | None,
+        typer.Option(
+            "--name",
+            help="Name of a sync below --directory, or of a document's source.",
+            rich_help_panel=SOURCE_SECTION,
+        ),
     ] = None
-    config_file: Annotated[Path | None, typer.Option("--config-file", help="The sync's configuration file.")] = None
+    config_file: Annotated[
+        Path | None, typer.Option("--config-file", help="The sync's configuration file. Default: config.yml.")
+    ] = None
     directory: Annotated[
-        Path | None, typer.Option("--directory", help="Where to search for --name. Default: the current directory.")
+        Path | None,
+        typer.Option(
+            "--directory",
+            help="Where to search for --name. Default: the current directory.",
+            rich_help_panel=SOURCE_SECTION,
+        ),
     ] = None
     document: Annotated[
-        Path | None, typer.Option("--document", help="A document: a file, a folder, or - for stdin. Needs --name.")
+        Path | None,
+        typer.Option(
+            "--document",
+            help="A document: a file, a folder, or - for stdin. Needs --name.",
+            rich_help_panel=SOURCE_SECTION,
+        ),
     ] = None
     url: Annotated[
         str | None,
-        typer.Option("--url", help="A document's destination. Default: INFRAHUB_ADDRESS, then the settings."),
+        typer.Option(
+            "--url",
+            help="A document's destination. Default: INFRAHUB_ADDRESS, then the settings.",
+            rich_help_panel=SOURCE_SECTION,
+        ),
     ] = None
     branch: Annotated[str | None, typer.Option("--branch", help="Branch of the destination.")] = None
     source_setting: Annotated[
-        list[str] | None, typer.Option("--source-setting", metavar="NAME=VALUE", help="Override a source setting.")
+        list[str] | None,
+        typer.Option(
+            "--source-setting", metavar="NAME=VALUE", help="Override a source setting.", rich_help_panel=SOURCE_SECTION
+        ),
     ] = None
 
     def to_source(self) -> Source:
@@ -106,9 +139,11 @@ class SourceSelection:
             return find_configuration(self.directory or Path(), self.name)
         if self.directory is not None:
             raise build_unused_option_error("--directory", "without --name")
-        if self.config_file is None:
-            raise UsageError("Either --name or --config-file is required.", next_action=advice)
-        return self.config_file
+        if self.config_file is None and not DEFAULT_CONFIG_FILE.exists():
+            raise UsageError(
+                f"This folder has no {DEFAULT_CONFIG_FILE}.", next_action=f"{advice}, or run `apply-ledger init`"
+            )
+        return self.config_file or DEFAULT_CONFIG_FILE
 
 
 def parse_source_settings(pairs: list[str]) -> dict[str, str]:
@@ -133,28 +168,56 @@ class PlanFlags:
         bool, typer.Option("--continue-on-error", help="Skip and report invalid rows instead of failing.")
     ] = False
     allow_rowcount_drop: Annotated[
-        bool, typer.Option("--allow-rowcount-drop", help="Do not hold the loss of more than half of a kind.")
+        bool,
+        typer.Option(
+            "--allow-rowcount-drop",
+            help="Do not hold the loss of more than half of a kind.",
+            rich_help_panel=PLANNING_SECTION,
+        ),
     ] = False
     concurrent_load: Annotated[
-        bool, typer.Option("--concurrent-load/--no-concurrent-load", help="Read source and destination in parallel.")
+        bool,
+        typer.Option(
+            "--concurrent-load/--no-concurrent-load",
+            help="Read source and destination in parallel.",
+            rich_help_panel=PLANNING_SECTION,
+        ),
     ] = True
     full_extract: Annotated[
         bool,
-        typer.Option("--full-extract/--no-full-extract", help="Read both sides in full, not only their changes."),
+        typer.Option(
+            "--full-extract/--no-full-extract",
+            help="Read both sides in full, not only their changes.",
+            rich_help_panel=PLANNING_SECTION,
+        ),
     ] = False
     on_conflict: Annotated[
         Literal["skip", "fail"],
-        typer.Option("--on-conflict", help="If another source owns a field with another value: skip it, or refuse."),
+        typer.Option(
+            "--on-conflict",
+            help="If another source owns a field with another value: skip it, or refuse.",
+            rich_help_panel=PLANNING_SECTION,
+        ),
     ] = "skip"
     force_conflicts: Annotated[
-        bool, typer.Option("--force-conflicts", help="Take over conflicting fields, unless their owner has precedence.")
+        bool,
+        typer.Option(
+            "--force-conflicts",
+            help="Take over conflicting fields, unless their owner has precedence.",
+            rich_help_panel=PLANNING_SECTION,
+        ),
     ] = False
     prune: Annotated[
         bool,
         typer.Option("--prune", help="Delete the objects that this source has dropped, if the ledger created them."),
     ] = False
     prune_adopted: Annotated[
-        bool, typer.Option("--prune-adopted", help="Prune, including objects that this ledger did not create.")
+        bool,
+        typer.Option(
+            "--prune-adopted",
+            help="Prune, including objects that this ledger did not create.",
+            rich_help_panel=PLANNING_SECTION,
+        ),
     ] = False
     only: Annotated[
         list[str] | None,
@@ -171,6 +234,23 @@ class PlanFlags:
         return PlanOptions(**values)
 
 
+@dataclass(frozen=True)
+class PlanView:
+    """How a command shows a plan that it has just made."""
+
+    output: OutputFormat
+    detail: bool = False
+    verbose: bool = False
+
+    def print(self, review: Review, console: Console) -> None:
+        """Print the changes, or the whole review on request. Planning has already printed its warnings."""
+        origin = replace(review.origin, warnings=())
+        if self.detail or self.verbose:
+            render_review(review.plan, console, detail=self.detail, ledger=review.ledger, origin=origin)
+        else:
+            render_changes(review.plan, console, ledger=review.ledger, origin=origin)
+
+
 SourceOptions = Annotated[SourceSelection, OptionGroup(SourceSelection)]
 PlanningOptions = Annotated[PlanFlags, OptionGroup(PlanFlags)]
 
@@ -181,11 +261,18 @@ def plan(
     selection: SourceOptions,
     flags: PlanningOptions,
     from_plan: Annotated[
-        str | None, typer.Option("--from-plan", metavar="RUN_ID", help="Only show this saved plan, as `show` does.")
+        str | None,
+        typer.Option(
+            "--from-plan",
+            metavar="RUN_ID",
+            help="Only show this saved plan, as `show` does.",
+            rich_help_panel=PLANNING_SECTION,
+        ),
     ] = None,
     detail: DetailOption = False,
     detailed_exitcode: DetailedExitcodeOption = False,
     output: OutputOption = OutputFormat.TABLE,
+    verbose: VerboseOption = False,
 ) -> int:
     """Compare a source with its destination and save the changes as a plan. The destination is only read."""
     if from_plan is not None:
@@ -196,7 +283,8 @@ def plan(
 
     source = selection.to_source()
     options = flags.to_options()
-    saved = _save_plan(context, lambda app: create_plan(app, source, options), selection.url, output, detail=detail)
+    view = PlanView(output, detail=detail, verbose=verbose)
+    saved = save_plan(context, lambda app: create_plan(app, source, options), selection.url, view)
     return _get_detailed_exit_code(saved) if detailed_exitcode else ExitCode.DONE
 
 
@@ -207,11 +295,13 @@ def revert(
     target: DestinationAndFileOptions,
     detailed_exitcode: DetailedExitcodeOption = False,
     output: OutputOption = OutputFormat.TABLE,
+    verbose: VerboseOption = False,
 ) -> int:
     """Save the plan that undoes a run, except for what has changed since. The destination is only read."""
     from ledger.app.planning.revert import plan_revert
 
-    saved = _save_plan(context, lambda app: plan_revert(app, run, target), target.url, output)
+    view = PlanView(output, verbose=verbose)
+    saved = save_plan(context, lambda app: plan_revert(app, run, target), target.url, view)
     return _get_detailed_exit_code(saved) if detailed_exitcode else ExitCode.DONE
 
 
@@ -219,38 +309,47 @@ def _get_detailed_exit_code(saved: Plan) -> ExitCode:
     return ExitCode.CHANGES_PRESENT if any(part.has_changes for part in saved.parts) else ExitCode.DONE
 
 
-def _save_plan(
+def save_plan(
     context: typer.Context,
     make: Callable[[Context], Awaitable[Plan]],
     url: str | None,
-    output: OutputFormat,
-    *,
-    detail: bool = False,
+    view: PlanView,
+    policy: Policy = Policy(),
 ) -> Plan:
-    """Make a plan, and print it with the commands that can follow. They repeat ``url``, the value of --url."""
+    """Make a plan, and print it with the commands that can follow. They repeat ``policy`` and --url."""
 
     async def make_and_print(app: Context) -> Plan:
         saved = await make(app)
-        if output is OutputFormat.TABLE:
+        if view.output is OutputFormat.TABLE:
             for part in saved.parts:
-                print_summary(await review_plan(app, part.run), get_stdout_console(), detail=detail)
+                view.print(await review_plan(app, part.run), get_stdout_console())
+            print_unclaimed(saved)
         return saved
 
     saved = call_app(context, make_and_print)
-    write_result(saved.model_dump(mode="json"), output, stream="planned-run")
+    write_result(saved.model_dump(mode="json"), view.output, stream="planned-run")
     for part in saved.parts:
-        if not detail:
+        is_abridged = max(part.counts["create"], part.counts["update"]) > SUMMARY_LIMIT
+        if is_abridged and not view.detail:
             print_next(f"apply-ledger show {part.run} --detail")
         if part.needs_apply:
-            policy = Policy(allow_deletes=part.deletes_count > 0 and not part.holds)
-            print_next(format_apply_command(part.run, part.plan_checksum, policy, Target(url)))
+            part_policy = policy.model_copy(update={"allow_deletes": part.deletes_count > 0 and not part.holds})
+            print_next(format_apply_command(part.run, part.plan_checksum, part_policy, Target(url)))
     return saved
+
+
+def print_unclaimed(saved: Plan) -> None:
+    """Print the number of objects that a plan leaves out because no source claims them."""
+    count = saved.omissions.unclaimed
+    if count:
+        print_line(f"Left alone: {format_count(count, 'object')} in Infrahub that no source claims.", "dim")
 
 
 def show(
     context: typer.Context,
     run: RunArgument,
     detail: DetailOption = False,
+    unchanged: Annotated[bool, typer.Option("--unchanged", help="Also list the objects that do not differ.")] = False,
     kind: Annotated[str | None, typer.Option("--kind", help="Show only resources of this kind.")] = None,
     output: Annotated[
         Literal["table", "json", "ndjson", "markdown"],
@@ -265,7 +364,15 @@ def show(
         text = render_markdown(saved, detail=detail, kind=kind, ledger=review.ledger, origin=review.origin)
         sys.stdout.buffer.write(text.encode())
     elif output == "table":
-        render_review(saved, get_stdout_console(), detail=detail, kind=kind, ledger=review.ledger, origin=review.origin)
+        render_review(
+            saved,
+            get_stdout_console(),
+            detail=detail,
+            unchanged=unchanged,
+            kind=kind,
+            ledger=review.ledger,
+            origin=review.origin,
+        )
         _suggest_next_step(review)
     else:
         document = build_review_document(saved, kind=kind, ledger=review.ledger, origin=review.origin)
@@ -303,12 +410,3 @@ def snapshot(
     sys.stdout.buffer.write(result.text.encode())  # A document is UTF-8 in any locale.
     for description in result.not_restorable:
         print_warning(f"Not restorable: {description}.")
-
-
-def print_summary(review: Review, console: Console, *, detail: bool = False, listed: bool = False) -> None:
-    """Print a new plan, without the warnings that planning has just printed.
-
-    Only its deletes are listed, unless ``listed`` or ``detail`` is set.
-    """
-    origin = replace(review.origin, warnings=())
-    render_review(review.plan, console, detail=detail, listed=detail or listed, ledger=review.ledger, origin=origin)

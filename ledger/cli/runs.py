@@ -97,7 +97,7 @@ def show_run(context: typer.Context, run: RunArgument, output: OutputOption = Ou
     result = call_app(context, lambda app: get_backend(app).get_run(run))
     write_result(result.model_dump(mode="json"), output, stream="run-summary")
     if output is OutputFormat.TABLE:
-        print_run(result)
+        print_run(result, verbose=True)
         plan_command = get_replan_command(get_settings(context).cache_dir, run)
         # A plan that was sent to another destination may have a run on both.
         is_ambiguous = result.policy.allow_destination_change
@@ -134,31 +134,45 @@ def _format_queued(run: Run) -> str:
     return ", ".join(f"{command.kind} by {command.principal}" for command in commands)
 
 
-def print_run(run: Run) -> None:
-    """Print a run to stdout."""
+def print_run(run: Run, *, verbose: bool) -> None:
+    """Print a run's result and what needs attention to stdout. ``verbose`` adds its counts, positions and timeline."""
+    lines = [_format_result(run)]
+    has_stopped_midway = run.started_position is not None and not run.state.is_complete
+    if verbose or has_stopped_midway:
+        lines.append(_format_counts(run, with_rate=verbose))
+    if verbose:
+        lines += _format_plan(run)
+    lines += _format_activity(run)
+    lines += _format_timeline(run) if verbose else _format_interruption(run)
+    lines += _format_problems(run)
     console = get_stdout_console()
-    for section in (_format_header, _format_activity, _format_timeline, _format_problems):
-        for line in section(run):
-            console.print(line, soft_wrap=True)
+    for line in lines:
+        console.print(line, soft_wrap=True)
 
 
-def _format_header(run: Run) -> Iterator[Text]:
-    yield Text.assemble(
+def _format_result(run: Run) -> Text:
+    return Text.assemble(
         (f"{shorten_text(run.title)}  ", "bold"),
         (run.status, f"bold {STATUS_STYLES[run.status]}"),
         f" (previously {run.state})" if run.running and run.state is not RunState.OPEN else "",
         (f"  run {run.run_id}", "dim"),
     )
+
+
+def _format_counts(run: Run, *, with_rate: bool) -> Text:
     counts = [f"{getattr(run, name):,} {name.replace('_', ' ')}" for name in COUNTS]
-    if run.operations_per_second is not None:
+    if with_rate and run.operations_per_second is not None:
         counts.append(f"{format_rate(run.operations_per_second)} operations/s")
-    yield Text("  " + " · ".join(counts))
+    return Text("  " + " · ".join(counts))
+
+
+def _format_plan(run: Run) -> Iterator[Text]:
     yield Text(f"  {_format_positions(run)} · plan {run.plan_checksum}", style="dim")
-    if run.proposal is not None:
-        link = f" · Proposed Change ({run.proposal.state}): {run.proposal.url}" if run.proposal.url else ""
-        yield Text(shorten_text(f"  on branch {run.proposal.branch}") + link)
     if run.freshness is not None:
         yield Text(f"  the plan was {run.freshness.result} (--freshness {run.freshness.mode})", style="dim")
+    if run.skipped:
+        deletes = "delete was" if run.skipped == 1 else "deletes were"
+        yield Text(f"  warning: {run.skipped:,} recorded {deletes} not executed", style="yellow")
 
 
 def _format_positions(run: Run) -> str:
@@ -168,6 +182,9 @@ def _format_positions(run: Run) -> str:
 
 
 def _format_activity(run: Run) -> Iterator[Text]:
+    if run.proposal is not None:
+        link = f" · Proposed Change ({run.proposal.state}): {run.proposal.url}" if run.proposal.url else ""
+        yield Text(shorten_text(f"  on branch {run.proposal.branch}") + link)
     if run.running and run.writer is not None:
         line = f"  writer: {shorten_text(run.writer.host or '?')}, since {format_time(run.writer.since)}"
         if run.progress is not None:
@@ -184,6 +201,13 @@ def _format_activity(run: Run) -> Iterator[Text]:
             )
     for command in run.queued_commands:
         yield Text(f"  waiting: {command.kind}, submitted {command.describe()}", style="yellow")
+
+
+def _format_interruption(run: Run) -> Iterator[Text]:
+    if run.status in ("stopped", "rejected") and run.timeline and run.timeline[-1].principal:
+        step = run.timeline[-1]
+        reason = f": {step.reason}" if step.reason else ""
+        yield Text(shorten_text(f"  {step.name} by {step.principal}{reason}"))
 
 
 def _format_timeline(run: Run) -> Iterator[Text]:
@@ -223,9 +247,6 @@ def _format_problems(run: Run) -> Iterator[Text]:
             attempts.append(f"attempt {attempt.attempt} {attempt.outcome} ({error}event {attempt.position:,}{answer})")
         yield Text(shorten_text(f"  operation {operation.ordinal:,} ({operation.operation_id}): {', '.join(attempts)}"))
     yield from _format_omitted(len(operations))
-    if run.skipped:
-        deletes = "delete was" if run.skipped == 1 else "deletes were"
-        yield Text(f"  warning: {run.skipped:,} recorded {deletes} not executed", style="yellow")
 
 
 def _format_omitted(total: int) -> Iterator[Text]:
@@ -253,6 +274,9 @@ def print_advice(run: Run, name: str, plan_command: str, target: Target = Target
         stderr.print(f"This run was already applied at {format_time(run.ended_at)}; nothing was sent again.")
     if run.already_finished and run.state is RunState.REFUSED:
         stderr.print("This is the result of the earlier commit. Use `resume` to check the plan again.")
+    if run.replaced_by and not run.is_pending:
+        stderr.print(f"Run {run.replaced_by} has since applied a newer plan of this source. Nothing is left to resume.")
+        return
     for command in suggest_commands(run, name, plan_command, target):
         print_next(command)
 
@@ -294,7 +318,7 @@ def suggest_commands(run: Run, name: str, plan_command: str, target: Target = Ta
         apply = format_continue_command(run, name, target)
         return [work] if apply is None else [work, f"{apply}   (applies the queue up to this run)"]
     if run.state is RunState.APPLIED:
-        return [f"apply-ledger replay --run {run.run_id}"]
+        return []
     if run.state is RunState.PROPOSED:
         return [f"review and merge {run.proposal.url}"] if run.proposal and run.proposal.is_open else []
     if run.duplicate_of:

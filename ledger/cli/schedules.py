@@ -1,4 +1,4 @@
-"""The ``syncs`` command and its subcommands."""
+"""The commands ``status`` and ``syncs``."""
 
 from __future__ import annotations
 
@@ -56,6 +56,11 @@ def list_syncs(context: typer.Context, output: OutputOption = OutputFormat.TABLE
     if context.invoked_subcommand is not None:  # This call is the group's. Pass on an --output that came first.
         context.default_map = {"show": {"output": output}, "list": {"output": output}}
         return
+    show_status(context, output)
+
+
+def show_status(context: typer.Context, output: OutputOption = OutputFormat.TABLE) -> None:
+    """Show the state of each sync, and what waits for a person. `apply-ledger syncs NAME` lists the problems of one."""
     settings = get_settings(context)
     _require_schedule_or_ledger(settings)
     statuses = call_app(context, schedules.list_syncs)
@@ -63,14 +68,23 @@ def list_syncs(context: typer.Context, output: OutputOption = OutputFormat.TABLE
         write_rows([status.model_dump(mode="json") for status in statuses], output, stream="syncs")
         return
     _print_statuses(statuses)
+    tasks, notes = [], []
     for status in statuses:
-        notes = _list_notes(settings, status)
+        tasks += [f"{status.name}: {task}" for task in _list_tasks(settings, status)]
         if status.problems:
-            notes.append(
-                f"{format_count(len(status.problems), 'open problem')}. See `apply-ledger syncs {status.name}`."
-            )
-        for note in notes:
-            print_line(f"{status.name}: {note}")
+            problems = format_count(len(status.problems), "open problem")
+            tasks.append(f"{status.name}: {problems}. See `apply-ledger syncs {status.name}`.")
+        notes += [f"{status.name}: {note}" for note in _list_notes(status)]
+    _print_section("Waiting for a person:" if tasks else "Nothing waits for a person.", tasks)
+    if notes:
+        _print_section("Notes:", notes)
+
+
+def _print_section(title: str, lines: Sequence[str]) -> None:
+    print_line("")
+    print_line(title, "bold")
+    for line in lines:
+        print_line(f"  {line}")
 
 
 @syncs.command()
@@ -83,7 +97,7 @@ def show(context: typer.Context, name: NameArgument, output: OutputOption = Outp
     if output is not OutputFormat.TABLE:
         return
     _print_statuses([status])
-    for note in _list_notes(settings, status):
+    for note in [*_list_tasks(settings, status), *_list_notes(status)]:
         print_line(note)
     for problem in status.problems:
         print_problem(problem, label=f"problem since {_format_value(problem.since)}", console=get_stdout_console())
@@ -104,25 +118,31 @@ def _format_value(value: object) -> object:
     return f"{value:%Y-%m-%dT%H:%MZ}" if isinstance(value, datetime) else value
 
 
-def _list_notes(settings: Settings, status: SyncStatus) -> list[str]:
-    notes = []
+def _list_tasks(settings: Settings, status: SyncStatus) -> list[str]:
+    """Return what keeps a sync from getting further until somebody acts, apart from its problems."""
+    tasks = []
     if status.paused:
-        notes.append(f"Paused by {status.pauser}. {status.pause_reason}")
+        tasks.append(f"Paused by {status.pauser}. {status.pause_reason}")
     if status.error:
-        notes.append(status.error)
+        tasks.append(status.error)
     if status.binding_id and status.waiting_run:
         url = settings.build_review_url(status.binding_id, status.waiting_run)
-        notes.append(f"Changes wait for a decision. See `apply-ledger show {status.waiting_run}` or {url}")
+        tasks.append(f"Changes wait for a decision. See `apply-ledger show {status.waiting_run}` or {url}")
     if status.proposal:
-        notes.append(f"Changes wait for a merge: {status.proposal.url}")
-    notes += [describe_rejected_run(run_id) for run_id in status.rejected_runs]
+        tasks.append(f"Changes wait for a merge: {status.proposal.url}")
+    tasks += [describe_rejected_run(run_id) for run_id in status.rejected_runs]
+    if status.schedule and not status.served:
+        tasks.append(_describe_unserved(status.name))
+    return tasks
+
+
+def _list_notes(status: SyncStatus) -> list[str]:
+    notes = []
     if status.state == "pending" and status.last_run:
         notes.append("Infrahub may lack some changes. The next `sync` applies them, or says what they wait for.")
     if status.kept_edits:
         notes.append(f"Keeps {format_count(status.kept_edits, 'manual edit')}. See `apply-ledger drift`.")
     notes += [f"Warning: {warning}" for warning in status.warnings]
-    if status.schedule and not status.served:
-        notes.append(_describe_unserved(status.name))
     return notes
 
 

@@ -28,7 +28,7 @@ from ledger.cli.output import (
     print_warning,
     write_rows,
 )
-from ledger.cli.plan import SourceOptions, SourceSelection, parse_source_settings
+from ledger.cli.plan import DEFAULT_CONFIG_FILE, SourceOptions, SourceSelection, parse_source_settings
 from ledger.core.binding import DEFAULT_BRANCH
 from ledger.core.exit_codes import ExitCode
 from ledger.core.text import format_count
@@ -123,7 +123,8 @@ def doctor(context: typer.Context, selection: SourceOptions, output: OutputOptio
     """Check the destinations, syncs, receivers, ledger and Kafka. Nothing is written, and no secret is shown.
 
     With --name or --config-file, check only that sync and the ledger, and read both ends to report the objects and
-    columns that the mapping leaves out. The exit code is 1 if a check fails.
+    columns that the mapping leaves out. If the settings declare nothing to check, that is done for config.yml.
+    The exit code is 1 if a check fails.
     """
     source = _select_source(context, selection)
     results: list[CheckResult] = []
@@ -147,9 +148,13 @@ def doctor(context: typer.Context, selection: SourceOptions, output: OutputOptio
 
 def _select_source(context: typer.Context, selection: SourceSelection) -> Source | None:
     """Return the one sync to check, if any. ``--name`` alone can also name a ``[[sync]]`` of the settings."""
-    if selection == SourceSelection():
+    settings = get_settings(context)
+    is_only_input = DEFAULT_CONFIG_FILE.exists() and not (
+        settings.sync or settings.destination or settings.notification
+    )
+    if selection == SourceSelection() and not is_only_input:
         return None
-    for entry in get_settings(context).sync:
+    for entry in settings.sync:
         if selection == SourceSelection(name=entry.name):
             return get_scheduled_source(entry)
     return selection.to_source()

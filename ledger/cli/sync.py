@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import signal
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -20,6 +20,7 @@ from ledger.cli.options import (
     ActorOption,
     OutputOption,
     ReasonOption,
+    VerboseOption,
     WaitTimeoutOption,
     YesOption,
     ask,
@@ -36,9 +37,10 @@ from ledger.cli.output import (
     stderr,
     write_result,
 )
-from ledger.cli.plan import DetailOption, PlanningOptions, SourceOptions, print_summary
+from ledger.cli.plan import DetailOption, PlanningOptions, PlanView, SourceOptions, print_unclaimed, save_plan
 from ledger.cli.runs import print_advice, print_run
 from ledger.cli.schedules import describe_rejected_run
+from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Delivery, Policy
 from ledger.events.run_state import RunState
 from ledger.lifecycle.proposals import Backlog
@@ -51,9 +53,6 @@ from producers.planner.result import Plan
 if TYPE_CHECKING:
     from ledger.app.sync.passes import SyncResult
 
-MAX_LISTED = 50
-"""The summary names the objects to write if there are at most this many."""
-
 
 @with_option_groups
 def sync(
@@ -61,6 +60,7 @@ def sync(
     selection: SourceOptions,
     flags: PlanningOptions,
     yes: YesOption = False,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Save and show the plan, but do not apply it.")] = False,
     propose: ProposeOption = False,
     detail: DetailOption = False,
     reason: ReasonOption = "",
@@ -70,6 +70,7 @@ def sync(
     freshness: FreshnessOption = None,
     wait_timeout: WaitTimeoutOption = None,
     output: OutputOption = OutputFormat.TABLE,
+    verbose: VerboseOption = False,
 ) -> int:
     """Plan, show the summary, ask for confirmation, and apply. If nothing is new, nothing is written or recorded.
 
@@ -78,15 +79,22 @@ def sync(
     """
     from ledger.app.sync.passes import (  # The planner is slow to import, and the help does not need it.
         Prompts,
+        preview_sync,
         run_sync,
     )
 
-    if not yes:
-        require_terminal("the plan", "add --yes to apply without asking, or review first with `apply-ledger plan`")
+    if not yes and not dry_run:
+        require_terminal("the plan", "add --yes to apply without asking, or --dry-run to see the changes")
     source = selection.to_source()
     deliver: Delivery = "proposed_change" if propose else "direct"
     policy = Policy(on_unknown=on_unknown, on_crash=on_crash, freshness=freshness, deliver=deliver)
-    dialogue = _Dialogue(get_settings(context), output, detail=detail, is_attended=not yes, propose=propose)
+    view = PlanView(output, detail=detail, verbose=verbose)
+    if dry_run:
+        save_plan(
+            context, lambda app: preview_sync(app, source, flags.to_options(), policy), selection.url, view, policy
+        )
+        return ExitCode.DONE
+    dialogue = _Dialogue(get_settings(context), view, is_attended=not yes, propose=propose)
     prompts = Prompts(dialogue.preview) if yes else Prompts(dialogue.preview, dialogue.confirm, dialogue.release)
     wait = WaitOptions(wait_timeout, dialogue.stop, dialogue.detach)
 
@@ -103,31 +111,27 @@ def sync(
 class _Dialogue:
     """What ``sync`` prints and asks in the course of a pass."""
 
-    def __init__(
-        self, settings: Settings, output: OutputFormat, *, detail: bool, is_attended: bool, propose: bool
-    ) -> None:
+    def __init__(self, settings: Settings, view: PlanView, *, is_attended: bool, propose: bool) -> None:
         self.stop, self.detach = asyncio.Event(), asyncio.Event()
         self._settings = settings
-        self._output = output
-        self._detail = detail
+        self._view = view
         self._is_attended = is_attended
         self._propose = propose
         self._previewed: set[str] = set()
 
     def preview(self, review: Review) -> None:
         """Print a plan that is about to be committed."""
-        is_table = self._output is OutputFormat.TABLE
-        if is_table or self._detail or self._is_attended:
-            counts = review.plan.summary.counts
-            listed = counts["create"] + counts["update"] <= MAX_LISTED
-            print_summary(review, get_stdout_console() if is_table else stderr, detail=self._detail, listed=listed)
+        is_table = self._view.output is OutputFormat.TABLE
+        if is_table or self._view.detail or self._is_attended:
+            self._view.print(review, get_stdout_console() if is_table else stderr)
         if not self._previewed:
             self._prepare_first_commit()
         self._previewed.add(review.run)
 
     def _prepare_first_commit(self) -> None:
         """Name the ledger, and let signals act as they do for `apply`. Until now, they have simply ended planning."""
-        stderr.print(f"Using {describe_ledger(self._settings)}", style="dim")
+        if self._view.verbose:
+            stderr.print(f"Using {describe_ledger(self._settings)}", style="dim")
         asyncio.get_running_loop().add_signal_handler(signal.SIGINT, self.stop.set)
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, self.detach.set)
 
@@ -145,13 +149,14 @@ class _Dialogue:
 
     def print_result(self, result: SyncResult, target: Target) -> None:
         """Print the runs of a pass, its problems and what to do next."""
-        plan, is_table = result.plan, self._output is OutputFormat.TABLE
-        write_result(result.model_dump(mode="json"), self._output, stream="sync")
+        plan, is_table = result.plan, self._view.output is OutputFormat.TABLE
+        write_result(result.model_dump(mode="json"), self._view.output, stream="sync")
         # The same run can be in several of these fields, and is printed once.
         runs = {run.run_id: run for run in (*result.earlier_runs, result.run, result.held_run) if run is not None}
         if is_table:
+            print_unclaimed(plan)
             for run in runs.values():
-                print_run(run)
+                print_run(run, verbose=self._view.verbose)
             if result.outcome == "unchanged":
                 _print_unchanged(plan)
             _print_backlog(plan.backlog)
@@ -200,7 +205,7 @@ def _print_rejections(plan: Plan) -> None:
 
 
 def _print_unchanged(plan: Plan) -> None:
-    labels = {"none": "unchanged", "skip": "skipped", "remove": "already recorded for deletion"}
+    labels = {"none": "unchanged", "skip": "skipped", "remove": "not in the source"}
     counts = [f"{plan.counts[action]:,} {label}" for action, label in labels.items() if plan.counts.get(action)]
     print_line(f"Nothing to apply: {', '.join(counts) or 'no objects match'}.")
     if count := plan.conflicts.get("overruled"):

@@ -242,6 +242,9 @@ class Run(View):
         default=None, description="The binding of its proposal's branch. The counts and attempts are from there."
     )
     plan_stored: bool = Field(default=False, description="Whether a writer has verified and stored the plan.")
+    replaced_by: str | None = Field(
+        default=None, description="If the run has ended early, the later run that has applied its source's next plan."
+    )
     applied_operations: list[str] | None = Field(default=None, description="Their IDs, in order. Null in a list.")
     skipped_delete_operations: list[str] | None = None
     review_url: str | None = Field(default=None, description="The review that the run waits for. Null over HTTP.")

@@ -66,7 +66,7 @@ class Problem(Finding):
 
 
 class Omissions(BaseModel):
-    """The valid changes that a source asks for, and that a pass neither applies nor holds."""
+    """The differences from the source that a pass neither applies nor holds, apart from its problems."""
 
     model_config = ConfigDict(frozen=True)
 
@@ -75,6 +75,7 @@ class Omissions(BaseModel):
         default_factory=dict, description="For each rejected run, how many of its changes the source still asks for."
     )
     kept_edits: int = Field(default=0, description="The fields in which `on_drift` keeps a manual edit.")
+    unclaimed: int = Field(default=0, description="The objects that no source claims, unless the plan lists them.")
 
 
 def list_occurrences(findings: Iterable[Finding]) -> list[Finding]:

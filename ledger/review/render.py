@@ -1,4 +1,4 @@
-"""The two text forms of a review, which arrange the same sections: for a terminal, and as GitHub-flavoured Markdown.
+"""The text forms of a review, which arrange the same sections: short or complete for a terminal, and as Markdown.
 
 Each action has a sign as well as a colour. Text from the plan is always escaped and never treated as markup. In
 Markdown, it appears only in code blocks, where it cannot format, link to or mention anything.
@@ -26,11 +26,15 @@ from ledger.review.resources import (
     print_conflicts,
     print_executed_deletes,
     print_holds,
+    print_objects_without_row,
     print_protected,
     print_recorded_deletes,
+    print_skipped,
     print_undone_edits,
+    print_writes,
 )
 from ledger.review.summary import (
+    describe_totals,
     print_filtered_rows,
     print_header,
     print_notes,
@@ -42,7 +46,34 @@ from ledger.review.summary import (
     print_table,
     print_verification_failures,
     print_warnings,
+    print_withdrawals,
 )
+
+
+def render_changes(
+    saved: SavedPlan, console: Console, *, ledger: ReviewContext = NO_LEDGER, origin: PlanOrigin | None = None
+) -> None:
+    """Print what a plan changes, what needs attention, and one line of totals. It leaves out how the plan works."""
+    printer = Printer(console)
+    resources = saved.resources(unchanged=False)
+    print_writes(printer, resources)
+    print_executed_deletes(printer, resources, detail=False)
+    print_objects_without_row(printer, resources)
+    print_released(printer, saved, kind=None)
+
+    print_verification_failures(printer, saved)
+    print_stale(printer, ledger.stale)
+    print_branch_agnostic(printer, resources, detail=False)
+    print_conflicts(printer, add_forced_claims(resources, saved.claims, None), detail=False)
+    print_protected(printer, resources)
+    print_undone_edits(printer, resources, detail=False)
+    print_blocked_deletes(printer, resources, detail=False)
+    print_skipped(printer, resources)
+    print_problems(printer, origin.problems if origin else ())
+    print_selected(printer, origin.selected if origin else ())
+    print_holds(printer, saved, resources, ledger, detail=False)
+    print_withdrawals(printer, saved)
+    printer.finish(Text(describe_totals(saved), style="bold"))
 
 
 def render_review(
@@ -50,7 +81,7 @@ def render_review(
     console: Console,
     *,
     detail: bool = False,
-    listed: bool = True,
+    unchanged: bool = False,
     kind: str | None = None,
     ledger: ReviewContext = NO_LEDGER,
     origin: PlanOrigin | None = None,
@@ -60,14 +91,14 @@ def render_review(
     Args:
         saved: The plan.
         console: The console to print to.
-        detail: List every resource with its fields.
-        listed: If False, list only deletes.
+        detail: List every resource that differs, with its fields.
+        unchanged: Also list the resources that do not differ. Otherwise they are only counted.
         kind: Show only resources of this kind.
         ledger: Information about the plan from the ledger.
         origin: The inputs of the plan, if they should be shown.
     """
     printer = Printer(console)
-    resources = saved.resources(kind, unchanged=detail or kind is not None)
+    resources = saved.resources(kind, unchanged=unchanged or kind is not None)
     print_header(printer, saved, origin)
     print_verification_failures(printer, saved)
     print_stale(printer, ledger.stale)
@@ -82,11 +113,10 @@ def render_review(
     print_protected(printer, resources)
     print_undone_edits(printer, resources, detail=detail)
     problems = origin.problems if origin else ()
-    if listed:
-        changes = list(resources)
-        if problems and not detail:  # The section on problems stands for the objects that have them.
-            changes = [item for item in resources if not item.has_problem]
-        print_changes(printer, changes, detail=detail)
+    changes = [item for item in resources if unchanged or item.action != "none"]
+    if problems and not detail:  # The section on problems stands for the objects that have them.
+        changes = [item for item in changes if not item.has_problem]
+    print_changes(printer, changes, detail=detail)
     print_recorded_deletes(printer, saved, resources, detail=detail)
     print_blocked_deletes(printer, resources, detail=detail)
     print_executed_deletes(printer, resources, detail=detail)

@@ -63,6 +63,53 @@ _CONFLICT_HEADINGS: Mapping[ConflictStatus, tuple[str, str]] = {
 _MAX_HOLD_TEXT_LENGTH = 1000
 
 
+def print_writes(printer: Printer, resources: Sequence[Resource]) -> None:
+    """Print the creates and the updates with their fields if they are few, and otherwise their numbers by kind."""
+    for action in ("create", "update"):
+        writes = [resource for resource in resources if resource.action == action]
+        if len(writes) > SUMMARY_LIMIT:
+            counts = Counter(resource.kind for resource in writes)
+            for kind, count in sorted(counts.items()):
+                printer.add_line(Text(f"{SIGNS[action]} {count:,} {escape_name(kind)}", style=STYLES[action]))
+        else:
+            for resource in sorted(writes, key=lambda item: (item.kind, _get_name_order(item))):
+                _print_write(printer, resource)
+        if writes:
+            printer.add_blank()
+    print_change_groups(printer, resources)
+
+
+def _print_write(printer: Printer, resource: Resource) -> None:
+    name = format_object(resource.kind, resource.identity)
+    text = Text(f"{SIGNS[resource.action]} {name}", style=STYLES[resource.action])
+    if resource.reason:
+        text.append(f"  {shorten_text(resource.reason, _MAX_REASON_LENGTH)}", style="italic")
+    printer.add_line(text)
+    _print_field_changes(printer, resource, indent=4)
+
+
+def print_skipped(printer: Printer, resources: Sequence[Resource]) -> None:
+    """Print the skipped objects with their reasons, apart from those that another section explains."""
+    lines = []
+    for resource in resources:
+        is_explained = resource.has_problem or resource.blocker or resource.conflicts
+        if resource.action == "skip" and not is_explained:
+            reason = shorten_text(resource.reason or "no reason is recorded", _MAX_REASON_LENGTH)
+            lines.append(f"{format_object(resource.kind, resource.identity)}: {reason}")
+    bullets = _format_bullets(sorted(lines, key=split_numbers), detail=False, sign="!")
+    printer.add_section(f"Skipped ({len(lines):,})", "bold yellow", bullets)
+
+
+def print_objects_without_row(printer: Printer, resources: Sequence[Resource]) -> None:
+    """Print the objects whose deletes are only recorded. Nothing happens to them, so this does not say "delete"."""
+    names = []
+    for resource in resources:
+        if resource.action == "remove" and not resource.cascade:
+            names.append(format_object(resource.kind, resource.identity))
+    bullets = _format_bullets(sorted(names, key=split_numbers), detail=False)
+    printer.add_section(f"Not in the source ({len(names):,}). These objects stay in Infrahub.", "bold", bullets)
+
+
 def print_change_groups(printer: Printer, resources: Sequence[Resource]) -> None:
     """Print the largest groups of equal changes, if the plan has too many updates to read one by one."""
     updates = [resource for resource in resources if resource.action == "update"]
@@ -86,9 +133,8 @@ def _print_excerpt(printer: Printer, lines: Sequence[str], *, indent: int) -> No
 
 
 def print_changes(printer: Printer, resources: Iterable[Resource], *, detail: bool) -> None:
-    """Print all resources except deletes, by tier and kind. Unchanged ones appear only with ``detail``."""
-    hidden = ("remove",) if detail else ("remove", "none")
-    listed = [resource for resource in resources if resource.action not in hidden and not resource.blocker]
+    """Print all resources except deletes, by tier and kind."""
+    listed = [resource for resource in resources if resource.action != "remove" and not resource.blocker]
     listed.sort(key=lambda item: (item.tier, item.kind, COVERAGE_ACTIONS.index(item.action), _get_name_order(item)))
     for (tier, kind), members in groupby(listed, key=lambda item: (item.tier, item.kind)):
         group = list(members)
@@ -120,7 +166,8 @@ def _print_short_group(printer: Printer, heading: Text, group: Sequence[Resource
             printer.add_line(_format_resource(resource, detail=False), 2)
         hidden = len(resources) - SUMMARY_LIMIT
         if hidden > 0:
-            text = f"{SIGNS[action]} … {hidden:,} more to {action}; --detail lists all"
+            outcome = "unchanged" if action == "none" else f"to {action}"
+            text = f"{SIGNS[action]} … {hidden:,} more {outcome}; --detail lists all"
             printer.add_line(Text(text, style=STYLES[action]), 2)
 
 
@@ -145,14 +192,18 @@ def _format_resource(resource: Resource, *, detail: bool) -> Text:
     return text
 
 
-def _print_fields(printer: Printer, resource: Resource, *, origin: str) -> None:
+def _print_field_changes(printer: Printer, resource: Resource, *, indent: int) -> None:
     for change in get_field_changes(resource):
         formatted = format_change(resource, change)
         text = Text.assemble((escape_name(change.field), "bold"), f": {formatted.line}")
         if change.field in resource.protected:
             text.append(f"  {describe_protection(resource.protected[change.field])}", style="yellow")
-        printer.add_line(text, 6)
-        _print_excerpt(printer, formatted.excerpt, indent=8)
+        printer.add_line(text, indent)
+        _print_excerpt(printer, formatted.excerpt, indent=indent + 2)
+
+
+def _print_fields(printer: Printer, resource: Resource, *, origin: str) -> None:
+    _print_field_changes(printer, resource, indent=6)
     for index, (operation, values) in enumerate(get_steps(resource)):
         word = "then" if index else "first"
         step = f"{word}, in tier {operation.tier}: {operation.action} {format_fields(resource.kind, values)}"

@@ -211,13 +211,36 @@ def print_notes(printer: Printer, saved: SavedPlan, resources: Sequence[Resource
         notes.append("Nothing to write: this plan has no creates or updates.")
         if saved.claims:
             notes.append("Applying it records the changed claims of this source.")
-    for run_id, targets in (saved.manifest.withdraws or {}).items():
-        changes = format_count(len(targets), "earlier change")
-        notes.append(f"This plan withdraws or replaces {changes} of run {escape_name(run_id)}.")
-    if kind is not None:
-        notes.append(_describe_filter(saved, resources, kind))
     for note in notes:
         printer.add_line(Text(note))
+    print_withdrawals(printer, saved)
+    if kind is not None:
+        printer.add_line(Text(_describe_filter(saved, resources, kind)))
+
+
+def print_withdrawals(printer: Printer, saved: SavedPlan) -> None:
+    """Print how many changes of each earlier run the plan takes back."""
+    for run_id, targets in (saved.manifest.withdraws or {}).items():
+        changes = format_count(len(targets), "earlier change")
+        printer.add_line(Text(f"This plan withdraws or replaces {changes} of run {escape_name(run_id)}."))
+
+
+def describe_totals(saved: SavedPlan) -> str:
+    """Return a sentence such as "Plan for http://infrahub [main]: 3 to create, 1 to update, 40 unchanged."."""
+    summary, manifest = saved.summary, saved.manifest
+    counts = {
+        "to create": summary.counts["create"],
+        "to update": summary.counts["update"],
+        "to delete": summary.removed,
+        "skipped": summary.counts["skip"],
+        "not in the source": summary.recorded_deletes,
+        "unchanged": summary.counts["none"],
+    }
+    parts = [f"{count:,} {label}" for label, count in counts.items() if count]
+    if summary.in_sync:
+        parts.insert(0, "nothing to write")
+    subject = "Partial plan" if manifest.only else "Plan"
+    return f"{subject} for {escape_name(str(manifest.destination_binding))}: {', '.join(parts)}."
 
 
 def _describe_scope(saved: SavedPlan, resources: Sequence[Resource]) -> str | None:

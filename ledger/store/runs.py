@@ -239,6 +239,7 @@ def _add_activity(run: Run, activity: Record | None, binding: BindingRow, worker
     if activity is not None:
         fields["command_state"] = activity["command_state"]
         fields["plan_stored"] = activity["plan_stored"]
+        fields["replaced_by"] = activity["replaced_by"]
         fields["open_commands"] = [_parse_open_command(command) for command in activity["open_commands"]]
     if binding.has_live_lease:
         fields["writer"] = ActiveWriter(

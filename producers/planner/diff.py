@@ -242,6 +242,16 @@ def is_ignored(context: PlanningContext, node: NodeRecord) -> bool:
     return context.sync.ignore_unclaimed and context.claims.get_last_claimant(node.id) != context.source
 
 
+def count_unclaimed(context: PlanningContext, matches: Matches) -> int:
+    """Return the number of nodes without a row that the plan leaves out, although no other source uses them."""
+    count = 0
+    for node in matches.unmatched:
+        is_in_use = context.claims.is_used_by_others(node.id) or node.id in matches.referenced
+        if not is_in_use and context.is_in_scope(node) and is_ignored(context, node):
+            count += 1
+    return count
+
+
 # The comparison
 
 

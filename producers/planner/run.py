@@ -226,6 +226,7 @@ class PlanningRun:
             problems=[finding for finding in findings if isinstance(finding, Problem)],
             prune=self.request.options.prune_mode,
             allow_rowcount_drop=self.request.options.allow_rowcount_drop,
+            ignore_unclaimed=self.request.options.ignore_unclaimed,
             only=[escape_text(term) for term in self.request.options.only],
             selected=list(selected),
             **vars(self.details),

@@ -154,7 +154,7 @@ async def _build_context(
     sync = SyncContext(
         flags=config.flags,
         track_renames=config.is_tracking_renames,
-        ignore_unclaimed=config.ignore_unclaimed,
+        ignore_unclaimed=config.ignore_unclaimed or run.request.options.ignore_unclaimed,
         on_drift=config.on_drift,
         fingerprints=fingerprints,
         issuer=compute_issuer(run.details.source_location or fingerprints["address"]),

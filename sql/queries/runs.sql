@@ -58,13 +58,25 @@ select count(*) from ledger.inbox i join ledger.binding b on b.id = i.binding_id
 where i.kind = 'commit' and b.branch <> 'apply-ledger-' || i.run_id collate "default";
 
 -- name: run_activity
--- What the log does not say about each pair of binding ($1) and run ($2): its commands, and whether its plan is stored.
+-- What the log does not say about each pair of binding ($1) and run ($2): its commands, whether its plan is stored,
+-- and, if it has ended early, the first later run that has applied a whole plan of its source.
 select n.binding_id, n.run_id, c.state as command_state,
        exists (select from ledger.plan where checksum = c.plan_checksum) as plan_stored,
        array(
            select jsonb_build_object('kind', kind, 'body', body::jsonb, 'received_at', received_at)
            from ledger.inbox where binding_id = n.binding_id and run_id = n.run_id and state = 'open' order by inbox_id
-       ) as open_commands
+       ) as open_commands,
+       (
+           select later.run_id
+           from ledger.run r
+           join ledger.run later on (later.binding_id, later.source) = (r.binding_id, r.source)
+           join ledger.artifact a on (a.binding_id, a.run_id) = (later.binding_id, later.run_id)
+           where (r.binding_id, r.run_id) = (n.binding_id, n.run_id)
+             and r.state in ('stopped', 'failed', 'interrupted', 'refused') and r.reverts is null
+             and later.position > r.position and later.committed_position > r.committed_position
+             and later.state = 'applied' and later.reverts is null and not a.is_partial
+           order by later.position limit 1
+       ) as replaced_by
 from unnest($1::bigint[], $2::text[]) as n (binding_id, run_id)
 join ledger.inbox c on c.binding_id = n.binding_id and c.run_id = n.run_id and c.kind = 'commit';
 

@@ -88,11 +88,11 @@ def test_columns_are_dropped_if_wrapping_is_not_enough(monkeypatch: pytest.Monke
 @pytest.mark.rules("G5")
 def test_refused_resume_mentions_earlier_writes(monkeypatch: pytest.MonkeyPatch) -> None:
     terminal = _Terminal(monkeypatch, 200)
-    run_display.print_run(make_run(state="refused"))
+    run_display.print_run(make_run(state="refused"), verbose=False)
     assert "this attempt wrote nothing; earlier writes remain: 2 applied" in terminal.data.getvalue()
     for other in ({"started_position": None, "applied": 0}, {"state": "stopped"}):
         terminal = _Terminal(monkeypatch, 200)
-        run_display.print_run(make_run(**{"state": "refused"} | other))
+        run_display.print_run(make_run(**{"state": "refused"} | other), verbose=False)
         assert "earlier writes" not in terminal.data.getvalue()
 
 
@@ -165,7 +165,7 @@ REFUSAL = {
 @pytest.mark.parametrize(
     ("changes", "commands"),
     [
-        ({"state": "applied"}, ["replay"]),
+        ({"state": "applied"}, []),
         ({"state": "stopped"}, ["resume"]),
         ({"state": "failed"}, ["resume", "plan"]),
         ({"state": "refused", "ending": REFUSAL}, ["plan"]),
@@ -202,7 +202,7 @@ WRITER = {"host": "there", "since": "2026-11-30T02:52:00.000000+00:00", "epoch":
 
 
 def _render(capsys: pytest.CaptureFixture[str], **changes: Any) -> list[str]:
-    print_run(make_run(**changes))
+    print_run(make_run(**changes), verbose=True)
     return capsys.readouterr().out.splitlines()
 
 

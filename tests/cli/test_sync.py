@@ -45,7 +45,7 @@ def test_sync_applies_only_after_confirmation(cli: CommandLine) -> None:
     for typed, terminal, code, mutations in (("y\n", False, 64, 0), ("\n", True, 3, 0), ("y\n", True, 0, 2)):
         result = run_main(SYNC[:-1], cwd=cli.folder, env=cli.environment, stdin=typed, terminal=terminal)
         assert (result.returncode, cli.mutations()) == (code, mutations)
-    assert "  + a\n  + b\n" in result.stdout
+    assert "+ BuiltinTag 'a'" in result.stdout
 
 
 def answer(cli: CommandLine, answers: str, *arguments: str) -> subprocess.CompletedProcess[str]:
@@ -74,7 +74,7 @@ def test_second_question_is_not_asked_for_what_a_rule_holds(cli: CommandLine) ->
     cli.source(*make_tags("ab", "new"))
     result = answer(cli, "yy", *SYNC[:-1], "--prune")
     assert (result.returncode, result.stderr.count("[y/N]"), cli.mutations()) == (7, 1, 5)
-    assert "Deletes were computed: this plan has none" in result.stdout
+    assert ": 2 to update." in result.stdout
     assert "Once committed" not in answer(cli, "y", *SYNC[:-1], "--prune").stdout  # It already waits.
 
 

@@ -76,7 +76,6 @@ def test_every_exit_code_is_documented() -> None:
     [
         ("aply", "did you mean apply"),
         ("plan --no-such-option", "No such option"),
-        ("plan", "Either --name or --config-file"),
         ("plan --name x --config-file y", "cannot be combined"),
         ("plan --config-file config.yml --directory .", "--directory has no effect"),
         ("plan --config-file config.yml --url http://a", "--url has no effect"),

@@ -34,9 +34,9 @@ def test_misspelt_source_setting_is_rejected(cli: CommandLine) -> None:
 def test_review_shows_origin(cli: CommandLine) -> None:
     cli.source({"name": "a"}, {"name": "lab"}, {"name": "b"})
     (cli.folder / "config.yml").write_text(FILTERED, encoding="utf-8")
-    planning = cli.run(*PLAN, "--source-setting", "directory=./data")
+    planning = cli.run(*PLAN, "--source-setting", "directory=./data", "--verbose")
     assert planning.returncode == 0, planning.stderr
-    run = next(row.split()[3] for row in planning.stderr.splitlines() if row.startswith("next: apply-ledger show "))
+    run = next(row.split()[3] for row in planning.stderr.splitlines() if row.startswith("next: apply-ledger apply "))
     for output in (planning, cli.run("show", run), cli.run("show", run, "--detail")):
         rows = [" ".join(row.split()) for row in output.stdout.splitlines()]
         assert f"file {cli.folder / 'config.yml'}" in rows
@@ -76,7 +76,7 @@ def test_plan_without_writes_suggests_apply_only_for_changed_claims(cli: Command
     assert "apply-ledger apply" in cli.run(*PLAN).stderr
     assert cli.apply(cli.plan()).returncode == 0
     planning = cli.run(*PLAN)
-    assert "1 remove" in planning.stdout
+    assert "1 not in the source" in planning.stdout
     shown = cli.run("show", cli.plan()["run"])
     assert "apply-ledger apply" not in planning.stderr + shown.stderr
 

@@ -76,7 +76,8 @@ def test_summary_lists_operations_and_skips_and_counts_the_unchanged(run_dir: Pa
 
 @pytest.mark.rules("H11", "H15", "H16", "H17", "H18", "H21")
 def test_detail_shows_every_resource_and_change(run_dir: Path) -> None:
-    text = render_text(run_dir, detail=True)
+    assert "  = p" not in render_text(run_dir, detail=True)
+    text = render_text(run_dir, detail=True, unchanged=True)
     assert text.count("  = p") == 40
     for expected in (
         "mtu: 9000 → 0",
@@ -161,7 +162,7 @@ def test_empty_plan_has_nothing_to_write(tmp_path: Path) -> None:
 
 @pytest.mark.rules("H22")
 def test_actions_have_signs_without_colour(run_dir: Path) -> None:
-    plain, coloured = render_text(run_dir, detail=True), render_text(run_dir, detail=True, colour=True)
+    plain, coloured = render_text(run_dir, unchanged=True), render_text(run_dir, detail=True, colour=True)
     assert "\x1b[" in coloured
     assert "\x1b[" not in plain
     for sign in "+~-=!":

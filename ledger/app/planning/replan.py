@@ -107,6 +107,7 @@ def _get_options(record: RunRecord, reviewed: PlanArtifact) -> PlanOptions:
         prune=record.prune is not None,
         prune_adopted=reviewed.manifest.prune == "adopted",
         force_conflicts="forced" in statuses,
+        ignore_unclaimed=record.ignore_unclaimed,
         only=record.only,
     )
 

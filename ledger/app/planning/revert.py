@@ -15,7 +15,7 @@ from ledger.app.destinations import (
     read_destination,
     resolve_run_destination,
 )
-from ledger.app.lookup import find_plan_origin, parse_run_id
+from ledger.app.lookup import find_plan_origin, find_run_with_origin, parse_run_id
 from ledger.app.policy import predict_policy, warn_about_max_deletes
 from ledger.app.runs.branches import notice_endings
 from ledger.app.runs.checks import check_unknown_outcomes
@@ -64,11 +64,14 @@ async def plan_revert(context: Context, run: str, target: Target = Target()) -> 
     ledger = await context.get_existing_ledger()
     run_id = parse_run_id(run)
     committed = await select_run_binding(context, run_id, target)
-    await notice_endings(context, resolve_run_destination(context, committed.binding, run, target))
+    # The sync's file may be all that declares the destination, and the run's own directory may have been removed.
+    artifact = await ledger.get_artifact(committed.id, run_id)
+    origin_run = find_run_with_origin(context.settings.cache_dir, artifact.source, run) if artifact else run
+    await notice_endings(context, resolve_run_destination(context, committed.binding, origin_run, target))
     reverted = await _locate_run(ledger, committed, run_id)
-    destination = resolve_run_destination(context, reverted.in_effect_on.binding, run, target)
+    destination = resolve_run_destination(context, reverted.in_effect_on.binding, origin_run, target)
     await check_unknown_outcomes(context, destination)
-    configuration = _find_configuration(context, run, target)
+    configuration = _find_configuration(context, origin_run, target)
     async with (
         read_destination(context.settings, destination) as reader,
         read_default_branch(build_infrahub_settings(context.settings, destination), reader) as default_reader,

@@ -145,6 +145,15 @@ async def run_sync(
     return await Pass(context, resolved, options, reason, policy, wait, prompts).run()
 
 
+async def preview_sync(context: Context, source: Source, options: PlanOptions, policy: Policy) -> Plan:
+    """Save the plan that :func:`run_sync` would start with, and commit nothing. It raises what ``create_plan`` does."""
+    from ledger.app.planning.plans import plan_source  # The planner is slow to import.
+
+    resolved = resolve_source(context.settings, source)
+    check_source(context, resolved, options)
+    return await plan_source(context, resolved, replace(options, ignore_unclaimed=True), deliver=policy.deliver)
+
+
 @dataclass(frozen=True, slots=True)
 class _Round:
     """One plan of a pass, and what has become of it.
@@ -342,7 +351,7 @@ class Pass:
             return await plan_source(
                 self.context,
                 self.source,
-                self.options,
+                replace(self.options, ignore_unclaimed=True),
                 apply_here=True,
                 retry_policy=retry_policy,
                 watch=watch,

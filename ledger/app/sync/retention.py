@@ -1,16 +1,18 @@
 """Removing the run directories and proposal branches that are no longer needed.
 
-A schedule can make a plan every minute, so of the plans that passes did not commit, only the newest stays. The
-directories of finished runs, and the branches of finished proposals, stay for ``retention_days``.
+A schedule can make a plan every minute, and each has a snapshot of the source. So a source keeps the directories of
+the runs that can still be applied, of its latest few finished runs, and of the newest pass that committed nothing. The
+ledger has its own copy of every committed plan. Nothing that is finished stays longer than ``retention_days``.
 """
 
 from __future__ import annotations
 
 import asyncio
+import math
 import os
 import shutil
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -28,6 +30,9 @@ from producers.errors import RunDirectoryError
 from producers.planner.result import Plan
 from producers.run_directory import RUN_FILE, read_run_record, update_run_record
 
+KEPT_RUNS = 5
+"""The number of a source's finished runs whose directories stay."""
+
 _DAY = 86_400
 _RUN_PATTERN = f"{'[0-9]' * 8}T{'[0-9]' * 4}-*"
 """The glob pattern of a run id, such as ``20260101T1200-1a2b3c4d``."""
@@ -39,7 +44,7 @@ def mark_disposable(plan: Plan) -> None:
 
 
 async def remove_old_runs(context: Context, source: str) -> None:
-    """Remove a source's expired run directories, and all but the newest of its idle or failed passes.
+    """Remove the directories of a source's older finished runs, and all but the newest of its idle or failed passes.
 
     A saved plan that nobody has committed is kept, and so is a run that is waiting, queued or resumable.
     """
@@ -54,7 +59,7 @@ async def remove_old_runs(context: Context, source: str) -> None:
 
 
 async def remove_expired_runs(context: Context) -> None:
-    """Remove the expired runs of all sources, including those that only use ``plan`` and ``apply``."""
+    """Remove the old runs of all sources, including those that only use ``plan`` and ``apply``."""
     settings = context.settings
     try:
         sources = await asyncio.to_thread(os.listdir, settings.cache_dir)
@@ -63,7 +68,7 @@ async def remove_expired_runs(context: Context) -> None:
     for source in sorted(sources):
         with suppress(OSError):  # The folder may be another user's.
             ages = await asyncio.to_thread(_list_run_ages, settings.cache_dir / source)
-            if any(age > settings.retention_days for age in ages.values()):
+            if ages:
                 await remove_old_runs(context, source)
 
 
@@ -97,22 +102,30 @@ def _list_run_ages(sync_directory: Path) -> dict[Path, float]:
 
 def _remove_runs(ages: Mapping[Path, float], is_final: Mapping[str, bool], retention_days: float) -> None:
     """Remove run directories. ``ages`` are in days, and ``is_final`` has an entry for each committed run."""
-    expired, disposable = [], []
+    finished, disposable, abandoned = [], [], []
     newest_first = sorted(ages, key=lambda path: ages[path])
     for path in newest_first:
         is_committed = path.name in is_final
         if is_committed:
             # A run that is not final may still be applied or resumed, which needs its files.
-            if is_final[path.name] and ages[path] > retention_days:
-                expired.append(path)
+            if is_final[path.name]:
+                finished.append(path)
         elif (path / RUN_FILE).exists():
             if _is_disposable(path):
                 disposable.append(path)
         elif ages[path] > 1 and not (path / MANIFEST_FILE).exists():  # Its planner was killed.
-            expired.append(path)
-    for path in expired + disposable[1:]:  # The newest one stays, for `show` and for the shortcut.
+            abandoned.append(path)
+    expired = _select_expired(finished, ages, retention_days)
+    for path in [*expired, *disposable[1:], *abandoned]:  # The newest one stays, for `show` and for the shortcut.
         with suppress(FileNotFoundError):
             shutil.rmtree(path)
+
+
+def _select_expired(newest_first: Sequence[Path], ages: Mapping[Path, float], retention_days: float) -> list[Path]:
+    if math.isinf(retention_days):  # The operator wants to keep every snapshot of the source.
+        return []
+    latest, older = newest_first[:KEPT_RUNS], newest_first[KEPT_RUNS:]
+    return [*older, *(path for path in latest if ages[path] > retention_days)]
 
 
 def _is_disposable(run_dir: Path) -> bool:

@@ -24,6 +24,7 @@ from ledger.plan.model import collect_removed
 from ledger.plan.report import Omissions, Problem
 from ledger.plan.split import find_dependants, skip_with_dependants, split_at_holds
 from producers.errors import PlanningError
+from producers.planner.diff import count_unclaimed
 from producers.planner.model import ComputedPlan, PlanningContext
 from producers.planner.problem_report import Occurrence, group_occurrences
 from producers.planner.request import PlanRequest
@@ -85,7 +86,12 @@ def triage_changes(
     report = queue.skip_unready(content)
     skipped = wanted.content.written_targets - report.ready.written_targets
     problems = _group_problems(attempted, retries.list_problems(skipped), retries.skipped) + excess_problems
-    omissions = Omissions(skipped_writes=len(skipped), rejections=rejections, kept_edits=computed.kept_edits)
+    omissions = Omissions(
+        skipped_writes=len(skipped),
+        rejections=rejections,
+        kept_edits=computed.kept_edits,
+        unclaimed=count_unclaimed(context, computed.matches),
+    )
     return Triage(divide_changes(wanted, report, earlier), problems, report.warnings, omissions)
 
 
