@@ -24,6 +24,7 @@ from ledger.plan.model import collect_removed
 from ledger.plan.report import Omissions, Problem
 from ledger.plan.split import find_dependants, skip_with_dependants, split_at_holds
 from producers.errors import PlanningError
+from producers.planner.diff import count_unclaimed
 from producers.planner.model import ComputedPlan, PlanningContext
 from producers.planner.problem_report import Occurrence, group_occurrences
 from producers.planner.request import PlanRequest
@@ -111,7 +112,12 @@ def triage_changes(
         report = report._replace(ready=record_unrepaired_values(wanted, report))
     skipped = wanted.content.written_targets - report.ready.written_targets
     problems = _group_problems(attempted, retries.list_problems(skipped), retries.skipped) + excess_problems
-    omissions = Omissions(skipped_writes=len(skipped), rejections=rejections, kept_edits=computed.kept_edits)
+    omissions = Omissions(
+        skipped_writes=len(skipped),
+        rejections=rejections,
+        kept_edits=computed.kept_edits,
+        unclaimed=count_unclaimed(context, computed.matches),
+    )
     parts = [_record_waivers(part, waived) for part in divide_changes(wanted, report, earlier)]
     return Triage(parts, problems, report.warnings, omissions, postpones_deletes)
 
