@@ -98,6 +98,6 @@ async def test_review_marks_overwritten_values_of_other_owners(
     assert {item["field"]: item["protected"]["owners"] for item in changes if "protected" in item} == expected
     for detail in (False, True):
         output = StringIO()
-        render_review(saved, Console(file=output, width=120), detail=detail, listed=detail)
+        render_review(saved, Console(file=output, width=120), detail=detail)
         assert ("tags is protected by noc" in output.getvalue()) == ("tags" in expected)
         assert ('"old" → "new"  protected' in output.getvalue()) == (detail and "facility" in expected)
