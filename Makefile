@@ -11,7 +11,8 @@ PIP_INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check 
 STATE = .state/$@
 RUN = bash scripts/isolate.sh $(STATE) $(BIN)/python
 # Files run in the order of their folders, so that a worker builds the fixtures of a folder only once.
-PYTEST := -m pytest --numprocesses 2 --dist loadfile --no-loadscope-reorder
+# If a worker crashes, the run fails. With a restarted worker, it could wait for ever.
+PYTEST := -m pytest --numprocesses 2 --dist loadfile --no-loadscope-reorder --max-worker-restart 0
 
 help: ## list the targets
 	@sed -nE 's/^([a-z-]+):.*## (.*)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 20

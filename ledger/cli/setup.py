@@ -123,14 +123,14 @@ def doctor(context: typer.Context, selection: SourceOptions, output: OutputOptio
     """Check the destinations, syncs, receivers, ledger and Kafka. Nothing is written, and no secret is shown.
 
     With --name or --config-file, check only that sync and the ledger, and read both ends to report the objects and
-    columns that the mapping leaves out. If the settings declare nothing to check, that is done for config.yml.
+    columns that the mapping leaves out. If the settings declare no sync, config.yml is checked like that too.
     The exit code is 1 if a check fails.
     """
     source = _select_source(context, selection)
     results: list[CheckResult] = []
 
     async def check(app: Context) -> None:
-        async for result in check_installation(app, source):
+        async for result in check_installation(app, source, is_selected=selection != SourceSelection()):
             if output is OutputFormat.TABLE:
                 _print_result(result, is_first=not results or results[-1].subject != result.subject)
             results.append(result)
@@ -149,10 +149,7 @@ def doctor(context: typer.Context, selection: SourceOptions, output: OutputOptio
 def _select_source(context: typer.Context, selection: SourceSelection) -> Source | None:
     """Return the one sync to check, if any. ``--name`` alone can also name a ``[[sync]]`` of the settings."""
     settings = get_settings(context)
-    is_only_input = DEFAULT_CONFIG_FILE.exists() and not (
-        settings.sync or settings.destination or settings.notification
-    )
-    if selection == SourceSelection() and not is_only_input:
+    if selection == SourceSelection() and (settings.sync or not DEFAULT_CONFIG_FILE.exists()):
         return None
     for entry in settings.sync:
         if selection == SourceSelection(name=entry.name):

@@ -14,10 +14,11 @@ from __future__ import annotations
 import hashlib
 import struct
 from collections.abc import Iterator
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import cramjam
 from aiokafka.record.default_records import DefaultRecordBatchBuilder, _DefaultRecordBatchPy
+from aiokafka.record.util import decode_varint_py
 
 MAX_BATCH_BYTES = 4 * 1024 * 1024
 """The size of a batch after decompression. By default, Kafka's clients stay below a quarter of this."""
@@ -43,6 +44,13 @@ class _Header(NamedTuple):
     attributes: int
     last_offset_delta: int
     messages: int
+
+
+class _CheckedBatch(_DefaultRecordBatchPy):  # type: ignore[misc]
+    """aiokafka's Python parser, without its compiled decoder of integers. That one reads past the end of a batch."""
+
+    def _read_msg(self, *_: Any) -> Any:
+        return super()._read_msg(decode_varint_py)
 
 
 def screen_batches(data: bytes) -> bytes:
@@ -72,7 +80,7 @@ def _is_readable(batch: bytes) -> bool:
     if header is None or header.messages > MAX_BATCH_MESSAGES:
         return False
     offsets = range(header.first_offset, header.first_offset + header.last_offset_delta + 1)
-    records = _DefaultRecordBatchPy(batch)  # The compiled parser gets only the bytes that this one has accepted.
+    records = _CheckedBatch(batch)  # The compiled parser gets only the bytes that this one has accepted.
     try:
         if not records.validate_crc():
             return False

@@ -117,7 +117,7 @@ async def test_review_lists_everything_that_disappears(scene: Scene) -> None:
         render_review(saved, Console(file=(output := io.StringIO()), width=200), **options)
         return output.getvalue()
 
-    for text in (render(listed=False), render(detail=True), render(kind="LabPort")):
+    for text in (render(), render(detail=True), render(kind="LabPort")):
         assert f"- LabPort 'manual'  id {scene.ids['manual']}  by cascade" in text
         assert all(part in text for part in ("removing 3 objects", "- cascade", "key: not restorable"))
         assert not any(part in text for part in ("not executed", "never executed", "Nothing to write", "hunter2"))

@@ -58,6 +58,13 @@ def test_damage_to_any_checked_byte_skips_only_that_batch() -> None:
         assert read(batch, build_batch(6, VALUE)) == {5: None, 6: VALUE}
 
 
+def test_length_that_points_far_behind_the_batch_does_not_crash_the_process() -> None:
+    batch = build_batch(0, VALUE)
+    batch[66:73] = b"\xfe\xff\xff\xff\xff\xff\x7f"  # The length of the first key becomes 2**48 - 1.
+    struct.pack_into(">I", batch, 17, calc_crc32c(bytes(batch[21:])))
+    assert read(batch, build_batch(1, VALUE)) == {0: None, 1: VALUE}
+
+
 @given(st.sampled_from(list(CODECS)), st.data())
 def test_nonsense_with_a_valid_checksum_does_not_hide_the_next_batch(codec: str, data: st.DataObject) -> None:
     batch = build_batch(0, VALUE, codec=codec)

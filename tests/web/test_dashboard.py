@@ -146,10 +146,10 @@ async def test_empty_ledger_has_every_page(private_dsns: dict[str, str]) -> None
 
 
 async def test_only_applicable_commands_are_offered(writable: WritableSite) -> None:
-    commands = ("Resume…", "Stop…", "Plan a revert…")
+    commands = ("Resume…", "Resume anyway…", "Stop…", "Plan a revert…")
     for run_id, role, expected in (
         ("run-create", Role.OPERATOR, ["Plan a revert…"]),
-        ("run-doubt", Role.OPERATOR, ["Resume…", "Plan a revert…"]),
+        ("run-doubt", Role.OPERATOR, ["Resume anyway…", "Plan a revert…"]),  # A later run has been applied.
         ("run-waits", Role.OPERATOR, ["Stop…"]),
         ("run-doubt", Role.AUDITOR, []),
     ):

@@ -63,13 +63,15 @@ Results = AsyncIterator[CheckResult]
 """The checks of one subject. The first error that they raise ends them, because later ones depend on earlier ones."""
 
 
-async def check_installation(context: Context, source: Source | None = None) -> Results:
+async def check_installation(context: Context, source: Source | None = None, *, is_selected: bool = True) -> Results:
     """Yield the result of each check as soon as it is known.
 
-    With ``source``, check that sync instead of all the destinations, syncs and receivers in the settings. It is then
-    read in full, to report what its mapping leaves out.
+    Args:
+        context: The installation.
+        source: A sync to read in full, in order to report what its mapping leaves out.
+        is_selected: Check ``source`` instead of the destinations, syncs and receivers in the settings, not beside them.
     """
-    for subject, checks in _list_subjects(context, source):
+    for subject, checks in _list_subjects(context, source, is_selected):
         try:
             async for result in checks:
                 yield result.model_copy(update={"subject": subject})
@@ -83,12 +85,10 @@ async def check_installation(context: Context, source: Source | None = None) -> 
                 yield CheckResult(subject=subject, status="failed", message=message, next_action=advice)
 
 
-def _list_subjects(context: Context, source: Source | None) -> list[tuple[str, Results]]:
+def _list_subjects(context: Context, source: Source | None, is_selected: bool) -> list[tuple[str, Results]]:
     settings = context.settings
     subjects: list[tuple[str, Results]] = []
-    if source is not None:
-        subjects.append(("Sync", _check_sync(context, source, in_depth=True)))
-    else:
+    if source is None or not is_selected:
         subjects.append(("Settings", _check_settings(context)))
         for destination in settings.destination:
             subjects.append((f"Destination {destination.binding}", _check_destination(context, destination)))
@@ -96,6 +96,8 @@ def _list_subjects(context: Context, source: Source | None) -> list[tuple[str, R
             subjects.append((f"Sync {entry.name}", _check_sync(context, get_scheduled_source(entry))))
         for receiver in settings.notification:
             subjects.append((f"Receiver {receiver.name}", _check_receiver(receiver)))
+    if source is not None:
+        subjects.append(("Sync", _check_sync(context, source, in_depth=True)))
     if settings.server is not None:
         subjects.append(("Server", _check_ledger_server(context, source)))
     if settings.server is None or settings.dsn is not None:
