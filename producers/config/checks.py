@@ -86,8 +86,10 @@ def check_configuration(document: Mapping[str, Any], config: SyncConfiguration) 
     """Return every error in a configuration."""
     unknown = list(find_unknown_keys(document))
     errors = [*_check_supported_keys(config), *_check_flags(config), *_check_order(config)]
-    if not config.uses_adapter:  # An adapter has its own rules for entries, and its own Jinja filters.
-        for index, entry in enumerate(config.schema_mapping):
+    for index, entry in enumerate(config.schema_mapping):
+        if config.uses_adapter:  # An adapter has its own rules for entries, and its own Jinja filters.
+            errors += _check_adapter_entry(index, entry)
+        elif not _is_meant_for_peers(config, index, unknown):
             errors += _check_entry(index, entry, unknown)
     return [finding for error in errors for finding in error.findings]
 
@@ -133,6 +135,28 @@ def _check_order(config: SyncConfiguration) -> Iterator[ConfigurationError]:
         yield _key_error("order", f"does not list {', '.join(missing)}", "list every mapped kind, or remove order")
 
 
+def _check_adapter_entry(index: int, entry: EntryTable) -> Iterator[ConfigurationError]:
+    keys = {
+        "for_each": entry.for_each,
+        "id_column": entry.id_column,
+        "fields.reference_by": any(mapped.reference_by for mapped in entry.fields),
+    }
+    for key, value in keys.items():
+        if value:
+            yield _unsupported_key_error(f"schema_mapping.{index}.{key}", "an adapter reads its rows itself")
+
+
+def _is_meant_for_peers(config: SyncConfiguration, index: int, unknown: list[UnknownKey]) -> bool:
+    """Return whether an entry only describes peers, and nothing suggests that its ``mapping`` is misspelt or lost."""
+    entry = config.schema_mapping[index]
+    if not config.kinds or not config.is_peer_entry(entry):
+        return False
+    has_unknown_key = any(key.table == f"schema_mapping.{index}" for key in unknown)
+    is_left_out_of_order = bool(config.order)
+    selects_rows = bool(entry.for_each or entry.id_column or entry.filters or entry.transforms)
+    return is_left_out_of_order or not (has_unknown_key or selects_rows)
+
+
 def _check_entry(index: int, entry: EntryTable, unknown: list[UnknownKey]) -> Iterator[ConfigurationError]:
     table = f"schema_mapping.{index}"
     location = f"{table} ({entry.name})"
@@ -145,6 +169,10 @@ def _check_entry(index: int, entry: EntryTable, unknown: list[UnknownKey]) -> It
         if mapped.mapping is None and not mapped.has_static:
             problem = "needs 'mapping' or 'static'" + format_unknown_keys(unknown, f"{table}.fields.{position}")
             yield _key_error(f"{location}.fields.{mapped.name}", problem, "add one of them")
+        if mapped.reference_by is not None and mapped.reference is None:
+            yield _key_error(
+                f"{location}.fields.{mapped.name}", "has reference_by but no reference", "add the peer's kind"
+            )
     for part in (*entry.filters, *entry.transforms):
         try:
             if isinstance(part, FilterTable):
@@ -201,8 +229,11 @@ def _warn_about_mapping(config: SyncConfiguration) -> Iterator[str]:
     for kind in config.order:
         if kind not in config.kinds:
             yield f"order names {kind}, which is not mapped"
+    peer_kinds = {field.reference for entry in config.schema_mapping for field in entry.fields}
     first_identifiers: dict[str, list[str]] = {}
     for index, entry in enumerate(config.schema_mapping):
+        if config.is_peer_entry(entry) and not config.order and entry.name not in peer_kinds:
+            yield f"schema_mapping.{index} ({entry.name}) has no mapping, so it only says how such peers are identified"
         names = [field.name for field in entry.fields]
         repeated = {name for name in names if names.count(name) > 1}
         for name in sorted(repeated):
@@ -210,7 +241,7 @@ def _warn_about_mapping(config: SyncConfiguration) -> Iterator[str]:
         dotted = {transform.field for transform in entry.transforms if "." in transform.field}
         for name in sorted(dotted):
             yield (
-                f"schema_mapping.{index} ({entry.name}).transforms: no field can read the result {name!r}. "
+                f"schema_mapping.{index} ({entry.name}).transforms: a nested value hides the result {name!r}. "
                 "Give it a column name without dots"
             )
         if not entry.identifiers:

@@ -17,6 +17,7 @@ from netutils.ip import is_ip_within
 
 from ledger.core.errors import ConfigurationError
 from producers.config.model import FilterTable
+from producers.config.paths import find_value, split_path
 from producers.errors import InvalidRowError
 
 _Predicate = Callable[[Any, Any], Any]
@@ -39,7 +40,7 @@ class CompiledFilter:
         Raises:
             InvalidRowError: The operation does not apply to the row's value.
         """
-        value = _get_value(row, self.path)
+        value = find_value(row, self.path, default=None)
         if convert is not None and isinstance(value, str):
             value = convert(value, self)
         try:
@@ -65,21 +66,11 @@ def compile_filter(condition: FilterTable) -> CompiledFilter:
         )
     return CompiledFilter(
         text=str(condition),
-        path=tuple(condition.field.split(".")),
+        path=split_path(condition.field),
         operation=condition.operation,
         value=condition.value,
         _predicate=_PREDICATES[condition.operation],
     )
-
-
-def _get_value(row: Any, path: tuple[str, ...]) -> Any:
-    """Return the value at a dotted path of a row, or None if the path does not exist."""
-    current = row
-    for step in path:
-        if not isinstance(current, Mapping):
-            return None
-        current = current.get(step)
-    return current
 
 
 def _find_unmet_requirement(condition: FilterTable) -> str | None:

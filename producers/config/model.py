@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Literal
 
-from pydantic import BaseModel, ConfigDict, Field, StringConstraints, field_validator
+from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, StringConstraints, field_validator
 
 from ledger.events.commit import SourceName
 from ledger.plan.manifest import DriftPolicy
@@ -36,8 +36,11 @@ FilterOperation = Literal[
     "is_ip_within",
 ]
 FieldName = Annotated[str, StringConstraints(min_length=1)]
+PathList = Annotated[list[FieldName], BeforeValidator(lambda value: [value] if isinstance(value, str) else value)]
+"""Dotted paths. The file may give a single one without a list."""
 
-"""What a sync does about a value that was edited in Infrahub."""
+ReferenceBy = Literal["id", "key"]
+"""What a plain value in a reference is: the id of the peer's row, or the values of the peer's identifiers."""
 
 FULL_RESYNC_EVERY = 10
 INTERPRETER_SETTING = "python"
@@ -75,6 +78,7 @@ class FieldTable(ConfigTable):
     mapping: FieldName | None = None
     static: Any = None
     reference: FieldName | None = None
+    reference_by: ReferenceBy | None = None
     on_drift: DriftPolicy | None = None
     create_only: bool = False
 
@@ -89,12 +93,14 @@ class EntryTable(ConfigTable):
 
     name: FieldName
     mapping: FieldName | None = None
+    for_each: PathList = Field(default_factory=list)
+    id_column: PathList = Field(default_factory=list)
     identifiers: list[FieldName] | None = None
     filters: list[FilterTable] = Field(default_factory=list)
     transforms: list[TransformTable] = Field(default_factory=list)
     fields: list[FieldTable] = Field(default_factory=list)
 
-    @field_validator("filters", "transforms", "fields", mode="before")
+    @field_validator("for_each", "id_column", "filters", "transforms", "fields", mode="before")
     @classmethod
     def _null_is_empty(cls, value: Any) -> Any:
         return [] if value is None else value
@@ -172,10 +178,23 @@ class SyncConfiguration(ConfigTable):
         is_custom = self.source.adapter not in (None, self.source.name) or bool(self.adapters_path)
         return is_custom or INTERPRETER_SETTING in self.source.settings
 
+    def is_peer_entry(self, entry: EntryTable) -> bool:
+        """Return whether an entry maps no rows, and only says how peers of its kind are identified."""
+        if entry.mapping is not None or entry.name in self.order:
+            return False
+        if self.uses_adapter and not self.order:  # An adapter may know its endpoints without being told.
+            return False
+        return all(other.mapping is None for other in self.schema_mapping if other.name == entry.name)
+
+    @property
+    def mapped_entries(self) -> list[EntryTable]:
+        """The entries that map rows."""
+        return [entry for entry in self.schema_mapping if not self.is_peer_entry(entry)]
+
     @property
     def kinds(self) -> tuple[str, ...]:
         """The mapped kinds, in order of first appearance."""
-        return tuple(dict.fromkeys(entry.name for entry in self.schema_mapping))
+        return tuple(dict.fromkeys(entry.name for entry in self.mapped_entries))
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,12 +3,15 @@
 Expressions run in Jinja's immutable sandbox. A missing column is an error. A result keeps its type, so the text
 ``"17.10"`` stays text, and None clears the column (ADR 0040). Plug-ins add filters through the entry-point group
 ``apply_ledger.jinja_filters``.
+
+Each column is a variable. ``row['Serial No.']`` reads one whose name cannot be a variable. A column that is itself
+named ``row`` comes first, and ``_row`` serves instead.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import cache
 from importlib.metadata import entry_points
@@ -22,9 +25,11 @@ from jinja2.sandbox import ImmutableSandboxedEnvironment
 
 from ledger.core.errors import ConfigurationError
 from producers.config.model import EntryTable, TransformTable
+from producers.config.paths import ABSENT, find_value, split_path
 from producers.errors import InvalidRowError
 
 FILTER_ENTRY_POINT_GROUP = "apply_ledger.jinja_filters"
+_ROW_VARIABLES = ("row", "_row")
 
 
 def _join_output(values: Iterable[Any]) -> Any:
@@ -62,7 +67,7 @@ class _Method:
     Its text would contain a memory address, and so give the field another value in each pass.
     """
 
-    def __init__(self, method: BuiltinMethodType) -> None:
+    def __init__(self, method: Callable[..., Any]) -> None:
         self._method = method
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
@@ -72,8 +77,33 @@ class _Method:
         self.fail()
 
     def fail(self) -> NoReturn:
-        name = self._method.__name__
+        name = self._method.__name__.removeprefix("_")
         raise TypeError(f"{name} is a method, so write {name}() to call it, or [{name!r}] for a key")
+
+
+class _WholeRow(StrictUndefined):
+    """The variable ``row``, in which columns can be looked up.
+
+    By itself it is undefined, so that ``row | default('')`` still asks for a column of that name, which rows may lack.
+    """
+
+    __slots__ = ("_columns",)
+
+    def __init__(self, columns: Mapping[str, Any]) -> None:
+        super().__init__(hint="there is no column 'row'; to read another column, write row['its name']")
+        self._columns = columns
+
+    def __contains__(self, path: object) -> bool:  # type: ignore[override]
+        return self._find(path) is not ABSENT
+
+    def _find(self, path: object, default: Any = ABSENT) -> Any:
+        return find_value(self._columns, split_path(str(path)), default)
+
+    def _read(self, path: object) -> Any:
+        return self._find(path, StrictUndefined(name=str(path)))
+
+    def _get(self, path: object, default: Any = None) -> Any:
+        return self._find(path, default)
 
 
 class _SandboxedNativeEnvironment(ImmutableSandboxedEnvironment, NativeEnvironment):
@@ -81,7 +111,12 @@ class _SandboxedNativeEnvironment(ImmutableSandboxedEnvironment, NativeEnvironme
 
     concat = staticmethod(_join_output)  # For macros and blocks.
 
+    def getitem(self, obj: Any, argument: Any) -> Any:
+        return obj._read(argument) if isinstance(obj, _WholeRow) else super().getitem(obj, argument)
+
     def getattr(self, obj: Any, attribute: str) -> Any:
+        if isinstance(obj, _WholeRow):
+            return _Method(obj._get) if attribute == "get" else obj._read(attribute)
         value = super().getattr(obj, attribute)
         return _Method(value) if isinstance(value, BuiltinMethodType) else value
 
@@ -136,9 +171,10 @@ def apply_transforms(transforms: tuple[CompiledTransform, ...], row: Mapping[str
         InvalidRowError: An expression failed for this row.
     """
     changed = dict(row)
+    whole_row = dict.fromkeys(_ROW_VARIABLES, _WholeRow(changed))
     for transform in transforms:
         try:
-            result = _join_output(transform.template.generate(changed))
+            result = _join_output(transform.template.generate(whole_row | changed))
             _require_defined(result)
         except Exception as exc:  # A user's expression can raise anything.
             raise InvalidRowError(
@@ -162,12 +198,24 @@ def is_deterministic(transforms: Iterable[TransformTable]) -> bool:
 
 
 def can_see_whole_row(transform: TransformTable) -> bool:
-    """Return whether an expression passes its row to a plug-in's filter, which may then read any path."""
+    """Return whether an expression may read any path: it computes one, or passes its row to a plug-in's filter."""
+    if computes_column_name(transform):
+        return True
     for name, function in _load_environment().filters.items():
         takes_context = hasattr(function, "jinja_pass_arg")  # Set by decorators such as ``pass_context``.
         if name not in FILTERS and takes_context and name in transform.expression:
             return True
     return False
+
+
+def computes_column_name(transform: TransformTable) -> bool:
+    """Return whether an expression uses ``row`` without spelling the column, as in ``row[side ~ '_name']``."""
+    tree = _load_environment().parse(transform.expression)
+    uses = [name for name in tree.find_all(nodes.Name) if name.name in _ROW_VARIABLES]
+    methods = [call.node for call in tree.find_all(nodes.Call)]
+    paths = [_get_path(node) for node in tree.find_all((nodes.Getattr, nodes.Getitem)) if node not in methods]
+    spelt = [path for path in paths if len(path) == 2 and path[0] in _ROW_VARIABLES]
+    return len(uses) > len(spelt)
 
 
 def find_transform_paths(transform: TransformTable) -> set[tuple[str, ...]]:
@@ -176,6 +224,8 @@ def find_transform_paths(transform: TransformTable) -> set[tuple[str, ...]]:
     methods = [call.node for call in tree.find_all(nodes.Call)]  # In ``name.lower()``, only ``name`` is a path.
     lookups = tree.find_all((nodes.Name, nodes.Getattr, nodes.Getitem, nodes.Filter))
     paths = {_get_path(node) for node in lookups if node not in methods}
+    # Only the rows show whether ``row`` is a column, so both readings count.
+    paths |= {split_path(".".join(path[1:])) for path in paths if len(path) > 1 and path[0] in _ROW_VARIABLES}
     return paths - {()}
 
 

@@ -126,6 +126,11 @@ class ClaimIndex:
         node_ids = self._by_row_id.get((kind, endpoint, row_id), ())
         return [node_id for node_id in node_ids if node_id not in self.dropped] or node_ids
 
+    def has_row_ids(self, kind: str, row_set: str) -> bool:
+        """Return whether any node of a kind is claimed with an id from a row set."""
+        claimed = (node_ids for key, node_ids in self._by_row_id.items() if key[:2] == (kind, row_set))
+        return any(not self.dropped.issuperset(node_ids) for node_ids in claimed)
+
     def has_own_link(self, node: NodeRecord, name: str, peer: PeerPointer) -> bool:
         """Return whether this source claims the link from a field of a node to a peer, on either of its ends."""
         if _lists_peer(self.get_own_claim(node.id), name, peer.id):

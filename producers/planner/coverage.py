@@ -23,7 +23,7 @@ from ledger.plan.ids import NodeId
 from ledger.plan.model import DECODED, PlannedOperation
 from producers.planner.diff import Diff, is_ignored
 from producers.planner.extract.mapping import CompiledMapping, EntryMapping
-from producers.planner.extract.records import NodeRecord, SourceRecord
+from producers.planner.extract.records import NodeRecord, SourceRecord, format_row_number
 from producers.planner.extract.references import encode_reference
 from producers.planner.model import DesiredObject, Draft, Matches, PlanningContext
 from producers.planner.order.changes import OrderedChanges
@@ -70,7 +70,7 @@ def build_coverage(
 
 def get_source_id(record: SourceRecord) -> str:
     """Return what tells a row from the others of its entry if its identity does not."""
-    return record.row_id or f"row {record.row_number}"
+    return record.row_id or f"row {format_row_number(record.row_number, record.item_numbers)}"
 
 
 def cover_delete(
@@ -126,7 +126,7 @@ class _LineBuilder:
             identity={},
             action="none",
             tier=self._kind_tiers[entry.kind],
-            entry=MappingEntry(index=entry.index, name=entry.endpoint),
+            entry=MappingEntry(index=entry.index, name=entry.row_set),
             filters=filters,
             providers=self._context.providers,
         )

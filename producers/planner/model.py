@@ -147,7 +147,7 @@ class PlanningContext:
         """Return the ids of the nodes that a row's id stood for so far: one for each entry that selected the row."""
         if not self.sync.track_renames or record.row_id is None:
             return ()
-        return self.claims.find_by_row_id(record.kind, record.entry.endpoint, record.row_id)
+        return self.claims.find_by_row_id(record.kind, record.entry.row_set, record.row_id)
 
 
 @dataclass(frozen=True, slots=True, eq=False)

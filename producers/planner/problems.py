@@ -238,5 +238,5 @@ def _build_fault(record: SourceRecord, error: ApplyLedgerError, subject: str) ->
     return Fault(RootCause(error.code, record.kind, subject or error.field), error.findings[0])
 
 
-def _get_position(record: SourceRecord) -> tuple[int, int]:
-    return record.entry.index, record.row_number
+def _get_position(record: SourceRecord) -> tuple[int, ...]:
+    return record.entry.index, record.row_number, *record.item_numbers

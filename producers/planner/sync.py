@@ -26,6 +26,7 @@ from producers.planner.extract.snapshots import SnapshotSet
 from producers.planner.extract.source import SourceSide
 from producers.planner.lineage import resolve_lineage
 from producers.planner.match.missing_nodes import add_default_branch
+from producers.planner.match.row_ids import check_missing_ids
 from producers.planner.model import PlanningContext, SyncContext
 from producers.planner.ownership.drift import collect_drift_policies, collect_mapped_fields
 from producers.planner.pipeline import decide_plan
@@ -112,6 +113,8 @@ async def _plan(run: PlanningRun, loaded: LoadedConfiguration, source: Source, e
         run.details.source_rows = extracted.rows
 
         context = await _build_context(run, config, mapping, extracted, destination, fingerprints)
+        if context.sync.track_renames:
+            run.warnings += check_missing_ids(context, extracted.records, extracted.without_id)
         decided = await decide_plan(context, extracted.records, request, run.reporter, lineage=lineage)
         source_snapshot = await run.reporter.run_in_thread(snapshots.close)
 
@@ -157,7 +160,7 @@ async def _build_context(
         ignore_unclaimed=config.ignore_unclaimed,
         on_drift=config.on_drift,
         fingerprints=fingerprints,
-        issuer=compute_issuer(run.details.source_location or fingerprints["address"]),
+        issuer=compute_issuer(run.details.source_location or fingerprints["address"], mapping),
         incomplete_read=extracted.incomplete_read,
         excluded_rows=extracted.excluded,
         read_cascades=make_blocking(partial(read_graph_for_review, run.request.reader, mapping.schema)),

@@ -14,7 +14,8 @@ from pydantic import BaseModel, ConfigDict, Field, SecretStr, ValidationError, f
 from ledger.core.errors import ConfigurationError
 from ledger.infrahub.reader import InfrahubReader
 from producers.config.model import EntryTable
-from producers.config.transforms import can_see_whole_row, find_transform_paths
+from producers.config.paths import PARENT_COLUMN, ColumnPath, split_path
+from producers.config.transforms import can_see_whole_row, computes_column_name, find_transform_paths
 
 _FIELD_NAME = re.compile(r"(?<!custom_fields\.)\b\w+")
 
@@ -109,6 +110,11 @@ class SourceContext:
             paths |= find_entry_paths(entry)
         return paths or None
 
+    def computes_column_names(self, endpoint: str) -> bool:
+        """Return whether a transform reads columns of an endpoint that :meth:`find_names` cannot know."""
+        transforms = [item for entry in self.entries if entry.mapping == endpoint for item in entry.transforms]
+        return any(map(computes_column_name, transforms))
+
     def find_names(self, endpoint: str) -> set[str]:
         """Return every word that may name a field of an endpoint's rows or of their peers, except custom fields.
 
@@ -117,17 +123,36 @@ class SourceContext:
         texts = []
         for entry in self.entries:
             if entry.mapping == endpoint:
-                texts += [mapped.mapping for mapped in entry.fields if mapped.mapping]
-                texts += [condition.field for condition in entry.filters]
+                texts += [*entry.for_each, *_list_written_paths(entry)]
                 texts += [f"{transform.field} {transform.expression}" for transform in entry.transforms]
         return set(_FIELD_NAME.findall(" ".join(texts)))
 
 
-def find_entry_paths(entry: EntryTable) -> set[tuple[str, ...]]:
-    """Return the paths that the fields, filters and transforms of an entry name."""
-    paths = {tuple(mapped.mapping.split(".")) for mapped in entry.fields if mapped.mapping}
-    paths.update(tuple(condition.field.split(".")) for condition in entry.filters)
-    return paths.union(*map(find_transform_paths, entry.transforms))
+def find_entry_paths(entry: EntryTable) -> set[ColumnPath]:
+    """Return the paths that an entry names, each as it leads from a row of the endpoint."""
+    paths = set(map(split_path, _list_written_paths(entry))).union(*map(find_transform_paths, entry.transforms))
+    paths.add(())  # The nested list itself, if there is one.
+    return {resolve_path(entry, path) for path in paths} - {()}
+
+
+def resolve_path(entry: EntryTable, path: ColumnPath) -> ColumnPath:
+    """Return a path from the endpoint's row. With ``for_each: ports``, ``name`` is ``ports.name``."""
+    lists = list(entry.for_each)
+    while lists and path[:1] == (PARENT_COLUMN,):
+        lists.pop()
+        path = path[1:]
+    return (*(key for text in lists for key in split_path(text)), *path)
+
+
+def _list_written_paths(entry: EntryTable) -> list[str]:
+    paths = [*entry.id_column, *(condition.field for condition in entry.filters)]
+    for mapped in entry.fields:
+        if mapped.mapping is None:
+            continue
+        paths.append(mapped.mapping)
+        if mapped.reference is not None and mapped.mapping.endswith("_id"):  # A plain id needs the type beside it.
+            paths.append(f"{mapped.mapping.removesuffix('_id')}_type")
+    return paths
 
 
 def build_setting_error(

@@ -215,25 +215,32 @@ class CsvSource(FileSource):
         return super()._resolve_path(endpoint.removesuffix(self.SUFFIX))
 
 
-def _parse_header(cells: Sequence[str]) -> list[str]:
+def _parse_header(cells: Sequence[str]) -> list[list[str]]:
+    """Return the keys under which a row has each column."""
     names = [cell.strip() for cell in cells]
     if not any(names):
         raise csv.Error("the header is missing")
     if len(names) == 1 and any(delimiter in names[0] for delimiter in ",;\t"):
         raise csv.Error("the header uses another delimiter")
     for name in filter(None, names):
-        is_also_nested = any(other.startswith(f"{name}.") for other in names)  # As with "site" and "site.id".
-        if names.count(name) > 1 or is_also_nested:
+        if names.count(name) > 1:
             raise csv.Error(f"the column {name!r} is defined more than once")
-    return names
+    return [_split_column(name, names) for name in names]
 
 
-def _build_row(header: Sequence[str], cells: Sequence[str]) -> dict[str, Any]:
+def _split_column(name: str, names: Sequence[str]) -> list[str]:
+    """Split ``site.id``, unless ``site`` is a column too. The dot in ``Serial No.`` or ``Mgmt. IP`` is text."""
+    keys = name.split(".")
+    is_prose = any(not key or key != key.strip() for key in keys)
+    is_below_column = any(name.startswith(f"{other}.") for other in names)
+    return [name] if is_prose or is_below_column else keys
+
+
+def _build_row(header: Sequence[Sequence[str]], cells: Sequence[str]) -> dict[str, Any]:
     if len(cells) != len(header):
         raise csv.Error(f"the header has {len(header)} columns, but this row has {len(cells)}")
     row: dict[str, Any] = {}
-    for name, cell in zip(header, cells, strict=True):
-        *parents, key = name.split(".")
+    for (*parents, key), cell in zip(header, cells, strict=True):
         target = row
         for parent in parents:
             target = target.setdefault(parent, {})

@@ -17,7 +17,7 @@ from ledger.infrahub.reader import InfrahubReader
 from producers.config.model import EntryTable
 from producers.config.transforms import count_indirect_keys, find_transform_paths
 from producers.errors import SourceUnreadableError
-from producers.sources.context import InfrahubSourceSettings, SourceContext, find_entry_paths
+from producers.sources.context import InfrahubSourceSettings, SourceContext, find_entry_paths, resolve_path
 
 _Result = TypeVar("_Result")
 _Paths = frozenset[tuple[str, ...]]
@@ -141,7 +141,8 @@ def _find_indirect_paths(schema: DestinationSchema, kind: Kind, entry: EntryTabl
     keys = count_indirect_keys(entry)
     paths: set[tuple[str, ...]] = set()
     for transform in entry.transforms:
-        for path in find_transform_paths(transform):
+        for written in find_transform_paths(transform):
+            path = resolve_path(entry, written)
             peers = [kind]
             for name in path:
                 peers = _list_peer_kinds(schema, peers, name)

@@ -14,6 +14,7 @@ from typing import Any
 from urllib.parse import parse_qs, urljoin, urlsplit
 
 from ledger.infrahub.errors import IncompleteExtractionError
+from producers.config.paths import find_keys, split_path
 from producers.sources.http import RestClient, RestSettings
 from producers.sources.paging_hints import PagingHints, is_link, parse_hints
 
@@ -79,7 +80,7 @@ class PagedEndpoint:
         settings: The source's settings, which may say how the API pages.
         path: The endpoint's path below the API's root. It may have a query.
         params: Query parameters for every request.
-        keys: The keys under which a response may hold its rows, in order of preference.
+        keys: The dotted paths at which a response may hold its rows, in order of preference.
     """
 
     client: RestClient
@@ -107,9 +108,8 @@ class PagedEndpoint:
             content = "HTML instead of JSON" if response.text.lstrip().startswith("<") else "invalid JSON"
             advice = "check the source's url, and that no login page or proxy responds in its place"
             raise self.client.build_error(self.path, f"the server sent {content}", advice) from None
-        rows = self._extract_rows(body)
-        sections = body if isinstance(body, dict) else {}
-        envelope = {key: value for key, value in sections.items() if key not in self.keys}
+        content, envelope = self._split_body(body)
+        rows = self._extract_rows(content, body)
         hints = parse_hints(response, envelope, len(rows), self.settings)
 
         next_request = (
@@ -130,10 +130,25 @@ class PagedEndpoint:
             next_action=f"plan again; if the error persists, check the server and any proxy, or {_PAGING_ADVICE}",
         )
 
-    def _extract_rows(self, body: Any) -> list[Row]:
-        rows = body
-        if isinstance(body, dict):
-            rows = next((body[key] for key in self.keys if key in body), None)
+    def _split_body(self, body: Any) -> tuple[Any, dict[str, Any]]:
+        """Return what should be the rows of a response, and its other values, which may say how it pages.
+
+        For rows at ``data.items``, the total at ``data.total`` is among those values both there and as ``total``.
+        """
+        if not isinstance(body, dict):
+            return body, {}
+        found = (find_keys(body, split_path(path)) for path in self.keys)
+        keys = next(filter(None, found), None)
+        if keys is None:
+            return None, {}
+        envelope: dict[str, Any] = {}
+        content = body
+        for key in keys:
+            envelope |= {name: value for name, value in content.items() if name not in (keys[-1], *self.keys)}
+            content = content[key]
+        return content, envelope
+
+    def _extract_rows(self, rows: Any, body: Any) -> list[Row]:
         if isinstance(rows, dict):  # Observium, for example, keys its rows by id.
             rows = list(rows.values())
         if isinstance(rows, list) and all(isinstance(row, dict) for row in rows):

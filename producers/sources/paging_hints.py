@@ -16,6 +16,7 @@ from typing import Any
 
 import httpx
 
+from producers.config.paths import ABSENT, find_value, split_path
 from producers.sources.http import RestSettings
 
 # The patterns match whole keys after _normalise. "entrie" is the stem of "entries".
@@ -191,8 +192,5 @@ def _find_number(values: list[Any]) -> int | None:
 
 def _select_path(envelope: Any, path: str) -> list[Any]:
     """Return ``[value]`` for the value at a dotted path, or ``[]`` if the path does not exist."""
-    for key in path.split("."):
-        if not isinstance(envelope, dict) or key not in envelope:
-            return []
-        envelope = envelope[key]
-    return [envelope]
+    value = find_value(envelope, split_path(path))
+    return [] if value is ABSENT else [value]

@@ -74,9 +74,7 @@ class RestSource:
         paged = self._open_endpoint(endpoint, {})
         first = self._single_pages.pop(endpoint, None) or paged.fetch(FIRST_PAGE)
         on_doubt = partial(self._note_doubtful_read, endpoint)
-        if not first.has_ids:  # So it has rows.
-            yield from _add_ids(list(read_in_sequence(paged, first, on_doubt)))
-        elif first.next_request is not None and _can_overlap_pages(first, first.next_request, paged.offset_param):
+        if first.next_request is not None and _can_overlap_pages(first, first.next_request, paged.offset_param):
             # This starts again from the first row. The query may have more than the offset, such as a page size.
             yield from read_by_offset(self._open_endpoint(endpoint, first.next_request.query))
         else:
@@ -183,6 +181,10 @@ class LoggedSource(_DjangoSource, ABC):
 
     def is_logged(self, endpoint: str) -> bool:
         """Return whether the log reveals changes to what the mapping reads from an endpoint."""
+        if self._context.computes_column_names(
+            endpoint
+        ):  # It may read a value that the server derives, such as a count.
+            return False
         return side_effects.is_logged(self._get_resource(endpoint), self.find_field_names(endpoint))
 
     def has_known_fields(self, endpoint: str) -> bool:
@@ -276,16 +278,8 @@ def _count_expansions(path: tuple[str, ...]) -> int:
 
 
 def _can_overlap_pages(first: SourcePage, second: PageRequest, offset_param: str) -> bool:
-    """Return whether an API pages by offset, has a total, and sends enough rows for one of them to be an overlap."""
+    """Return whether an API pages by offset, has ids and a total, and sends enough rows for one to be an overlap."""
     size = len(first.rows)
     # Some APIs call an opaque cursor "offset", so check its value. From a link, it is a list of one text.
     is_offset = second.query.get(offset_param) in (size, [str(size)])
-    return is_offset and 1 < size < (first.hints.total or 0)
-
-
-def _add_ids(rows: list[Row]) -> Iterator[Row]:
-    """Use the first column that ends in ``_id`` as the row id, as infrahub-sync does, provided that it is unique."""
-    column = next((name for name in rows[0] if name.endswith("_id")), None)
-    if column is None or len({str(row.get(column)) for row in rows}) < len(rows):
-        return iter(rows)
-    return (row | {"id": row.get(column)} if row.get("id") is None else row for row in rows)
+    return is_offset and first.has_ids and 1 < size < (first.hints.total or 0)

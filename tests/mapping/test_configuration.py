@@ -89,7 +89,7 @@ def test_transform_of_a_nested_column_gives_a_warning(tmp_path: Path) -> None:
     document = _make_document(schema_mapping=_mapping_with_field(name="description", mapping="notes.text"))
     document["schema_mapping"][0]["transforms"] = [{"field": "notes.text", "expression": "{{ notes.text | trim }}"}]
     (warning,) = load_configuration(_write(tmp_path, document)).warnings
-    assert "no field can read the result 'notes.text'" in warning
+    assert "a nested value hides the result 'notes.text'" in warning
 
 
 def test_unknown_keys_warn_at_every_level(tmp_path: Path) -> None:

@@ -11,7 +11,7 @@ from ledger.core.schema import Attribute
 from producers.errors import InvalidRowError
 from producers.planner.extract.cells import convert_value
 from producers.planner.extract.mapping import FieldMapping
-from producers.planner.extract.references import RowId, UniqueId, parse_references
+from producers.planner.extract.references import PlainValues, RowId, UniqueId, parse_references
 from tests.support.fakes.reader import FakeDestination
 from tests.support.plans.planning import Rows, entry, mapped, operations, plan, write_config
 
@@ -82,10 +82,10 @@ async def test_none_clears_a_field_and_warns_if_it_replaces_a_value(tmp_path: Pa
     ],
 )
 def test_single_peers_lists_and_terminations_are_references(value: Any, many: bool, references: Any) -> None:
-    assert parse_references(value, many=many, field="x") == references
+    assert parse_references(value, many=many, field="x", plain=PlainValues(text="key", number="id")) == references
 
 
 @pytest.mark.parametrize(("value", "said"), [({"pk": 1, "name": "a"}, "its keys: pk, name"), (["a", "b"], "has 2")])
 def test_unusable_reference_says_what_was_found(value: Any, said: str) -> None:
     with pytest.raises(InvalidRowError, match=said):
-        parse_references(value, many=False, field="x")
+        parse_references(value, many=False, field="x", plain=PlainValues(text="key", number="id"))

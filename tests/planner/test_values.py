@@ -152,8 +152,8 @@ async def test_each_value_that_does_not_fit_the_schema_is_one_error(pipeline: Pi
     cases: list[dict[str, Any]] = [
         {"height": True},
         {"height": 1.5},
-        {"enabled": 1},
-        {"notes": 1},
+        {"enabled": 2},
+        {"notes": 1.5},
         {"network": "10.0.0.5/24"},
         {"address": "010.0.0.1"},
         {"mac": "00:11:22:aa:bb:cc\n"},

@@ -12,7 +12,7 @@ from ledger.core.schema import Attribute
 from ledger.infrahub.nodes import FieldSelection
 from producers.config_loader import load_configuration
 from producers.errors import SourceUnreadableError
-from producers.planner.extract.cells import convert_cell
+from producers.planner.extract.cells import convert_value
 from producers.planner.extract.mapping import FieldMapping
 from producers.sources.files import CsvSource
 from tests.support.fakes.reader import FakeDestination
@@ -37,7 +37,7 @@ from tests.support.plans.planning import entry, mapped, operations, plan
 )
 def test_cell_takes_the_type_of_its_attribute(kind: str, cell: str, value: Any) -> None:
     field = FieldMapping("x", ("x",), attribute=Attribute("x", kind))
-    assert repr(convert_cell(cell, field)) == repr(value)
+    assert repr(convert_value(cell, field, is_cell=True)) == repr(value)
 
 
 async def test_spreadsheet_export_is_planned_with_references_and_typed_filters(tmp_path: Path) -> None:

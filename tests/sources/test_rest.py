@@ -146,8 +146,7 @@ def test_nautobot_includes_mapped_fields_beside_those_of_the_user(server: RestSe
     [
         [[{"id": 1}, {"id": 2}]],
         [{"total_pages": 2, "next": "?page=2", "results": [{"id": 1}]}, {"total_pages": 2, "results": [{"id": 2}]}],
-        [{"count": 2, "interfaces": {"1": {"port_id": 1}, "2": {"port_id": 2}}}],
-        [[{"id": None, "port_id": 1}, {"id": None, "port_id": 2}]],
+        [{"count": 2, "interfaces": {"1": {"id": 1}, "2": {"id": 2}}}],
         [{"total_count": 2, "offset": offset, "interfaces": [{"id": offset + 1}]} for offset in (0, 1)],
         [{"links": {"next": "/?page=2"}, "results": [{"id": 1}]}, {"results": [{"id": 2}]}],
     ],

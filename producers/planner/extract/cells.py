@@ -1,6 +1,10 @@
-"""Conversion of a row's values, above all the text cells of CSV files, to the types that fields and filters need.
+"""Conversion of a row's values to the types of their fields, by one rule for all sources: nothing may be lost.
 
-A value that cannot be converted stays as it is, so that validation reports it with its row.
+"false" becomes a Boolean, "12" a Number and 4711 a Text. "007" does not become 7, and 17.1 does not become text,
+because the source may have written 17.10. Such a value stays as it is, so that validation reports it with its row.
+
+Before that, two notations are read. A CSV cell is blank for null and has commas for a list, and a transform may print a
+Python literal. Neither applies to other text, in which "Acme, Inc." is one name.
 """
 
 from __future__ import annotations
@@ -18,24 +22,52 @@ from producers.config.filters import CompiledFilter
 from producers.planner.extract.mapping import FieldMapping
 
 _BOOLEANS = {"true": True, "yes": True, "1": True, "false": False, "no": False, "0": False}
-_WHOLE_NUMBER = re.compile(r"([+-]?[0-9]{1,20})(?:\.0{1,2})?")
+_WHOLE_NUMBER = re.compile(r"([+-]?(?:0|[1-9][0-9]{0,19}))(?:\.0{1,2})?")
 """Three decimal places do not match, because ``1.000`` is a thousand in many locales."""
+_LEADING_ZEROS = re.compile(r"^([+-]?)0+(?=[0-9])")
+_MAX_TEXT_BITS = 256  # Python refuses to convert very long integers to text.
 
 
 def convert_value(value: Any, field: FieldMapping, *, is_cell: bool) -> Any:
     """Return a row's value as a value of the field. ``is_cell`` says that the source has no other type than text."""
-    if not isinstance(value, str):
-        is_json = field.attribute is not None and field.attribute.traits.type is ValueType.JSON
-        return value if is_json else _unwrap_choices(value)
-    if field.is_transformed:
-        value = _parse_rendered_text(value, field)
-        if not isinstance(value, str):
-            return value
-    if is_cell:
-        return convert_cell(value, field)
-    if not value.strip() and not _can_be_blank(field, value):
+    if field.is_transformed and isinstance(value, str):
+        value = _read_literal(value, field)
+    if is_cell and isinstance(value, str):
+        value = _read_cell(value, field)
+    if _get_type(field) is not ValueType.JSON:
+        value = _unwrap_choices(value)
+    if isinstance(value, str) and not value.strip() and not _can_be_blank(field, value):
         return None
-    return value if field.attribute is None else parse_if_number(field.attribute, value)
+    if field.attribute is None:
+        return value
+    if isinstance(value, str):
+        return _convert_text(value, field.attribute)
+    # YAML reads the constant 010 as 8, so its digits are lost already.
+    return _convert_whole_number(value, field.attribute) if type(value) is int and not field.is_static else value
+
+
+def _convert_text(text: str, attribute: Attribute) -> Any:
+    match attribute.traits.type:
+        case ValueType.NUMBER:
+            return _parse_number(text)
+        case ValueType.BOOLEAN:
+            return _BOOLEANS.get(text.strip().lower(), text)
+        case ValueType.LIST | ValueType.JSON:
+            return _parse_json(text)
+        case _:
+            return text
+
+
+def _convert_whole_number(number: int, attribute: Attribute) -> Any:
+    traits = attribute.traits
+    if traits.type is ValueType.BOOLEAN and number in (0, 1):
+        return bool(number)
+    is_plain_text = traits.type is ValueType.TEXT and traits.format is None  # A number is no date or address.
+    return str(number) if is_plain_text and number.bit_length() <= _MAX_TEXT_BITS else number
+
+
+def _get_type(field: FieldMapping) -> ValueType | None:
+    return None if field.attribute is None else field.attribute.traits.type
 
 
 def _unwrap_choices(value: Any) -> Any:
@@ -46,12 +78,10 @@ def _unwrap_choices(value: Any) -> Any:
     return value["value"] if is_choice else value
 
 
-def _parse_rendered_text(text: str, field: FieldMapping) -> Any:
-    """Return the value that a transform spells out, such as ``True`` or ``['a', 'b']``, unless the field is text."""
-    value_type = None if field.attribute is None else field.attribute.traits.type
+def _read_literal(text: str, field: FieldMapping) -> Any:
+    """Return the value that a transform spells out, such as ``None`` or ``['a', 'b']``, unless the field is text."""
+    value_type = _get_type(field)
     stripped = text.strip()
-    if value_type is ValueType.BOOLEAN and stripped.lower() in _BOOLEANS:
-        return _BOOLEANS[stripped.lower()]
     takes_collection = value_type in (ValueType.LIST, ValueType.JSON) or field.relationship is not None
     is_collection = takes_collection and stripped.startswith(("[", "{"))
     is_null = stripped == "None" and value_type in (ValueType.NUMBER, ValueType.BOOLEAN)
@@ -71,27 +101,20 @@ def _can_be_blank(field: FieldMapping, blank: str) -> bool:
     return attribute is not None and not attribute.regex and not check_value(attribute, blank)
 
 
-def convert_cell(cell: str, field: FieldMapping) -> Any:
-    """Return a cell as a value of the field. A blank cell is null, or an empty list of peers."""
+def _read_cell(cell: str, field: FieldMapping) -> Any:
+    """Return null or no peers for a blank cell, and the items of a cell for a field that takes several."""
     text = cell.strip()
-    if field.relationship is not None and field.relationship.cardinality == "many":
-        return _parse_list(text)
-    if not text or field.attribute is None:
-        return text or None
-    value_type = field.attribute.traits.type
-    if value_type is ValueType.NUMBER:
-        return _parse_number(text)
-    if value_type is ValueType.BOOLEAN:
-        return _BOOLEANS.get(text.lower(), cell)
-    if value_type is ValueType.LIST:
-        return _parse_list(text)
-    return _parse_json(text) if value_type is ValueType.JSON else cell
+    if field.relationship is not None:
+        return parse_list_cell(text) if field.relationship.cardinality == "many" else text or None
+    if not text:
+        return None
+    return parse_list_cell(text) if _get_type(field) is ValueType.LIST else cell
 
 
 def parse_if_number(attribute: Attribute, value: Any) -> Any:
-    """Return text such as ``"5"`` as a number if the attribute holds one, as Infrahub would for any source."""
+    """Return a document's text such as ``"5"`` as a number if the attribute holds one, as Infrahub would."""
     if attribute.traits.type is ValueType.NUMBER and isinstance(value, str):
-        return _parse_number(value.strip())
+        return _parse_padded_number(value)
     return value
 
 
@@ -100,7 +123,7 @@ def convert_for_filter(cell: str, condition: CompiledFilter) -> Any:
     if condition.operation not in ("==", "!=", "in", "not in"):
         return cell
     text = cell.strip()
-    conversions = {bool: _BOOLEANS.get(text.lower()), int: _parse_number(text), float: _parse_json(text)}
+    conversions = {bool: _BOOLEANS.get(text.lower()), int: _parse_padded_number(text), float: _parse_json(text)}
     values = condition.value if isinstance(condition.value, list) else [condition.value]
     for value in values:
         converted = conversions.get(type(value), cell or None)  # An empty cell equals null.
@@ -110,11 +133,18 @@ def convert_for_filter(cell: str, condition: CompiledFilter) -> Any:
 
 
 def _parse_number(text: str) -> int | str:
-    match = _WHOLE_NUMBER.fullmatch(text)
+    """Return the whole number that a text spells without leading zeros, or else the text."""
+    match = _WHOLE_NUMBER.fullmatch(text.strip())
     return int(match[1]) if match else text
 
 
-def _parse_list(text: str) -> Any:
+def _parse_padded_number(text: str) -> int | str:
+    """Return 7 for "007" too, for a comparison or for text that a person has written as a number."""
+    return _parse_number(_LEADING_ZEROS.sub(r"\1", text.strip()))
+
+
+def parse_list_cell(text: str) -> Any:
+    """Return the items of a cell, which has a JSON array or separates them by commas."""
     if text.startswith("["):
         return _parse_json(text)
     return [part.strip() for part in text.split(",") if part.strip()]

@@ -8,10 +8,12 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass
+from dataclasses import field as dataclass_field
 from functools import cache, cached_property, partial
 from itertools import chain
 from typing import Any
 
+from ledger.core.attribute_kinds import ValueType
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.schema import TEMPLATE_FIELD, Attribute, DestinationSchema, KeyPath, Kind, Relationship
 from ledger.core.text import with_close_match
@@ -21,7 +23,8 @@ from ledger.plan.errors import SchemaMismatchError, SecretValueRefusedError
 from ledger.plan.keys import get_candidate_keys
 from ledger.plan.manifest import DriftPolicy
 from producers.config.filters import CompiledFilter, compile_filter
-from producers.config.model import EntryTable, FieldTable, SyncConfiguration
+from producers.config.model import EntryTable, FieldTable, ReferenceBy, SyncConfiguration
+from producers.config.paths import ColumnPath, split_path
 from producers.config.transforms import CompiledTransform, compile_transform
 from producers.errors import PlanRefusedError
 
@@ -45,6 +48,7 @@ class FieldMapping:
         static: The value for all rows, if ``is_static``. It can be None.
         is_transformed: Whether the path starts at a column that a transform sets.
         reference: The kind or generic that the configuration gives for the peers of a relationship.
+        reference_by: What a plain value in the relationship is, if the configuration says so.
         on_drift: The field's own policy for manual edits, if it has one.
         create_only: Whether only a create sets the field.
         attribute, relationship: The field in the schema. Exactly one of them is set.
@@ -56,6 +60,7 @@ class FieldMapping:
     is_static: bool = False
     is_transformed: bool = False
     reference: str | None = None
+    reference_by: ReferenceBy | None = None
     on_drift: DriftPolicy | None = None
     create_only: bool = False
     attribute: Attribute | None = None
@@ -69,7 +74,13 @@ class FieldMapping:
 
 @dataclass(frozen=True)
 class EntryMapping:
-    """A compiled mapping entry. ``index`` is its position in the file."""
+    """A compiled mapping entry.
+
+    Attributes:
+        index: Its position in the file.
+        for_each: The paths of the nested lists whose items are its rows, from the outside in.
+        id_column: The paths whose values are the id of a row, if the configuration names them.
+    """
 
     index: int
     kind: str
@@ -77,11 +88,24 @@ class EntryMapping:
     filters: tuple[CompiledFilter, ...]
     transforms: tuple[CompiledTransform, ...]
     fields: tuple[FieldMapping, ...]
+    for_each: tuple[str, ...] = ()
+    id_column: tuple[str, ...] = ()
+
+    @cached_property
+    def row_set(self) -> str:
+        """The name of the entry's rows, within which their ids count: ``devices``, or ``devices[ports]``."""
+        return format_row_set(self.endpoint, self.for_each)
+
+    @cached_property
+    def id_paths(self) -> tuple[ColumnPath, ...]:
+        """The paths of a row's id. A nested row has no default, because its ``id`` may count only within its parent."""
+        default = () if self.for_each else ("id",)
+        return tuple(map(split_path, self.id_column or default))
 
     @property
     def label(self) -> str:
         """The entry's name in reviews and errors."""
-        return f"{self.index}:{self.endpoint}"
+        return f"{self.index}:{self.row_set}"
 
     @property
     def is_constant(self) -> bool:
@@ -96,6 +120,11 @@ class EntryMapping:
     def get_field(self, name: str) -> FieldMapping:
         """Return a field that the entry maps."""
         return next(field for field in self.fields if field.name == name)
+
+
+def format_row_set(endpoint: str, for_each: Sequence[str]) -> str:
+    """Return the name of the rows in nested lists of an endpoint. Claims record it, so it must not change."""
+    return endpoint + "".join(f"[{path}]" for path in for_each)
 
 
 @dataclass(frozen=True)
@@ -143,11 +172,13 @@ class CompiledMapping:
     Attributes:
         kinds: The mapped kinds, in order of first appearance.
         order: The order of kinds that the configuration prescribes. It is empty if the planner is to choose.
+        peer_identifiers: The identifiers of the kinds whose entries map no rows.
     """
 
     schema: DestinationSchema
     kinds: Mapping[str, KindMapping]
     order: tuple[str, ...]
+    peer_identifiers: Mapping[str, tuple[str, ...]] = dataclass_field(default_factory=dict)
 
     @property
     def entries(self) -> tuple[EntryMapping, ...]:
@@ -160,6 +191,24 @@ class CompiledMapping:
         """A cached function ``(kind, field, peer_kind)`` that returns the peer's end of a link, if it has one."""
         return cache(partial(_find_reverse, self.schema))
 
+    @cached_property
+    def get_number_meaning(self) -> Callable[[str], ReferenceBy | None]:
+        """A cached function that returns what a whole number is in a reference to a kind, or None if unclear."""
+        return cache(self._find_number_meaning)
+
+    def _find_number_meaning(self, reference: str) -> ReferenceBy | None:
+        # A number that is only a part of the key counts too. VLAN 100 of some group must not be taken for row 100.
+        kinds = self.schema.concrete_kinds(reference)
+        numeric = [kind for kind in kinds if self._has_numeric_key(kind)]
+        if not numeric:
+            return "id"
+        return "key" if len(numeric) == len(kinds) else None
+
+    def _has_numeric_key(self, kind: str) -> bool:
+        attributes = self.schema.kinds[kind].attributes
+        key = [attributes[name] for name in self.get_identifiers(kind) if name in attributes]
+        return any(attribute.traits.type is ValueType.NUMBER for attribute in key)
+
     def has_field(self, kind: str, name: str) -> bool:
         """Return whether any entry maps a field of a kind."""
         return kind in self.kinds and name in self.kinds[kind].fields
@@ -171,6 +220,8 @@ class CompiledMapping:
         """
         if kind in self.kinds:
             return self.kinds[kind].identifiers
+        if kind in self.peer_identifiers:
+            return self.peer_identifiers[kind]
         definition = self.schema.kinds.get(kind)
         if definition is None:
             return ()
@@ -245,13 +296,14 @@ def compile_mapping(config: SyncConfiguration, schema: DestinationSchema) -> Com
         compiled = compiler.compile_kind(name)
         if compiled is not None:
             kinds[name] = compiled
+    peer_identifiers = compiler.compile_peer_entries()
     if compiler.errors:
         raise PlanRefusedError(
             f"The mapping of {config.name} does not fit the destination's schema.",
             findings=[finding for error in compiler.errors for finding in error.findings],
             next_action="correct the mapping, or load the schema that it was written for",
         )
-    return CompiledMapping(schema=schema, kinds=kinds, order=tuple(config.order))
+    return CompiledMapping(schema=schema, kinds=kinds, order=tuple(config.order), peer_identifiers=peer_identifiers)
 
 
 def _build_adapter_entry(kind: Kind, tables: Sequence[EntryTable]) -> EntryTable:
@@ -335,6 +387,33 @@ class _Compiler:
             default_namespace_only=has_namespace(kind) and NAMESPACE_FIELD not in mapped_fields,
         )
 
+    def compile_peer_entries(self) -> dict[str, tuple[str, ...]]:
+        """Return the identifiers that the entries without rows declare, by kind."""
+        identifiers: dict[str, tuple[str, ...]] = {}
+        for index, table in enumerate(self._config.schema_mapping):
+            if not self._config.is_peer_entry(table):
+                continue
+            if table.name not in self._schema.kinds:
+                self._reject_kind(table.name, index=index)
+            elif table.identifiers and self._check_peer_identifiers(index, table):
+                for name in self._schema.concrete_kinds(table.name):
+                    namespace = [NAMESPACE_FIELD] if has_namespace(self._schema.kinds[name]) else []
+                    identifiers.setdefault(name, tuple(dict.fromkeys([*table.identifiers, *namespace])))
+        return identifiers
+
+    def _check_peer_identifiers(self, index: int, table: EntryTable) -> bool:
+        kind = self._schema.kinds[table.name]
+        known = [*(name for name, item in kind.attributes.items() if not item.is_secret), *kind.relationships]
+        unknown = [with_close_match(name, known) for name in table.identifiers or () if name not in known]
+        for hint in unknown:
+            self._add_error(
+                f"{kind.kind} has no field {hint} that can identify it.",
+                checked=f"schema_mapping.{index} ({kind.kind}).identifiers",
+                expected="fields that the destination's schema has, other than passwords",
+                found=hint,
+            )
+        return not unknown
+
     def _reject_kind(self, name: str, *, index: int) -> None:
         if name in self._schema.kinds:
             problem = "is a generic and cannot be written"
@@ -388,6 +467,8 @@ class _Compiler:
             filters=tuple(compile_filter(item) for item in table.filters),
             transforms=tuple(compile_transform(item) for item in table.transforms),
             fields=tuple(field for field in fields if field is not None),
+            for_each=tuple(table.for_each),
+            id_column=tuple(table.id_column),
         )
 
     def _compile_field(self, index: int, table: FieldTable, kind: Kind, transformed: set[str]) -> FieldMapping | None:
@@ -413,14 +494,15 @@ class _Compiler:
             )
         if relationship is not None and not self._check_reference(location, table, relationship):
             return None
-        path = tuple(table.mapping.split(".")) if table.mapping is not None else ()
+        path = split_path(table.mapping) if table.mapping is not None else ()
         return FieldMapping(
             name=table.name,
             path=path,
-            is_transformed=bool(path) and path[0] in transformed,
+            is_transformed=bool(path) and not transformed.isdisjoint([path[0], table.mapping]),
             static=table.static,
             is_static=table.has_static,
             reference=table.reference,
+            reference_by=table.reference_by,
             on_drift=table.on_drift,
             create_only=table.create_only,
             attribute=attribute,

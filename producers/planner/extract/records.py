@@ -69,8 +69,9 @@ class SourceRecord:
     Records are hashed by object identity, because two rows with the same content are still two rows.
 
     Attributes:
-        row_number: The row's number in its endpoint, from 1.
-        row_id: The row's own ``id``, if it has one.
+        row_number: The row's number in its endpoint, from 1. A row from a nested list has that of its parent.
+        item_numbers: The row's number in each nested list, from the outside in.
+        row_id: The row's own id, if it has one.
         url_type: The object type in the row's own URL.
         values: Attributes in normal form. Fields that the row lacks are omitted.
         defaulted: Optional attributes that are null in the row, and have their default in ``values``.
@@ -84,6 +85,7 @@ class SourceRecord:
 
     entry: EntryMapping
     row_number: int
+    item_numbers: tuple[int, ...] = ()
     row_id: str | None = None
     url_type: str | None = None
     values: dict[str, Any] = field(default_factory=dict)
@@ -107,9 +109,14 @@ class SourceRecord:
         return self.describe(None)
 
     @property
+    def position(self) -> str:
+        """What tells the record's row from all others of this read, such as ``devices row 3``."""
+        return format_position(self.entry.row_set, self.row_number, self.item_numbers)
+
+    @property
     def location(self) -> str:
         """The record's place in the source, such as ``devices row 3, id 17``."""
-        place = self.origin or f"{self.entry.endpoint} row {self.row_number}"
+        place = self.origin or self.position
         return place if self.row_id is None else f"{place}, id {escape_text(self.row_id)}"
 
     def describe(self, ref: ObjectRef | None) -> str:
@@ -120,6 +127,16 @@ class SourceRecord:
         return f"{name} ({self.location})"
 
 
+def format_row_number(row_number: int, item_numbers: tuple[int, ...]) -> str:
+    """Return ``3`` for the third row of an endpoint, and ``3.2`` for the second item of a list in that row."""
+    return ".".join(map(str, (row_number, *item_numbers)))
+
+
+def format_position(row_set: str, row_number: int, item_numbers: tuple[int, ...]) -> str:
+    """Return a row's place in the source, such as ``devices[ports] row 3.2``."""
+    return f"{row_set} row {format_row_number(row_number, item_numbers)}"
+
+
 UNKNOWN_PART = "?"
 """Stands for a part of a name that a row does not give."""
 
@@ -128,14 +145,14 @@ class ExcludedRow(NamedTuple):
     """A row that a filter of an entry has excluded.
 
     Attributes:
-        row_number, url_type: As in a record.
+        position, url_type: As in a record.
         name: The object's name, as far as the row gives it without transforms.
         earlier: The exclusion of the same row by an earlier entry of the same kind.
     """
 
     entry: EntryMapping
     filter: str
-    row_number: int
+    position: str
     url_type: str | None
     name: str
     earlier: ExcludedRow | None = None

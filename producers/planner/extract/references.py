@@ -1,12 +1,18 @@
-"""The two ways in which a source row refers to a peer: by the id of the peer's row, or by the peer's name."""
+"""The two ways in which a source row refers to a peer: by the id of the peer's row, or by the peer's name.
+
+``{"id": 7}`` is always an id. Text is a name, and a whole number is an id unless the peer's key has a number too.
+A field's ``reference_by`` overrides both of these defaults. What the rows happen to contain never decides.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 
 from ledger.core.text import escape_text
+from ledger.plan.values import normalise_float
+from producers.config.model import ReferenceBy
 from producers.errors import InvalidRowError
 from producers.sources.object_types import is_same_type, parse_type_name, parse_url_type
 
@@ -44,6 +50,11 @@ class RowId:
 
 
 @dataclass(frozen=True, slots=True)
+class ParentRow(RowId):
+    """A reference from an item of a nested list to the row around it, which needs no id. ``text`` is its position."""
+
+
+@dataclass(frozen=True, slots=True)
 class UniqueId:
     """A reference to a peer by name: the parts of its identity joined by ``__``, as in ``sw1__eth0``.
 
@@ -56,7 +67,14 @@ class UniqueId:
 Reference = RowId | UniqueId
 
 
-def parse_references(value: Any, *, many: bool, field: str) -> tuple[Reference, ...] | None:
+class PlainValues(NamedTuple):
+    """What text and whole numbers are in the references of one field. None means that a number could be either."""
+
+    text: ReferenceBy
+    number: ReferenceBy | None
+
+
+def parse_references(value: Any, *, many: bool, field: str, plain: PlainValues) -> tuple[Reference, ...] | None:
     """Return the distinct references in a row's value, or None if the value is null.
 
     One peer stands for a list of one, and the reverse.
@@ -65,6 +83,7 @@ def parse_references(value: Any, *, many: bool, field: str) -> tuple[Reference, 
         value: The value in the row.
         many: Whether the relationship has cardinality many.
         field: The relationship's name, for error messages.
+        plain: How to read a value that is not an object.
 
     Raises:
         InvalidRowError: The value is not a reference, or does not fit the cardinality.
@@ -72,7 +91,7 @@ def parse_references(value: Any, *, many: bool, field: str) -> tuple[Reference, 
     if value is None:
         return None
     items = value if isinstance(value, list) else [value]
-    references = tuple(dict.fromkeys(_parse_reference(item, field) for item in items))
+    references = tuple(dict.fromkeys(_parse_reference(item, field, plain) for item in items))
     if many:
         return references
     if len(references) > 1:
@@ -81,12 +100,6 @@ def parse_references(value: Any, *, many: bool, field: str) -> tuple[Reference, 
             next_action="choose one with a transform, such as {{ peers | first }}",
         )
     return references or None
-
-
-def parse_static_references(value: Any, *, many: bool, field: str) -> tuple[Reference, ...] | None:
-    """Return the references in a ``static`` value, where a number names a peer."""
-    names = [_stringify_number(item) for item in value] if isinstance(value, list) else _stringify_number(value)
-    return parse_references(names, many=many, field=field)
 
 
 def format_row_id(value: Any) -> str | None:
@@ -99,15 +112,24 @@ def encode_reference(reference: Reference) -> dict[str, str]:
     return {"id" if isinstance(reference, RowId) else "unique_id": reference.text}
 
 
-def _stringify_number(value: Any) -> Any:
-    return str(value) if isinstance(value, int | float) and not isinstance(value, bool) else value
-
-
-def _parse_reference(item: Any, field: str) -> Reference:
+def _parse_reference(item: Any, field: str, plain: PlainValues) -> Reference:
+    if isinstance(item, Mapping):
+        return _parse_object(item, field)
     if isinstance(item, str):
-        return UniqueId(item)
-    if not isinstance(item, Mapping):
+        return RowId(item) if plain.text == "id" else UniqueId(item)
+    number = normalise_float(item) if isinstance(item, float) else item
+    if type(number) is not int:
         raise _build_shape_error(field, f"a value of type {type(item).__name__}")
+    if plain.number is None:
+        raise InvalidRowError(
+            f"The number in the reference {field!r} could be a row id or a key, because only some of the peer's kinds "
+            "have a numeric key.",
+            next_action="set reference_by to id or to key on this field",
+        )
+    return RowId(str(number)) if plain.number == "id" else UniqueId(str(number))
+
+
+def _parse_object(item: Mapping[str, Any], field: str) -> RowId:
     peer = item
     if "id" not in item and "object_id" in item:  # A cable's termination wraps its peer.
         peer = item["object"] if isinstance(item.get("object"), Mapping) else {}
@@ -122,5 +144,5 @@ def _build_shape_error(field: str, found: str) -> InvalidRowError:
     return InvalidRowError(
         f"The reference {field!r} cannot be read from {found}. It must be "
         """{"id": ...} with the id of the peer's row, or the peer's identity as text, with its parts joined by __.""",
-        next_action="correct the mapping of this field",
+        next_action="correct the mapping of this field; if it leads to a plain id, add reference_by: id",
     )

@@ -19,7 +19,7 @@ from ledger.plan.manifest import SourceSnapshotRecord
 from ledger.plan.snapshots import SnapshotWriter, TableWriter, build_column_error, get_column_type
 from ledger.plan.values import check_value
 from producers.planner.extract.mapping import CompiledMapping
-from producers.planner.extract.records import NodeRecord, SourceRecord, build_value_error
+from producers.planner.extract.records import NodeRecord, SourceRecord, build_value_error, format_row_number
 from producers.planner.extract.references import encode_reference
 
 _Writer = TypeVar("_Writer", bound=TableWriter)
@@ -74,7 +74,7 @@ class SnapshotSet:
         row: dict[str, Any] = dict(record.values)
         for name, references in record.references.items():
             row[name] = [encode_reference(reference) for reference in references]
-        source_id = record.row_id if record.row_id is not None else str(record.row_number)
+        source_id = record.row_id or format_row_number(record.row_number, record.item_numbers)
         self._source[record.kind].write(source_id, row)
 
     def add_node(self, node: NodeRecord) -> None:

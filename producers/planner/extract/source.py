@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from ledger.core.errors import ApplyLedgerError, RefusalError
@@ -17,6 +17,7 @@ from ledger.plan.errors import UnserializablePayloadValueError
 from ledger.plan.report import EndpointRows
 from ledger.plan.values import matches_only_at_start, normal_form
 from producers.config.filters import CompiledFilter
+from producers.config.paths import ABSENT, ColumnPath, find_value, get_path_value
 from producers.config.transforms import apply_transforms
 from producers.errors import InvalidRowError
 from producers.planner.extract.cells import convert_for_filter, convert_value
@@ -31,23 +32,19 @@ from producers.planner.extract.records import (
     share_text,
 )
 from producers.planner.extract.references import (
+    ParentRow,
+    PlainValues,
     Reference,
     RowId,
     UniqueId,
-    format_row_id,
     parse_references,
-    parse_static_references,
 )
+from producers.planner.extract.rows import RowSet, SourceRow, read_row_id
 from producers.planner.extract.snapshots import SnapshotSet
 from producers.sources import Source
 from producers.sources.object_types import parse_type_name, parse_url_type
 
-
-class _Absent:
-    """A sentinel for a field that a row lacks, as opposed to a null."""
-
-
-ABSENT = _Absent()
+__all__ = ["ABSENT", "SourceSide", "get_path_value", "load_source"]
 
 
 @dataclass(slots=True)
@@ -57,9 +54,10 @@ class SourceSide:
     Attributes:
         filtered: The number of rows that each entry's filters excluded, by entry index.
         excluded: Those rows, so that an error can say why a peer is missing.
-        rows: Row counts by endpoint.
+        rows: Row counts by row set.
+        without_id: The number of selected rows that have no id, by entry index.
         seen_fields: The ``(entry index, field)`` pairs that at least one selected row has.
-        seen_filter_paths: The ``(endpoint, path)`` pairs of filters that at least one row has.
+        seen_filter_paths: The ``(row set, path)`` pairs of filters that at least one row has.
         incomplete_read: Why rows may be missing although the read succeeded, as a clause. Deletes are then held.
         cleared: The number of values that transforms replaced with null, by entry index and column.
     """
@@ -68,6 +66,7 @@ class SourceSide:
     filtered: Counter[int] = field(default_factory=Counter)
     excluded: ExcludedRows = field(default_factory=dict)
     rows: dict[str, EndpointRows] = field(default_factory=dict)
+    without_id: Counter[int] = field(default_factory=Counter)
     seen_fields: set[tuple[int, str]] = field(default_factory=set)
     seen_filter_paths: set[tuple[str, tuple[str, ...]]] = field(default_factory=set)
     incomplete_read: str | None = None
@@ -83,12 +82,12 @@ class SourceSide:
 
     def _warn_about_filters(self, mapping: CompiledMapping) -> Iterator[str]:
         for entry in mapping.entries:
-            if not self.rows[entry.endpoint].read:
+            if not self.rows[entry.row_set].read:
                 continue
             for path in sorted({condition.path for condition in entry.filters}):
-                if (entry.endpoint, path) not in self.seen_filter_paths:
+                if (entry.row_set, path) not in self.seen_filter_paths:
                     location = f"schema_mapping.{entry.index} ({entry.kind}).filters"
-                    yield f"{location}: no row of {entry.endpoint} has {'.'.join(path)}"
+                    yield f"{location}: no row of {entry.row_set} has {'.'.join(path)}"
 
     def _warn_about_fields(self, mapping: CompiledMapping) -> Iterator[str]:
         entries_with_rows = {record.entry.index for record in self.records}
@@ -100,7 +99,7 @@ class SourceSide:
                     continue
                 if (entry.index, mapped.name) not in self.seen_fields:
                     location = f"schema_mapping.{entry.index} ({entry.kind}).{mapped.name}"
-                    yield f"{location}: no row of {entry.endpoint} has {mapped.dotted_path}"
+                    yield f"{location}: no row of {entry.row_set} has {mapped.dotted_path}"
 
     def _warn_about_cleared(self, mapping: CompiledMapping) -> Iterator[str]:
         for (index, column), count in sorted(self.cleared.items()):
@@ -140,30 +139,45 @@ def load_source(
         ApplyLedgerError: The source cannot be read.
     """
     side = SourceSide()
-    entries_by_endpoint: dict[str, list[EntryMapping]] = {}
-    for entry in mapping.entries:
-        entries_by_endpoint.setdefault(entry.endpoint, []).append(entry)
-    total = _count_rows(source, entries_by_endpoint)
     is_text = getattr(source, "YIELDS_TEXT", False)  # Every value is a string, as in a CSV file.
+    row_sets_by_endpoint = _group_entries(mapping, is_text=is_text)
+    total = _count_rows(source, row_sets_by_endpoint)
+    builder = _RecordBuilder(mapping, side, is_text=is_text)
     links = LinkPool()
+    read: Counter[str] = Counter()
+    left_out: Counter[str] = Counter()
     done = 0
-    for endpoint, entries in entries_by_endpoint.items():
-        read = left_out = 0
-        for number, row in _read_rows(source, endpoint):
-            candidates = [_build_record(mapping, entry, number, row, side, is_text=is_text) for entry in entries]
-            records = [record for record in candidates if record is not None]
-            for record in records:
-                record.references = links.share(record.references)
-                side.records.append(record)
-                snapshots.add_source_record(record)
-            if not records:
-                left_out += 1
-            read += 1
+    for endpoint, row_sets in row_sets_by_endpoint.items():
+        for source_row in _read_rows(source, endpoint):
+            rows = ((row_set, row) for row_set in row_sets for row in row_set.expand(source_row))
+            for row_set, row in rows:
+                records = builder.build_records(row_set.entries, row)
+                for record in records:
+                    record.references = links.share(record.references)
+                    side.records.append(record)
+                    snapshots.add_source_record(record)
+                read[row_set.name] += 1
+                left_out[row_set.name] += not records
             done += 1
             progress(done, max(total, done) if total else total)  # The source may have grown since it was counted.
-        side.rows[endpoint] = EndpointRows(read=read, left_out=left_out)
-    side.incomplete_read = getattr(source, "incomplete_read", None)  # A source knows this only after the read.
+        for row_set in row_sets:
+            side.rows[row_set.name] = EndpointRows(read=read[row_set.name], left_out=left_out[row_set.name])
+            if row_set.lacks_list:
+                side.incomplete_read = f"no row has the list that for_each names in {row_set.name}"
+    # A source knows this only after the read.
+    side.incomplete_read = getattr(source, "incomplete_read", None) or side.incomplete_read
     return side
+
+
+def _group_entries(mapping: CompiledMapping, *, is_text: bool) -> dict[str, list[RowSet]]:
+    """Return the row sets of each endpoint."""
+    entries_by_name: dict[str, list[EntryMapping]] = {}
+    for entry in mapping.entries:
+        entries_by_name.setdefault(entry.row_set, []).append(entry)
+    row_sets: dict[str, list[RowSet]] = {}
+    for entries in entries_by_name.values():
+        row_sets.setdefault(entries[0].endpoint, []).append(RowSet(entries, is_text=is_text))
+    return row_sets
 
 
 def _count_rows(source: Source, endpoints: Iterable[str]) -> int | None:
@@ -173,96 +187,120 @@ def _count_rows(source: Source, endpoints: Iterable[str]) -> int | None:
     return sum(known) if len(known) == len(counts) else None
 
 
-def _read_rows(source: Source, endpoint: str) -> Iterator[tuple[int, Mapping[str, Any]]]:
-    """Yield an endpoint's rows, numbered from 1, checking for repeated ids and a wrong total."""
+def _read_rows(source: Source, endpoint: str) -> Iterator[SourceRow]:
+    """Yield an endpoint's rows, numbered from 1, checking for a wrong total."""
     # Count again, because the source may have changed while other endpoints were read.
     expected = None if getattr(source, "VERIFIES_READS", False) else source.count(endpoint)
-    seen: set[str] = set()
     number = 0
-    for number, row in enumerate(source.rows(endpoint), start=1):
-        row_id = format_row_id(row.get("id"))
-        if row_id is not None:
-            if row_id in seen:
-                raise _build_incomplete_error(endpoint, f"id {escape_text(row_id)} again in row {number}")
-            seen.add(row_id)
-        yield number, row
+    for number, columns in enumerate(source.rows(endpoint), start=1):
+        yield SourceRow(columns, endpoint, number)
     if expected is not None and number != expected:
-        raise _build_incomplete_error(endpoint, f"{number} rows after counting {expected}")
-
-
-def _build_incomplete_error(endpoint: str, found: str) -> IncompleteExtractionError:
-    return IncompleteExtractionError(
-        f"The source endpoint {endpoint} returned {found}, which makes the read unreliable.",
-        next_action="check that row ids are unique, and plan again when the source is idle",
-    )
-
-
-def _build_record(
-    mapping: CompiledMapping,
-    entry: EntryMapping,
-    number: int,
-    row: Mapping[str, Any],
-    side: SourceSide,
-    *,
-    is_text: bool,
-) -> SourceRecord | None:
-    """Return the record of a row, or None if a filter excludes it. Note in ``side`` what the warnings need."""
-    record = SourceRecord(entry=entry, row_number=number, url_type=parse_url_type(row))
-    _set_row_id(row.get("id"), record)
-    try:
-        condition = _find_excluding_filter(entry, row, side, is_text=is_text)
-        if condition is not None:
-            side.filtered[entry.index] += 1
-            _note_excluded_row(mapping, record, row, condition, side.excluded)
-            return None
-        # Transforms work on a copy, so other entries of this endpoint see the original row.
-        transformed = apply_transforms(entry.transforms, row) if entry.transforms else row
-    except ApplyLedgerError as exc:
-        record.errors += (_add_row_context(exc, record),)
-        record.invalid_fields |= {mapped.name for mapped in entry.fields}
-        return record
-    for column in {transform.field for transform in entry.transforms}:
-        if transformed[column] is None and row.get(column) is not None:
-            side.cleared[entry.index, column] += 1
-    for mapped in entry.fields:
-        try:
-            if _extract_field(mapped, transformed, record, is_text=is_text):
-                side.seen_fields.add((entry.index, mapped.name))
-        except ApplyLedgerError as exc:
-            record.errors += (_add_row_context(exc, record).about(mapped.name),)
-            record.invalid_fields |= {mapped.name}
-    return record
-
-
-def _find_excluding_filter(
-    entry: EntryMapping, row: Mapping[str, Any], side: SourceSide, *, is_text: bool
-) -> CompiledFilter | None:
-    """Return the first filter that a row fails. Note in ``side`` which of the filtered columns the row has."""
-    for condition in entry.filters:
-        with suppress(InvalidRowError):  # For a filter, a path below a plain value is merely absent.
-            if get_path_value(row, condition.path) is not ABSENT:
-                side.seen_filter_paths.add((entry.endpoint, condition.path))
-    convert = convert_for_filter if is_text else None
-    return next((condition for condition in entry.filters if not condition.matches(row, convert)), None)
-
-
-def _note_excluded_row(
-    mapping: CompiledMapping,
-    record: SourceRecord,
-    row: Mapping[str, Any],
-    condition: CompiledFilter,
-    excluded: ExcludedRows,
-) -> None:
-    entry = record.entry
-    identifiers = mapping.kinds[entry.kind].declared_identifiers
-    name = _guess_name(entry, row, identifiers)
-    for reference in _list_references_to(record, row, identifiers) or [UniqueId(name)]:
-        earlier = excluded.get((entry.kind, reference))
-        if earlier is not None and (earlier.entry.endpoint, earlier.row_number) != (entry.endpoint, record.row_number):
-            earlier = None  # Another row with the same name.
-        excluded[entry.kind, reference] = ExcludedRow(
-            entry, condition.text, record.row_number, record.url_type, name, earlier
+        raise IncompleteExtractionError(
+            f"The source endpoint {endpoint} returned {number} rows after counting {expected}, "
+            "which makes the read unreliable.",
+            next_action="plan again when the source is idle",
         )
+
+
+class _RecordBuilder:
+    """Turns rows into records, and notes in ``side`` what the warnings and later errors need."""
+
+    def __init__(self, mapping: CompiledMapping, side: SourceSide, *, is_text: bool) -> None:
+        self._mapping = mapping
+        self._side = side
+        self._is_text = is_text
+        self._endpoints_with_lists = {entry.endpoint for entry in mapping.entries if entry.for_each}
+
+    def build_records(self, entries: Iterable[EntryMapping], row: SourceRow) -> list[SourceRecord]:
+        """Return a record for each entry whose filters select a row."""
+        candidates = [self._build_record(entry, row) for entry in entries]
+        return [record for record in candidates if record is not None]
+
+    def _build_record(self, entry: EntryMapping, row: SourceRow) -> SourceRecord | None:
+        side, columns = self._side, row.columns
+        record = SourceRecord(entry, row.number, row.item_numbers, url_type=parse_url_type(columns))
+        _set_row_id(row, record)
+        try:
+            condition = self._find_excluding_filter(entry, columns)
+            if condition is not None:
+                side.filtered[entry.index] += 1
+                self._note_excluded_row(record, columns, condition)
+                return None
+            # Transforms work on a copy, so other entries of this endpoint see the original row.
+            transformed = apply_transforms(entry.transforms, columns) if entry.transforms else columns
+        except ApplyLedgerError as exc:
+            record.errors += (_add_row_context(exc, record),)
+            record.invalid_fields |= {mapped.name for mapped in entry.fields}
+            return record
+        if record.row_id is None:
+            side.without_id[entry.index] += 1
+        for column in {transform.field for transform in entry.transforms}:
+            if transformed[column] is None and columns.get(column) is not None:
+                side.cleared[entry.index, column] += 1
+        for mapped in entry.fields:
+            try:
+                if self._extract_field(mapped, row, transformed, record):
+                    side.seen_fields.add((entry.index, mapped.name))
+            except ApplyLedgerError as exc:
+                record.errors += (_add_row_context(exc, record).about(mapped.name),)
+                record.invalid_fields |= {mapped.name}
+        return record
+
+    def _find_excluding_filter(self, entry: EntryMapping, columns: Mapping[str, Any]) -> CompiledFilter | None:
+        """Return the first filter that a row fails, and note which of the filtered columns the row has."""
+        for condition in entry.filters:
+            with suppress(InvalidRowError):  # For a filter, a path below a plain value is merely absent.
+                if get_path_value(columns, condition.path) is not ABSENT:
+                    self._side.seen_filter_paths.add((entry.row_set, condition.path))
+        convert = convert_for_filter if self._is_text else None
+        return next((condition for condition in entry.filters if not condition.matches(columns, convert)), None)
+
+    def _note_excluded_row(self, record: SourceRecord, columns: Mapping[str, Any], condition: CompiledFilter) -> None:
+        entry, position, excluded = record.entry, record.position, self._side.excluded
+        identifiers = self._mapping.kinds[entry.kind].declared_identifiers
+        name = _guess_name(entry, columns, identifiers)
+        references = _list_references_to(record, columns, identifiers) or [UniqueId(name)]
+        if entry.endpoint in self._endpoints_with_lists:
+            references.append(ParentRow(position))
+        for reference in references:
+            earlier = excluded.get((entry.kind, reference))
+            if earlier is not None and earlier.position != position:
+                earlier = None  # Another row with the same name.
+            excluded[entry.kind, reference] = ExcludedRow(
+                entry, condition.text, position, record.url_type, name, earlier
+            )
+
+    def _extract_field(
+        self, mapped: FieldMapping, row: SourceRow, transformed: Mapping[str, Any], record: SourceRecord
+    ) -> bool:
+        """Copy a field's value to the record, and return whether the row has the field."""
+        value = mapped.static if mapped.is_static else get_path_value(transformed, mapped.path)
+        if value is ABSENT:
+            return False
+        if mapped.relationship is not None and (ancestor := row.find_ancestor(value)):
+            _set_references(record, mapped.name, (ParentRow(ancestor.position),))
+            return True
+        value = convert_value(value, mapped, is_cell=self._is_text and not mapped.is_static)
+        if mapped.attribute is not None:
+            _set_attribute(record, mapped.attribute, value)
+        else:
+            _set_references(record, mapped.name, self._parse_references(mapped, value, transformed))
+        return True
+
+    def _parse_references(
+        self, mapped: FieldMapping, value: Any, columns: Mapping[str, Any]
+    ) -> tuple[Reference, ...] | None:
+        is_many = mapped.relationship is not None and mapped.relationship.cardinality == "many"
+        if mapped.reference_by is not None:
+            plain = PlainValues(text=mapped.reference_by, number=mapped.reference_by)
+        elif mapped.is_static:  # Whoever writes a constant knows the peer by name.
+            plain = PlainValues(text="key", number="key")
+        else:
+            plain = PlainValues(text="key", number=self._mapping.get_number_meaning(mapped.reference or ""))
+        references = parse_references(value, many=is_many, field=mapped.name, plain=plain)
+        if references and isinstance(references[0], RowId) and not mapped.is_static and not isinstance(value, list):
+            return (_add_peer_type(references[0], columns, mapped.path),)
+        return references
 
 
 def _guess_name(entry: EntryMapping, row: Mapping[str, Any], identifiers: Sequence[str]) -> str:
@@ -293,33 +331,22 @@ def _list_references_to(record: SourceRecord, row: Mapping[str, Any], identifier
     return references
 
 
-def _set_row_id(value: Any, record: SourceRecord) -> None:
-    """Set the record's row id, or add an error if a plan cannot store the id."""
-    text = format_row_id(value)
+def _set_row_id(row: SourceRow, record: SourceRecord) -> None:
+    """Set the record's row id. Add an error if a plan cannot store it, or if the row lacks its ``id_column``."""
+    entry = record.entry
+    row_id = read_row_id(row, entry.id_paths)
     try:
-        if text is not None:
-            canonical_value(value, kind=record.kind, field="id")
-            record.row_id = text
-    except UnserializablePayloadValueError as exc:
+        if row_id is not None:
+            for path in entry.id_paths:
+                canonical_value(find_value(row.columns, path), kind=record.kind, field=".".join(path))
+            record.row_id = row_id
+        elif entry.id_column:
+            raise InvalidRowError(
+                f"The row has no id in {' and '.join(entry.id_column)}.",
+                next_action="correct the entry's id_column, which is read before transforms, or filter the row out",
+            )
+    except (UnserializablePayloadValueError, InvalidRowError) as exc:
         record.errors += (_add_row_context(exc, record),)
-
-
-def _extract_field(mapped: FieldMapping, row: Mapping[str, Any], record: SourceRecord, *, is_text: bool) -> bool:
-    """Copy a field's value to the record, and return whether the row has the field."""
-    value = mapped.static if mapped.is_static else get_path_value(row, mapped.path)
-    if value is ABSENT:
-        return False
-    value = convert_value(value, mapped, is_cell=is_text and not mapped.is_static)
-    if mapped.attribute is not None:
-        _set_attribute(record, mapped.attribute, value)
-    elif mapped.relationship is not None:
-        is_many = mapped.relationship.cardinality == "many"
-        if mapped.is_static:
-            references = parse_static_references(value, many=is_many, field=mapped.name)
-        else:
-            references = parse_references(_add_content_type(value, row, mapped.path), many=is_many, field=mapped.name)
-        _set_references(record, mapped.name, references)
-    return True
 
 
 def _set_attribute(record: SourceRecord, attribute: Attribute, value: Any) -> None:
@@ -343,39 +370,21 @@ def _set_references(record: SourceRecord, name: str, references: tuple[Reference
     record.references[name] = references
 
 
-def _add_content_type(peer: Any, row: Mapping[str, Any], path: tuple[str, ...]) -> Any:
-    """Return a peer with the type that a generic relation keeps beside it, such as ``scope_type`` for ``scope``."""
-    if not isinstance(peer, Mapping):
-        return peer
-    content_type = parse_type_name(get_path_value(row, (*path[:-1], f"{path[-1]}_type")))
-    return peer if content_type is None else {**peer, "object_type": content_type}
+def _add_peer_type(reference: RowId, columns: Mapping[str, Any], path: ColumnPath) -> RowId:
+    """Return a reference with the type that the row keeps beside it, without which region 5 could pass for site 5.
 
-
-def get_path_value(row: Mapping[str, Any], path: tuple[str, ...]) -> Any:
-    """Return the value at a dotted path: ``ABSENT`` if a key is missing, or None if a parent is null.
-
-    As in infrahub-sync, an empty parent (``""``, ``0``, ``false``, ``[]``) counts as null.
-
-    Raises:
-        InvalidRowError: The path continues below a value that is not an object.
+    ``scope_type`` has the type for each of the paths ``scope``, ``scope.id`` and ``scope_id``.
     """
-    if len(path) == 1 and type(row) is dict:  # A shortcut for most fields of most rows.
-        return row.get(path[0], ABSENT)
-    current: Any = row
-    for position, step in enumerate(path):
-        if isinstance(current, Mapping):
-            if step not in current:
-                is_empty_parent = position > 0 and not current
-                return None if is_empty_parent else ABSENT
-            current = current[step]
-        elif not current:
-            return None
-        else:
-            raise InvalidRowError(
-                f"The path {'.'.join(path)} looks for {step!r} in a {type(current).__name__}, which is not an object.",
-                next_action="correct the mapping of this field",
-            )
-    return current
+    url_type = reference.url_type
+    if len(path) > 1 and path[-1] == "id":
+        path = path[:-1]
+        peer = find_value(columns, path)
+        url_type = parse_url_type(peer) if isinstance(peer, Mapping) else None
+    type_path = (*path[:-1], f"{path[-1].removesuffix('_id')}_type")
+    content_type = parse_type_name(find_value(columns, type_path)) or reference.content_type
+    if (url_type, content_type) == (reference.url_type, reference.content_type):
+        return reference
+    return replace(reference, url_type=url_type, content_type=content_type)
 
 
 def _add_row_context(error: ApplyLedgerError, record: SourceRecord) -> ApplyLedgerError:

@@ -45,7 +45,7 @@ class _ClaimedNodes:
 
     def find(self, row: Row) -> str | None:
         """Return the node of a row. Its id comes first, because it survives a rename of the row or of its parent."""
-        by_row_id = self._by_row_id.get((row.kind, row.record.entry.endpoint, row.record.row_id))
+        by_row_id = self._by_row_id.get((row.kind, row.record.entry.row_set, row.record.row_id))
         return by_row_id or self._by_name.get(row.source_ref)
 
 

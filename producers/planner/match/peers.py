@@ -13,14 +13,14 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
-from functools import cache, partial
+from functools import cache, cached_property, partial
 from typing import Any
 
 from ledger.plan.canonical import Identity
 from ledger.plan.describe import is_reference
 from producers.planner.extract.mapping import NAMESPACE_FIELD, CompiledMapping, FieldMapping
 from producers.planner.extract.records import NodeRecord, ObjectRef, SourceRecord
-from producers.planner.extract.references import RowId
+from producers.planner.extract.references import ParentRow, RowId
 from producers.planner.model import PlanningContext
 
 
@@ -76,11 +76,24 @@ class PeerIndex:
     def find_by_row_id(self, field: FieldMapping, reference: RowId) -> list[SourceRecord]:
         """Return the records of a field's peer kind that have a row id."""
         peer_kind = field.reference or ""  # Every relationship has one.
+        index = self._by_position if isinstance(reference, ParentRow) else self._by_row_id
         records: list[SourceRecord] = []
         for kind in self._list_concrete_kinds(peer_kind):
-            records += self._by_row_id.get((kind, reference.text), ())
-        records = [record for record in records if reference.accepts(record.url_type, record.entry.endpoint)]
+            records += index.get((kind, reference.text), ())
+        records = [record for record in records if reference.accepts(record.url_type, record.entry.row_set)]
         return _drop_derived_records(records) if len(records) > 1 else records
+
+    @cached_property
+    def _by_position(self) -> dict[tuple[str, str], list[SourceRecord]]:
+        records = defaultdict(list)
+        for record in self.records:
+            records[record.kind, record.position].append(record)
+        return records
+
+    @cached_property
+    def kinds_without_ids(self) -> set[str]:
+        """The kinds that have rows, none of which has an id."""
+        return {record.kind for record in self.records} - {kind for kind, _ in self._by_row_id}
 
     def find_rows(self, kinds: Sequence[str], text: str) -> list[ObjectRef]:
         """Return the names of the rows of some kinds that have a unique id."""
@@ -110,7 +123,7 @@ def _drop_derived_records(records: list[SourceRecord]) -> list[SourceRecord]:
     All three records have the row's id, but a reference to that id means the rack.
     """
     not_constant = [record for record in records if not record.entry.is_constant] or records
-    is_one_endpoint = len({record.entry.endpoint for record in not_constant}) == 1
+    is_one_endpoint = len({record.entry.row_set for record in not_constant}) == 1
     if not is_one_endpoint:
         return not_constant
     derived_kinds: set[str | None] = set()  # The kinds that another of these records refers to, such as the room's.

@@ -20,7 +20,7 @@ from ledger.core.schema import TEMPLATE_FIELD
 from producers.errors import UnresolvedReferenceError
 from producers.planner.extract.mapping import NAMESPACE_FIELD, FieldMapping, has_namespace
 from producers.planner.extract.records import ExcludedRow, LinkPool, NodeRecord, ObjectRef, SourceRecord
-from producers.planner.extract.references import Reference, RowId, UniqueId
+from producers.planner.extract.references import ParentRow, Reference, RowId, UniqueId
 from producers.planner.match.identities import check_unidentified_values, identify_records
 from producers.planner.match.peers import PeerIndex, format_unique_id
 from producers.planner.match.twins import separate_twins
@@ -219,7 +219,7 @@ class _Resolver:
     def _report(self, link: _Link, candidates: Sequence[str]) -> None:
         """Add the error of a reference that fits no object, or several. ``candidates`` are their labels."""
         name = link.field.name
-        diagnosis = _diagnose(self._context, link, candidates)
+        diagnosis = _diagnose(self._context, self._index, link, candidates)
         message = f"{self._index.describe(link.record)} refers to {name} {link.reference.text!r}{diagnosis.detail}."
         error = UnresolvedReferenceError(message, next_action=diagnosis.advice).about(name)
         _add_error(self._context, link.record, error, self._problems, subject=f"{name} {diagnosis.cause}")
@@ -241,7 +241,7 @@ class _Diagnosis(NamedTuple):
     advice: str
 
 
-def _diagnose(context: PlanningContext, link: _Link, candidates: Sequence[str]) -> _Diagnosis:
+def _diagnose(context: PlanningContext, index: PeerIndex, link: _Link, candidates: Sequence[str]) -> _Diagnosis:
     reference, field = link.reference, link.field
     kinds = " or ".join(link.peer_kinds) if len(link.peer_kinds) <= _MAX_LISTED_KINDS else field.reference
     if candidates:
@@ -259,6 +259,18 @@ def _diagnose(context: PlanningContext, link: _Link, candidates: Sequence[str]) 
             detail=f", which is excluded by {' and '.join(row.describe_filter() for row in exclusions)}",
             advice=f"change {which} so that it selects the peer, or {otherwise}",
         )
+    if isinstance(reference, ParentRow):
+        return _Diagnosis(
+            cause="has an unmapped parent",
+            detail=f", which no entry maps to {kinds}",
+            advice="add an entry for the rows that hold the list, or map the peer's name, as in _parent.name",
+        )
+    if isinstance(reference, UniqueId) and index.find_by_row_id(field, RowId(reference.text)):
+        return _Diagnosis(
+            cause="has an id for a name",
+            detail=f", which is not the key of any {kinds}, but is the id of such a row",
+            advice="set reference_by: id on this field if it holds row ids, or else add the peer",
+        )
     if isinstance(reference, UniqueId):
         return _Diagnosis(
             cause="has an unknown name",
@@ -270,6 +282,18 @@ def _diagnose(context: PlanningContext, link: _Link, candidates: Sequence[str]) 
             cause=f"has an unknown {reference.object_type}",
             detail=f" of type {reference.object_type}, which is not among the rows mapped to {field.reference}",
             advice="map the peer to that kind, or exclude this reference with a filter or a transform",
+        )
+    if index.find_rows(link.peer_kinds, reference.text) or index.find_nodes(link.peer_kinds, reference.text):
+        return _Diagnosis(
+            cause="has a name for an id",
+            detail=f", which is not the id of any row of {kinds}, but is the key of such an object",
+            advice="map the plain value with reference_by: key if this field holds keys, or else add the peer's row",
+        )
+    if without_ids := sorted(index.kinds_without_ids.intersection(link.peer_kinds)):
+        return _Diagnosis(
+            cause="has a peer without ids",
+            detail=f" by its id, but the rows of {' and '.join(without_ids)} have no ids",
+            advice="name the column that has them in the id_column of the peer's entry",
         )
     if any(kind in context.mapping.kinds for kind in link.peer_kinds):
         return _Diagnosis(
@@ -291,12 +315,12 @@ def _find_exclusions(context: PlanningContext, link: _Link) -> list[ExcludedRow]
     """
     exclusions = []
     reference = link.reference
-    untyped = RowId(reference.text) if isinstance(reference, RowId) else reference  # Excluded ids have no types.
+    untyped = type(reference)(reference.text)  # Excluded ids have no types.
     for kind in link.peer_kinds:
         row = context.sync.excluded_rows.get((kind, untyped))
         if row is None:
             continue
-        if isinstance(reference, UniqueId) or reference.accepts(row.url_type, row.entry.endpoint):
+        if isinstance(reference, UniqueId) or reference.accepts(row.url_type, row.entry.row_set):
             exclusions.append(row)
     return sorted(exclusions, key=lambda row: row.entry.index)
 

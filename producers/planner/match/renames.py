@@ -167,7 +167,7 @@ def _hold_reassigned_ids(context: PlanningContext, matches: Matches, renames: Se
     for rename in by_id:
         kind, issuer = rename.node.kind, context.claims.issuers[rename.node.id]
         if issuer != context.sync.issuer and IssuedIds(kind, issuer) not in former_addresses:
-            sign = "the row ids were recorded at another address of the source, which may have been another system"
+            sign = "the row ids were recorded at another address of the source, or from another id_column"
         elif mass_rename:
             sign = mass_rename
         elif _is_in_chain(matches, rename):

@@ -1,7 +1,8 @@
 """Which of the recorded row ids can be trusted, and which to record (ADR 0027).
 
 The claim on a node has the id of its row, such as 17 for the device sw1, so that a rename can be followed. An id counts
-only within the system that issued it, so the claim also has its *issuer*: a hash of the source's address.
+only within the system that issued it, so the claim also has its *issuer*: a hash of the source's address,
+and of the columns that the mapping names for ids. Another ``id_column`` therefore counts as another address.
 
 A recorded id can go wrong in three ways, and each has a section below:
 
@@ -14,14 +15,16 @@ A recorded id can go wrong in three ways, and each has a section below:
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Sequence, Set
+from collections.abc import Mapping, Sequence, Set
 from typing import NamedTuple
 
+from ledger.core.text import format_count
 from ledger.lifecycle.held_changes import HeldItem
 from ledger.plan.changes import Change
 from ledger.plan.claims import ClaimChange
 from ledger.plan.ids import NodeId, get_node_target
-from producers.planner.extract.records import NodeRecord, ObjectRef
+from producers.errors import PlanningError
+from producers.planner.extract.records import NodeRecord, ObjectRef, SourceRecord
 from producers.planner.match.duplicates import waits_for_twin
 from producers.planner.model import Matches, PlanningContext, Row
 from producers.planner.problems import Problems
@@ -29,6 +32,35 @@ from producers.planner.skipped import find_reserved_nodes
 
 MAX_REISSUED_IDS = 100
 """The number of ids of a kind that are recorded again under a new address. More keep their old issuer."""
+
+
+def check_missing_ids(
+    context: PlanningContext, records: Sequence[SourceRecord], without_id: Mapping[int, int]
+) -> list[str]:
+    """Return a warning for each entry with rows that cannot be tracked. ``without_id`` counts those by entry index.
+
+    Raises:
+        PlanningError: The ledger knows an entry's objects by their ids, and none of its rows has one any more. Version
+            0.3.0 guessed a column for them.
+    """
+    entries_with_ids = {record.entry.index for record in records if record.row_id is not None}
+    warnings = []
+    for entry in context.mapping.entries:
+        count = without_id.get(entry.index)
+        if not count or entry.id_column:  # With an id_column, each such row has an error.
+            continue
+        location = f"schema_mapping.{entry.index} ({entry.kind})"
+        if entry.index not in entries_with_ids and context.claims.has_row_ids(entry.kind, entry.row_set):
+            raise PlanningError(
+                f"The ledger has recorded row ids for {location}, but the rows of {entry.row_set} have no column id.",
+                next_action="name their id in the entry's id_column (version 0.3.0 took the first column that ends "
+                "in _id), or sync once with track_renames: false",
+            )
+        warnings.append(
+            f"{location}: track_renames cannot follow {format_count(count, 'row')} of {entry.row_set} without an id. "
+            "Name the column that identifies a row in the entry's id_column"
+        )
+    return warnings
 
 
 # Ids from another address
@@ -135,7 +167,7 @@ def _find_new_row_ids(
         has_own_name = rows_per_name[row.source_ref] == 1 and not waits_for_twin(row, problems)
         is_certain = has_own_name and claim.identity == row.source_ref.identity
         if context.sync.track_renames and is_certain and row.record.row_id is not None:
-            new_ids[node] = {row.record.entry.endpoint: row.record.row_id}
+            new_ids[node] = {row.record.entry.row_set: row.record.row_id}
         else:
             new_ids[node] = {}
     return new_ids

@@ -70,7 +70,7 @@ def _find_filtered_twins(context: PlanningContext, index: PeerIndex, rows: Seque
                 continue
             for endpoint, row_id in claim.rows.items():
                 excluded = context.sync.excluded_rows.get((row.kind, RowId(row_id)))
-                if excluded is not None and excluded.entry.endpoint == endpoint:
+                if excluded is not None and excluded.entry.row_set == endpoint:
                     twins[row] = excluded
     return twins
 
@@ -221,7 +221,7 @@ class _Separator:
         for row in rows:
             record = row.record
             if record.row_id is not None and not self._is_derived(record):
-                by_id[record.entry.endpoint, record.row_id].append(row)
+                by_id[record.entry.row_set, record.row_id].append(row)
             else:
                 without_id.append(row)
         if len(by_id) < 2:
@@ -235,17 +235,17 @@ class _Separator:
         """Return whether a record only borrows the id of another object, as the zone in the row of a host does."""
         if record.entry.is_constant:
             return True
-        for other in self._records_by_position[record.entry.endpoint, record.row_number]:
+        for other in self._records_by_position[record.position]:
             peer_kinds = self._context.mapping.kinds[other.kind].peer_kinds
             if other is not record and any(record.kind in peer_kinds[name] for name in other.references):
                 return True
         return False
 
     @cached_property
-    def _records_by_position(self) -> dict[tuple[str, int], list[SourceRecord]]:
+    def _records_by_position(self) -> dict[str, list[SourceRecord]]:
         records = defaultdict(list)
         for record in self._index.records:
-            records[record.entry.endpoint, record.row_number].append(record)
+            records[record.position].append(record)
         return records
 
     @cached_property

@@ -199,7 +199,7 @@ class _PlannedClaims:
             return Claim(links=links) if links else None
         rows = {}
         if self._context.sync.track_renames and item.record.row_id is not None:
-            rows[item.record.entry.endpoint] = item.record.row_id
+            rows[item.record.entry.row_set] = item.record.row_id
         return Claim(
             rows=rows,
             issuer=self._issuers[item.row.kind] if rows else None,

@@ -17,7 +17,7 @@ from ledger.plan.canonical import config_version
 from ledger.plan.holds import Hold
 from producers.config.model import EntryTable, LoadedConfiguration, SyncConfiguration
 from producers.config.settings import find_secret_settings, list_secrets
-from producers.planner.extract.mapping import CompiledMapping
+from producers.planner.extract.mapping import CompiledMapping, format_row_set
 from producers.planner.model import Matches, PlanningContext
 from producers.sources.http import PAGING_SETTINGS
 
@@ -80,8 +80,9 @@ def compute_fingerprints(
         # still the same source, so only an edit of the file is a new address.
         written = loaded.document["source"].get("settings") or {}
         address["directory"] = str(written.get("directory"))
-    kinds = sorted(f"{entry.name} {entry.mapping}" for entry in config.schema_mapping)
-    keys = sorted(_describe_key(entry, mapping) for entry in config.schema_mapping)
+    kinds = sorted(_describe_rows(entry) for entry in config.mapped_entries)
+    keys = sorted(_describe_key(entry, mapping) for entry in config.mapped_entries)
+    keys += sorted([kind, *names] for kind, names in mapping.peer_identifiers.items())
     return {
         "address": _hash_value([config.source.name, address]),
         "filters": _hash_value(_list_filters(config, settings)),
@@ -92,9 +93,14 @@ def compute_fingerprints(
     }
 
 
-def compute_issuer(location: str) -> str:
-    """Return the fingerprint of the URL or directory that was actually read, which is recorded with row ids."""
-    return _hash_value(location)
+def compute_issuer(location: str, mapping: CompiledMapping) -> str:
+    """Return what is recorded with row ids: a hash of the URL or directory that was read, and of the id columns."""
+    id_columns = {f"{entry.row_set} {entry.id_column}" for entry in mapping.entries if entry.id_column}
+    return _hash_value([location, *sorted(id_columns)] if id_columns else location)
+
+
+def _describe_rows(entry: EntryTable) -> str:
+    return f"{entry.name} {format_row_set(str(entry.mapping), entry.for_each)}"
 
 
 def _select_address_settings(settings: Mapping[str, Any]) -> dict[str, str]:
@@ -114,8 +120,8 @@ def _list_filters(config: SyncConfiguration, settings: Mapping[str, Any]) -> lis
     """Return the query parameters of the source and the filters of the mapping, as sorted text."""
     params = dict(settings.get("params") or {})
     filters = [f"{name}={value}" for name, value in params.items()]
-    for entry in config.schema_mapping:  # The text of a condition is part of the fingerprint, so it must not change.
-        filters += [f"{entry.name} {entry.mapping} {condition}" for condition in entry.filters]
+    for entry in config.mapped_entries:  # The text of a condition is part of the fingerprint, so it must not change.
+        filters += [f"{_describe_rows(entry)} {condition}" for condition in entry.filters]
     return sorted(filters)
 
 
@@ -124,6 +130,7 @@ def _describe_key(entry: EntryTable, mapping: CompiledMapping) -> list[str]:
     identifiers = mapping.kinds[entry.name].identifiers
     fields = [field for field in entry.fields if field.name in identifiers]
     description = [entry.name, *sorted(f"{field.name} {field.mapping} {field.static!r}" for field in fields)]
+    description += sorted(f"{field.name} by {field.reference_by}" for field in fields if field.reference_by)
     inputs = [field.mapping or "" for field in fields]
     for transform in reversed(entry.transforms):  # A transform can use the result of an earlier one.
         may_feed_key = any(transform.field in text for text in inputs)  # A search in the text, which is not parsed.

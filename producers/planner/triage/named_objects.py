@@ -137,10 +137,10 @@ def _iter_rows(context: PlanningContext, matches: Matches) -> Iterator[NamedObje
 
 def _iter_excluded_rows(context: PlanningContext, matches: Matches) -> Iterator[NamedObject]:
     records = [*matches.unidentified, *(row.record for row in matches.rows)]
-    included = {(record.kind, record.entry.endpoint, record.row_number) for record in records}
+    included = {(record.kind, record.position) for record in records}
     for excluded in context.sync.excluded_rows.values():
         entry = excluded.entry
-        if (entry.kind, entry.endpoint, excluded.row_number) not in included:  # Another entry may map the row.
+        if (entry.kind, excluded.position) not in included:  # Another entry may map the row.
             yield NamedObject(entry.kind, excluded.name, excluded=excluded)
 
 

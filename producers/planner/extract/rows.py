@@ -1,0 +1,150 @@
+"""The rows that an entry maps, whatever the source: an endpoint's own, or the items of a list in each (ADR 0057).
+
+Suppose that the third row of the endpoint ``devices`` is ``{"serial": "A1", "ports": [{"number": 1}, {"number": 2}]}``.
+An entry with ``for_each: ports`` gets two rows from it, which belong to the *row set* ``devices[ports]``. The second is
+at the position ``devices[ports] row 3.2``, and has these columns::
+
+    {"number": 2, "_parent": {"serial": "A1", "ports": [...]}}
+
+With ``id_column: [_parent.serial, number]``, its id is ``A1__2``. An id is never guessed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from ledger.core.text import escape_text
+from ledger.infrahub.errors import IncompleteExtractionError
+from producers.config.paths import ABSENT, PARENT_COLUMN, ColumnPath, find_value, split_path
+from producers.errors import SourceUnreadableError
+from producers.planner.extract.cells import parse_list_cell
+from producers.planner.extract.mapping import EntryMapping, format_row_set
+from producers.planner.extract.records import format_position, format_row_number
+from producers.planner.extract.references import format_row_id
+
+_KEY_COLUMN = "_key"
+_VALUE_COLUMN = "value"
+
+
+@dataclass(slots=True)
+class SourceRow:
+    """A row before filters and transforms.
+
+    Attributes:
+        row_set: The name of the rows that it belongs to.
+        number, item_numbers: As ``row_number`` and ``item_numbers`` of a record.
+        parent: The row that holds the list of which this one is an item.
+    """
+
+    columns: Mapping[str, Any]
+    row_set: str
+    number: int
+    item_numbers: tuple[int, ...] = ()
+    parent: SourceRow | None = None
+
+    @property
+    def position(self) -> str:
+        """The row's place in the source, such as ``devices row 3``."""
+        return format_position(self.row_set, self.number, self.item_numbers)
+
+    def find_ancestor(self, value: Any) -> SourceRow | None:
+        """Return the row that a value is, if a path or a transform has taken it from ``_parent``."""
+        ancestor = self.parent
+        while ancestor is not None and ancestor.columns is not value:
+            ancestor = ancestor.parent
+        return ancestor
+
+
+class RowSet:
+    """Gives some entries their rows and ids. The entries have the same endpoint and the same ``for_each``.
+
+    Attributes:
+        name: The endpoint, followed by the paths of the lists.
+    """
+
+    def __init__(self, entries: Sequence[EntryMapping], *, is_text: bool) -> None:
+        self.entries = entries
+        self.name = entries[0].row_set
+        self._for_each = entries[0].for_each
+        self._is_text = is_text
+        self._searched_levels: set[int] = set()
+        self._found_levels: set[int] = set()
+        self._seen_ids: dict[tuple[ColumnPath, ...], set[str]] = {entry.id_paths: set() for entry in entries}
+
+    def expand(self, row: SourceRow) -> Iterator[SourceRow]:
+        """Yield the rows that one row of the endpoint gives.
+
+        Raises:
+            SourceUnreadableError: ``for_each`` leads to a value that is not a list.
+            IncompleteExtractionError: An id repeats.
+        """
+        rows = [row]
+        for level in range(len(self._for_each)):
+            rows = [item for parent in rows for item in self._list_items(parent, level)]
+        for item in rows:
+            self._require_new_ids(item)
+            yield item
+
+    @property
+    def lacks_list(self) -> bool:
+        """Whether there were rows to look into, and none had the column that ``for_each`` names."""
+        return self._searched_levels != self._found_levels
+
+    def _list_items(self, parent: SourceRow, level: int) -> Iterator[SourceRow]:
+        path = self._for_each[level]
+        value = find_value(parent.columns, split_path(path))
+        self._searched_levels.add(level)
+        if value is ABSENT:  # Many APIs omit an empty list.
+            return
+        self._found_levels.add(level)
+        if self._is_text and isinstance(value, str):
+            value = parse_list_cell(value)
+        items = _convert_to_objects(value)
+        if items is None:  # Skipping the row would make its items look deleted.
+            raise SourceUnreadableError(
+                f"The column {path} of {parent.position} is not a list, so for_each cannot take rows from it.",
+                next_action="correct for_each, or this row of the source",
+            )
+        name = format_row_set(self.entries[0].endpoint, self._for_each[: level + 1])
+        for number, item in enumerate(items, start=1):
+            columns = {**item, PARENT_COLUMN: parent.columns}
+            yield SourceRow(columns, name, parent.number, (*parent.item_numbers, number), parent)
+
+    def _require_new_ids(self, row: SourceRow) -> None:
+        for paths, seen in self._seen_ids.items():
+            row_id = read_row_id(row, paths)
+            if row_id is None:
+                continue
+            if row_id in seen:
+                number = format_row_number(row.number, row.item_numbers)
+                raise IncompleteExtractionError(
+                    f"The source endpoint {self.name} returned id {escape_text(row_id)} again in row {number}, "
+                    "which makes the read unreliable.",
+                    next_action="check that row ids are unique, and plan again when the source is idle; "
+                    "if other columns identify a row, list them in the entry's id_column",
+                )
+            seen.add(row_id)
+
+
+def read_row_id(row: SourceRow, paths: Sequence[ColumnPath]) -> str | None:
+    """Return the values at some paths, joined by ``__``, or None if there are no paths or a value cannot be an id."""
+    parts = []
+    for path in paths:
+        part = format_row_id(find_value(row.columns, path))
+        if part is None:
+            return None
+        parts.append(part)
+    return "__".join(parts) or None
+
+
+def _convert_to_objects(value: Any) -> list[Mapping[str, Any]] | None:
+    """Return the items of a list, or of an object that has them by name, or None if the value is neither."""
+    if value is None or value == "":
+        return []
+    if isinstance(value, list):
+        return [item if isinstance(item, Mapping) else {_VALUE_COLUMN: item} for item in value]
+    if isinstance(value, Mapping) and all(isinstance(item, Mapping) for item in value.values()):
+        return [{**item, _KEY_COLUMN: key} for key, item in value.items()]
+    return None
