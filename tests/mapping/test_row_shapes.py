@@ -19,7 +19,7 @@ from producers.planner.result import Plan
 from producers.sources.context import SourceContext
 from tests.support.fakes.reader import FakeDestination
 from tests.support.plans.planning import Rows, entry, mapped, operations, plan, write_config
-from tests.support.servers.rest import RestServer, serve
+from tests.support.servers.rest_source import RestServer, serve_rows
 
 Entries = Sequence[Mapping[str, Any]]
 
@@ -61,7 +61,7 @@ async def test_entry_names_its_id_column(tmp_path: Path) -> None:
 
 
 async def test_id_of_a_rest_row_is_never_guessed(tmp_path: Path) -> None:
-    with serve(RestServer(TWO_CANDIDATES)) as server:
+    with serve_rows(RestServer(TWO_CANDIDATES)) as server:
         source = {
             "name": "genericrestapi",
             "settings": {"url": server.url, "token": server.token, "api_endpoint": "/api"},
@@ -128,7 +128,7 @@ async def test_items_never_look_deleted_because_their_list_is_unreadable(tmp_pat
 async def test_rows_and_their_paging_can_be_nested_in_a_response(tmp_path: Path, settings: dict[str, str]) -> None:
     pages = [{"data": {"items": [{"name": name}], "total": 2, "offset": at}} for at, name in enumerate("ab")]
     responses = [httpx.Response(200, json=page) for page in (pages[0], *pages)]
-    with serve(RestServer({}, responses=responses)) as server:
+    with serve_rows(RestServer({}, responses=responses)) as server:
         settings = settings | {"url": server.url, "auth_method": "none", "response_key_pattern": "data.items"}
         run = await plan_rows(tmp_path, {}, [TAGS], source={"name": "genericrestapi", "settings": settings})
     assert (len(operations(run)), run.warnings) == (2, ())
@@ -224,17 +224,19 @@ async def test_reference_that_fits_only_the_other_way_is_a_problem(tmp_path: Pat
     assert advice in await refuse(tmp_path, rows, [SITES, racks()])
 
 
-@pytest.mark.parametrize(("by", "vlan"), [({}, 10), ({"reference_by": "id"}, 20)])
-async def test_number_is_the_key_of_a_peer_with_a_numeric_key(tmp_path: Path, by: dict[str, str], vlan: int) -> None:
-    vlans = [{"id": 20, "vlan_id": 10, "name": "a"}, {"id": 10, "vlan_id": 20, "name": "b"}]
-    mapping = [
-        entry("IpamVLAN", "vlans", ["vlan_id"], mapped("vlan_id"), mapped("name")),
-        entry("IpamPrefix", "prefixes", ["prefix"], mapped("prefix"), mapped("vlan", reference="IpamVLAN") | by),
-    ]
-    loaded = write_config(tmp_path, {"vlans": vlans, "prefixes": [{"prefix": "10.0.0.0/8", "vlan": 10}]}, mapping)
-    run = await plan(loaded, FakeDestination(), tmp_path)
+async def test_number_is_no_row_id_if_the_key_of_the_peer_has_a_number(tmp_path: Path) -> None:
+    vlans = [{"id": 20, "vlan_id": 10, "name": "a", "site": "x"}, {"id": 10, "vlan_id": 20, "name": "b", "site": "x"}]
+    rows: Rows = {"sites": [{"name": "x"}], "vlans": vlans, "prefixes": [{"prefix": "10.0.0.0/8", "vlan": 10}]}
+    fields = mapped("vlan_id"), mapped("name"), mapped("vlan_group", "site", "LocationSite")
+    peers = [SITES, entry("IpamVLAN", "vlans", ["vlan_group", "vlan_id"], *fields)]
+    link = mapped("vlan", reference="IpamVLAN")
+    prefixes = entry("IpamPrefix", "prefixes", ["prefix"], mapped("prefix"), link)
+    assert "reference_by: id" in await refuse(tmp_path, rows, [*peers, prefixes])
+
+    link["reference_by"] = "id"
+    run = await plan_rows(tmp_path, rows, [*peers, prefixes])
     links = {item.field: item.peers for item in operations(run)[-1].relationships or ()}
-    assert links["vlan"] == [{"vlan_id": vlan}]
+    assert [peer["vlan_id"] for peer in links["vlan"]] == [20]
 
 
 @pytest.mark.parametrize("path", ["scope_id", "scope.id"])
@@ -242,6 +244,33 @@ async def test_plain_id_of_a_generic_relation_keeps_its_type(tmp_path: Path, pat
     rack = {"name": "r", "scope_id": 1, "scope": {"id": 1}, "scope_type": "dcim.region"}
     rows: Rows = {"sites": [{"id": 1, "name": "a"}], "racks": [rack]}
     assert "of type dcim.region" in await refuse(tmp_path, rows, [SITES, racks(path)])
+
+
+# The shapes of well-known APIs
+
+JSON_API_SITE = {"site": {"data": {"type": "sites", "id": "3"}}}
+
+
+@pytest.mark.parametrize(
+    ("key", "site", "id_column", "rack", "link", "by"),
+    [
+        ("result", {"sys_id": "a1"}, "sys_id", {"location": {"link": "/a1", "value": "a1"}}, "location.value", "id"),
+        ("{default}", {"parent_id": 9, "site_id": "3"}, "site_id", {"rack_id": 1, "site_id": 3}, "site_id", None),
+        ("data", {"id": "3"}, None, {"id": "1", "location": "3"}, "location", "id"),
+        ("data", {"id": "3"}, None, {"relationships": JSON_API_SITE}, "relationships.site.data", None),
+    ],
+    ids=["ServiceNow", "LibreNMS", "phpIPAM", "JSON:API"],
+)
+async def test_reference_of_an_ordinary_api_finds_its_peer(
+    tmp_path: Path, key: str, site: dict[str, Any], id_column: str | None, rack: dict[str, Any], link: str, by: Any
+) -> None:
+    rows = {"sites": [site | {"name": "a"}], "racks": [rack | {"name": "r1"}]}
+    responses = [httpx.Response(200, json={key.format(default=name): items}) for name, items in rows.items()]
+    with serve_rows(RestServer({}, responses=responses)) as server:
+        settings = {"url": server.url, "auth_method": "none", "paged": False, "response_key_pattern": key}
+        mapping = [SITES | {"id_column": id_column}, racks(link, by=by)]
+        run = await plan_rows(tmp_path, {}, mapping, source={"name": "genericrestapi", "settings": settings})
+    assert list_racks(run) == {("a", "r1")}
 
 
 # Entries without rows
@@ -252,7 +281,7 @@ async def test_plain_id_of_a_generic_relation_keeps_its_type(tmp_path: Path, pat
     [
         ({"maping": "sites"}, {}, "mapping is missing"),
         ({}, {"order": ["LocationSite", "LocationRack"]}, "mapping is missing"),
-        ({"identifiers": ["nmae"]}, {}, "no field 'nmae'"),
+        ({"identifiers": ["nmae"]}, {}, "no field nmae"),
     ],
 )
 async def test_faulty_entry_does_not_pass_for_one_of_peers(

@@ -135,7 +135,7 @@ async def test_identity_payload_and_comparison_use_normal_form(tmp_path: Path, r
         (float("nan"), "float"),
         (float("inf"), "float"),
         ("a\u0000b", "U+0000"),
-        (5, ""),
+        (5.5, ""),
         ("NULL", "NULL"),
         ("x" * 5_000, ""),
     ],
