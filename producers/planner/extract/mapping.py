@@ -206,7 +206,7 @@ class CompiledMapping:
 
     def _has_numeric_key(self, kind: str) -> bool:
         attributes = self.schema.kinds[kind].attributes
-        key = [attributes[name] for name in self.get_identifiers(kind) if name in attributes]
+        key = [attributes[name] for name in self.get_name_parts(kind) if name in attributes]
         return any(attribute.traits.type is ValueType.NUMBER for attribute in key)
 
     def has_field(self, kind: str, name: str) -> bool:
@@ -220,13 +220,18 @@ class CompiledMapping:
         """
         if kind in self.kinds:
             return self.kinds[kind].identifiers
-        if kind in self.peer_identifiers:
-            return self.peer_identifiers[kind]
         definition = self.schema.kinds.get(kind)
         if definition is None:
             return ()
         key = definition.human_friendly_id or next(iter(definition.uniqueness_constraints), ())
-        return tuple(dict.fromkeys(path.field for path in key))
+        # An entry without rows may name peers by any field, but a write still needs their key.
+        return tuple(dict.fromkeys([*(path.field for path in key), *self.peer_identifiers.get(kind, ())]))
+
+    def get_name_parts(self, kind: str) -> tuple[str, ...]:
+        """Return the identifiers that a reference by name spells out, in their order."""
+        if kind in self.kinds:
+            return self.kinds[kind].declared_identifiers
+        return self.peer_identifiers.get(kind) or self.get_identifiers(kind)
 
     def find_peer_kinds(self) -> list[str]:
         """Return the kinds that references can point to, whether or not they are mapped."""

@@ -164,8 +164,7 @@ def format_unique_id(mapping: CompiledMapping, kind: str, identity: Identity) ->
     ``("a__b", "c")`` and ``("a", "b__c")`` give the same text. A unique id is therefore only looked up, never split,
     and a look-up can have several results.
     """
-    mapped = mapping.kinds.get(kind)
-    names = mapping.get_identifiers(kind) if mapped is None else mapped.declared_identifiers
+    names = mapping.get_name_parts(kind)
     return "__".join(_format_part(mapping, identity[name]) for name in names if name in identity)
 
 
