@@ -218,6 +218,7 @@ def _find_unmapped_columns(config: SyncConfiguration, inventory: Inventory, endp
     if paths is None:
         return set()
     read = {".".join(path[:2]) if path[0] == "custom_fields" else path[0] for path in paths}
+    read.update(".".join(path) for path in paths)  # The name of a column can have dots.
     filled = {name for row in inventory.read(endpoint) for name in _list_filled_columns(row)}
     unread = filled - read
     return {name for name in unread if name.startswith("custom_fields.") or not inventory.catalog.is_ignored(name)}

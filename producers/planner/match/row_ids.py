@@ -43,16 +43,16 @@ def check_missing_ids(
         PlanningError: The ledger knows an entry's objects by their ids, and none of its rows has one any more. Version
             0.3.0 guessed a column for them.
     """
-    entries_with_ids = {record.entry.index for record in records if record.row_id is not None}
+    with_ids = {(record.kind, record.entry.row_set) for record in records if record.row_id is not None}
     warnings = []
     for entry in context.mapping.entries:
         count = without_id.get(entry.index)
         if not count or entry.id_column:  # With an id_column, each such row has an error.
             continue
         location = f"schema_mapping.{entry.index} ({entry.kind})"
-        if entry.index not in entries_with_ids and context.claims.has_row_ids(entry.kind, entry.row_set):
+        if (entry.kind, entry.row_set) not in with_ids and context.claims.has_row_ids(entry.kind, entry.row_set):
             raise PlanningError(
-                f"The ledger has recorded row ids for {location}, but the rows of {entry.row_set} have no column id.",
+                f"The ledger has recorded row ids for {location}, but the rows of {entry.row_set} no longer have any.",
                 next_action="name their id in the entry's id_column (version 0.3.0 took the first column that ends "
                 "in _id), or sync once with track_renames: false",
             )
