@@ -194,7 +194,7 @@ async def test_peer_lists_are_sorted_and_deduplicated(tmp_path: Path) -> None:
     assert peers["s4"] is None
 
 
-@pytest.mark.parametrize("value", [5, {"name": "s1"}, {"id": ""}, [{"id": 1}, {"id": 2}]])
+@pytest.mark.parametrize("value", [5.5, True, {"name": "s1"}, {"id": ""}, [{"id": 1}, {"id": 2}]])
 async def test_malformed_reference_is_row_error(tmp_path: Path, value: Any) -> None:
     groups = entry("IpamVLANGroup", "groups", ["name"], mapped("name"), mapped("scope", "scope", "LocationSite"))
     rows: Rows = {"sites": [{"id": 1, "name": "s1"}], "groups": [{"id": 1, "name": "g", "scope": value}]}
