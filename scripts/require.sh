@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Install the system packages that some tests need, unless they are present.
-# Usage: require.sh [postgresql-15] [pgbouncer] [kafka] [chromium] [promtool] [compose] [infrahub] [keycloak]
+# Usage: require.sh [postgresql-15] [pgbouncer] [kafka] [chromium] [promtool] [tinyproxy] [compose] [infrahub] [keycloak]
 set -eu
 cd "$(dirname "$0")/.."
 
@@ -64,6 +64,11 @@ require_promtool() {
     dpkg-deb --extract "$folder"/*.deb "$folder"
     mv "$folder/usr/bin/promtool" .venv/bin/
     rm -r "$folder"
+}
+
+# Unlike the package tinyproxy, this one has only the program, and starts no service.
+require_tinyproxy() {
+    command -v tinyproxy >/dev/null || install tinyproxy-bin
 }
 
 # Compose 2 checks the compose file without a Docker engine. Debian 12 has only version 1.

@@ -21,6 +21,7 @@ from ledger.app.context import Context
 from ledger.app.lookup import find_plan_origin, parse_url_option
 from ledger.app.settings import DestinationSettings, ImplicitDestination, Settings
 from ledger.core.binding import DEFAULT_BRANCH, DestinationBinding, normalise_url
+from ledger.core.connection import Route
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
 from ledger.infrahub.reader import InfrahubReader, open_reader
 from ledger.infrahub.server import SchemaCache
@@ -28,7 +29,7 @@ from ledger.infrahub.settings import InfrahubSettings
 from producers.config.model import SyncConfiguration
 from producers.config.settings import ADDRESS_VARIABLES, BRANCH_VARIABLE, resolve_binding, resolve_file_token
 from producers.config_loader import load_configuration
-from producers.sources.context import InfrahubConnector, InfrahubSourceSettings
+from producers.sources.context import SETTING_PLACE, InfrahubConnector, InfrahubSourceSettings
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,11 +67,12 @@ def resolve_sync_destination(settings: Settings, config: SyncConfiguration, bran
     binding = resolve_binding(config, environ=os.environ, branch_flag=branch, default=only)
     if settings.restricts_destinations:
         return settings.get_destination(binding)
+    verify_ssl = config.destination.settings.get("verify_ssl")
     return ImplicitDestination(
         url=binding.url,
         branch=binding.branch,
         fallback_token=resolve_file_token(config, environ=os.environ),
-        verify_tls=config.destination.settings.get("verify_ssl") is not False,
+        verify_tls=verify_ssl if isinstance(verify_ssl, bool) else None,
     )
 
 
@@ -138,10 +140,19 @@ def build_infrahub_settings(
         log_url=destination.log_url,
         branch=destination.branch,
         token=token,
-        ca_file=destination.ca_file,
-        verify_tls=destination.verify_tls,
+        route=_build_destination_route(destination),
         request_timeout=settings.writer.request_timeout,
     )
+
+
+def _build_destination_route(destination: DestinationSettings) -> Route:
+    route = _read_infrahub_route(destination.url).with_settings(destination, "{} in [[destination]]")
+    return route.with_url_setting("the destination's address")
+
+
+def _read_infrahub_route(url: str) -> Route:
+    """Return the route that the environment gives to an Infrahub. Each server's own settings override it."""
+    return Route.from_environment(url, os.environ).with_infrahub_variables(url, os.environ)
 
 
 def read_destination(
@@ -200,18 +211,16 @@ def list_credentials(settings: Settings, config: SyncConfiguration) -> list[Secr
 
 
 def _build_source_settings(source: InfrahubSourceSettings, destination: InfrahubSettings | None) -> InfrahubSettings:
-    """Return a source's client settings. The destination's token and TLS settings apply to its own server only."""
-    token, ca_file, verify_tls = source.token, source.ca_file, source.verify_ssl
+    """Return a source's client settings. The destination's token and route apply to its own server only."""
     if destination is not None and normalise_url(source.url) == normalise_url(destination.url):
-        token, ca_file = token or destination.token, ca_file or destination.ca_file
-        if "verify_ssl" not in source.model_fields_set:
-            verify_tls = destination.verify_tls
+        token, route = source.token or destination.token, destination.route
+    else:
+        token, route = source.token, _read_infrahub_route(source.url)
     return InfrahubSettings(
         url=source.url,
         branch=source.branch,
         token=token,
-        ca_file=ca_file,
-        verify_tls=verify_tls,
+        route=route.with_settings(source, SETTING_PLACE),
         read_timeout=source.timeout,
         attempts=source.attempts,
         page_size=source.page_size,

@@ -32,6 +32,7 @@ from pydantic_settings import BaseSettings, PydanticBaseSettingsSource, Settings
 
 from consumers.writer.settings import POLICY_SETTINGS, WriterTimeouts
 from ledger.core.binding import DEFAULT_BRANCH, DestinationBinding, normalise_url
+from ledger.core.connection import ConnectionSettings
 from ledger.core.credentials import read_secret_file
 from ledger.core.errors import ConfigurationError, format_sentence
 from ledger.core.telemetry import LogLevel
@@ -125,7 +126,7 @@ class NotificationSettings(BaseModel):
         return read_secret_file("url_file", self.url_file) if self.url_file else os.getenv(self.url_env, "").strip()
 
 
-class DestinationSettings(BaseModel):
+class DestinationSettings(ConnectionSettings):
     """One destination that this installation may write to.
 
     Only ``url`` is ever contacted. Plans and the ledger use ``binding``, whose URL stays the same if the server moves.
@@ -138,8 +139,6 @@ class DestinationSettings(BaseModel):
     covers_branches: bool | None = None
     token_env: str | None = None
     token_file: Path | None = None
-    ca_file: Path | None = None
-    verify_tls: bool = True
     max_deletes: int = Field(default=DEFAULT_MAX_DELETES, ge=0, lt=2**31, strict=True)
     require_approval: ApprovalPolicy = "never"
     deliver: Delivery = "direct"

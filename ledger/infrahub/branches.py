@@ -259,7 +259,8 @@ class BranchClient:
         message = format_sentence(f"Could not {action} at {self.binding.url}: {self._gateway.describe(exchange)}")
         is_transient = exchange.is_transient or exchange.server_code == "MERGE_IN_PROGRESS"
         error = DestinationUnavailableError if is_transient else ApplyLedgerError
-        raise error(message, next_action=f"{classify(exchange).advice}, then try again")
+        advice = (exchange.diagnosis or classify(exchange)).advice
+        raise error(message, next_action=f"{advice}, then try again")
 
 
 def _format_time(text: str) -> str:

@@ -212,7 +212,7 @@ class InfrahubWriteSurface(PlannedWriteDestination):
     ) -> StaleDestinationIdError:
         problem = f"Could not {operation.action} {self._format(operation)} because it no longer exists"
         message = format_sentence(f"{problem}: {self._gateway.describe(exchange)}")
-        return StaleDestinationIdError(message, next_action=cause.next_action)
+        return StaleDestinationIdError(message, next_action=cause.suggest_next_action())
 
     def _build_unknown_error(
         self, operation: PlannedOperation, exchange: Exchange, cause: ResponseCause, reason: str | None = None
@@ -223,7 +223,7 @@ class InfrahubWriteSurface(PlannedWriteDestination):
         code = exchange.server_code
         return OutcomeUnknownError(
             format_sentence(f"{problem} the request to {operation.action} {self._format(operation)}: {reason}"),
-            next_action=cause.next_action,
+            next_action=cause.suggest_next_action(exchange.diagnosis),
             remedy=cause.remedy,
             sent=exchange.sent,
             rejected=cause in REFUSALS,

@@ -72,6 +72,9 @@ class DestinationReadError(ApplyLedgerError):
     cause: ResponseCause | None = None
     """The meaning of the response, if Infrahub has turned the read away."""
 
+    is_about_route: bool = False
+    """Whether the read failed on its way to Infrahub or back, for example at a proxy."""
+
 
 class UnknownBranchError(DestinationReadError):
     """The destination has no branch of the given name."""

@@ -21,8 +21,7 @@ import httpx
 import tenacity
 
 from ledger.core import telemetry
-from ledger.core.credentials import create_tls_context
-from ledger.core.errors import ConfigurationError, format_sentence
+from ledger.core.errors import format_sentence
 from ledger.core.text import shorten_text
 from ledger.infrahub.errors import DestinationReadError, DestinationUnavailableError
 from ledger.infrahub.responses import Exchange, FailedExchange, RequestEnd, ResponseBody, Shape, classify, parse_body
@@ -37,8 +36,7 @@ if TYPE_CHECKING:
 # The SDK's own transport opens a connection per request, and raises the same error whether or not a request was sent.
 # Ours keeps its connection, tells the two cases apart, and returns only successful responses.
 #
-# Requests go directly to the httpx transport. httpx.AsyncClient would add redirects, cookies, and proxies and
-# credentials from the environment.
+# Requests go directly to the httpx transport. httpx.AsyncClient would add redirects and cookies.
 
 KEEPALIVE_SECONDS = 1.5
 """Shorter than the two seconds after which Infrahub closes an idle connection."""
@@ -88,9 +86,11 @@ class Transport:
         self._guard = guard
         self._timeout = timeout
         self._phase_timeouts = httpx.Timeout(timeout, connect=min(settings.connect_timeout, timeout)).as_dict()
-        tls = create_destination_tls_context(settings)
+        self._route = settings.route
+        self._is_forwarded = settings.route.is_forwarded(settings.url)
+        options = settings.route.build_client_options(settings.url)
         limits = httpx.Limits(keepalive_expiry=KEEPALIVE_SECONDS)
-        self._factory = factory or (lambda: httpx.AsyncHTTPTransport(verify=tls, limits=limits, trust_env=False))
+        self._factory = factory or (lambda: httpx.AsyncHTTPTransport(limits=limits, **options))
         self._http = self._factory()
         self._lock = asyncio.Lock()
 
@@ -156,12 +156,22 @@ class Transport:
         request.extensions = {"trace": tracker.trace, "timeout": self._phase_timeouts}
         try:
             async with asyncio.timeout(self._timeout):
-                return await _read_response(await self._http.handle_async_request(request))
+                exchange = await _read_response(await self._http.handle_async_request(request))
         except TimeoutError:
-            ending = RequestEnd.CONNECT_TIMEOUT if tracker.provably_unsent else RequestEnd.TIMED_OUT
-            return Exchange(ending, detail=f"after {self._timeout:g} s")
+            if tracker.provably_unsent:
+                return self._explain_failure(httpx.ConnectTimeout(""), tracker)
+            return Exchange(RequestEnd.TIMED_OUT, detail=f"after {self._timeout:g} s")
         except (httpx.RequestError, ssl.SSLError) as error:  # httpx wraps a TLS error only during the handshake.
-            return Exchange(_classify_http_error(error), detail=f"{type(error).__name__}: {error}")
+            return self._explain_failure(error, tracker)
+
+        exchange = replace(exchange, is_forwarded=self._is_forwarded)
+        if exchange.status is not None and exchange.may_be_from_proxy:
+            return replace(exchange, diagnosis=self._route.diagnose_proxy_response(exchange.status))
+        return exchange
+
+    def _explain_failure(self, error: httpx.RequestError | ssl.SSLError, tracker: _SendTracker) -> Exchange:
+        ending = _find_ending(error, provably_unsent=tracker.provably_unsent)
+        return Exchange(ending, diagnosis=self._route.diagnose(error))
 
 
 class _SendTracker:
@@ -171,9 +181,11 @@ class _SendTracker:
         self._traced = False
         self._started = False
 
-    async def trace(self, name: str, _info: object) -> None:
+    async def trace(self, name: str, info: Mapping[str, Any]) -> None:
         self._traced = True
-        if name.endswith(".send_request_headers.started"):
+        # A CONNECT only asks the proxy for a tunnel, and has no part of the request.
+        is_for_proxy = "request" in info and info["request"].method == b"CONNECT"
+        if name.endswith(".send_request_headers.started") and not is_for_proxy:
             self._started = True
 
     @property
@@ -194,13 +206,13 @@ async def _read_response(response: httpx.Response) -> Exchange:
     return Exchange(RequestEnd.RESPONDED, response.status_code, response.headers, parse_body(bytes(content)))
 
 
-def _classify_http_error(error: httpx.RequestError | ssl.SSLError) -> RequestEnd:
-    if isinstance(error, httpx.ConnectError):
-        return RequestEnd.REFUSED
-    if isinstance(error, httpx.ConnectTimeout | httpx.PoolTimeout):
-        return RequestEnd.CONNECT_TIMEOUT
+def _find_ending(error: httpx.RequestError | ssl.SSLError, *, provably_unsent: bool) -> RequestEnd:
+    """Return how far a request got (G5). httpx raises ``ProxyError`` only if it gets no tunnel."""
     if isinstance(error, httpx.TimeoutException):
-        return RequestEnd.TIMED_OUT
+        is_unsent = provably_unsent or isinstance(error, httpx.ConnectTimeout | httpx.PoolTimeout)
+        return RequestEnd.CONNECT_TIMEOUT if is_unsent else RequestEnd.TIMED_OUT
+    if provably_unsent or isinstance(error, httpx.ConnectError | httpx.ProxyError):
+        return RequestEnd.REFUSED
     if isinstance(error, httpx.DecodingError):
         return RequestEnd.UNDECODABLE
     return RequestEnd.CONNECTION_LOST
@@ -213,27 +225,6 @@ def is_query(document: str) -> bool:
 
 def _encode(payload: dict[str, Any]) -> bytes:
     return json.dumps(payload, ensure_ascii=False, separators=(",", ":"), allow_nan=False).encode()
-
-
-def create_destination_tls_context(settings: InfrahubSettings) -> ssl.SSLContext:
-    """Create the TLS context for a destination.
-
-    Raises:
-        ConfigurationError: The CA file is unreadable or contains no certificate.
-    """
-    if not settings.url.lower().startswith("https:"):
-        return ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # Unused, but stops httpx from loading the system CAs.
-    try:
-        context = create_tls_context(settings.ca_file)
-    except OSError as error:  # Includes ssl.SSLError.
-        raise ConfigurationError(
-            f"Could not load the CA file {settings.ca_file}: {error.strerror or error}.",
-            next_action="set ca_file in the destination's settings to a readable file of PEM certificates",
-        ) from error
-    if not settings.verify_tls:
-        context.check_hostname = False
-        context.verify_mode = ssl.CERT_NONE
-    return context
 
 
 # The gateway
@@ -348,8 +339,14 @@ class InfrahubGateway:
                 any_sent = failure.exchange.sent  # Includes the earlier attempts.
                 raise
 
+        def is_worth_repeating(error: BaseException) -> bool:
+            if not isinstance(error, FailedExchange):
+                return False
+            diagnosis = error.exchange.diagnosis
+            return when(error.exchange) and (diagnosis is None or diagnosis.is_transient)
+
         retrying = tenacity.AsyncRetrying(
-            retry=tenacity.retry_if_exception(lambda error: isinstance(error, FailedExchange) and when(error.exchange)),
+            retry=tenacity.retry_if_exception(is_worth_repeating),
             stop=tenacity.stop_after_attempt(self.settings.attempts) | tenacity.stop_after_delay(timeout),
             wait=self._compute_delay,
             reraise=True,
@@ -379,7 +376,9 @@ class InfrahubGateway:
     def describe(self, exchange: Exchange) -> str:
         """Return the reason for a failed request, redacted and safe to store (G12)."""
         body = exchange.body
-        if exchange.status is None:
+        if exchange.diagnosis is not None:
+            reason = exchange.diagnosis.reason
+        elif exchange.status is None:
             reason = f"{exchange.ending} ({exchange.detail})" if exchange.detail else str(exchange.ending)
         elif body.errors:
             reason = "; ".join(str(error) for error in body.errors)
@@ -394,12 +393,16 @@ class InfrahubGateway:
     def build_read_error(self, exchange: Exchange, subject: str) -> DestinationReadError:
         """Build the error for a failed read of ``subject``, for example "the schema"."""
         message = format_sentence(f"Could not read {subject} of {self.settings.binding}: {self.describe(exchange)}")
-        if exchange.is_transient:
-            next_action = "check that the server is up and reachable, then try again"
-            return DestinationUnavailableError(message, next_action=next_action)
-        cause = classify(exchange)
-        error = DestinationReadError(message, next_action=f"{cause.advice}, then try again")
-        error.cause = cause
+        if exchange.diagnosis is not None:
+            advice = exchange.diagnosis.advice
+        elif exchange.is_transient:
+            advice = "check that the server is up and reachable"
+        else:
+            advice = classify(exchange).advice
+        error_class = DestinationUnavailableError if exchange.is_transient else DestinationReadError
+        error = error_class(message, next_action=f"{advice}, then try again")
+        error.cause = None if exchange.is_transient else classify(exchange)
+        error.is_about_route = exchange.diagnosis is not None
         return error
 
     @contextmanager

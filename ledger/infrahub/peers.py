@@ -170,7 +170,7 @@ class InfrahubPeerResolver:
         code = exchange.server_code
         return OutcomeUnknownError(
             format_sentence(f"Could not look up {peer.label}, so the write was not sent: {reason}"),
-            next_action=cause.next_action,
+            next_action=cause.suggest_next_action(exchange.diagnosis),
             remedy=cause.remedy,
             sent=False,
             http_status=exchange.status,

@@ -5,6 +5,9 @@ was written. Both require a not-found error for the id of an update, a path on w
 error is proof: Infrahub can commit a write and then return a "defunct connection" error with HTTP 200, a plain-text 500
 or a list of GraphQL errors. The other causes therefore differ only in their advice.
 
+A forward proxy changes none of this. If it does not open a tunnel, the request was never sent. With plain HTTP it gets
+the whole request, so no status that it returns proves anything: it may have passed the request on first.
+
 For a delete, neither ``ok`` nor an unknown id is proof. The write surface reads the objects back.
 
 The *recorded id* is the node id that the plan gives for an update or a delete. A *client id* is one that the writer
@@ -20,6 +23,7 @@ from dataclasses import dataclass, field
 from enum import Enum, StrEnum
 from typing import Any, Literal, TypeGuard
 
+from ledger.core.connection import Diagnosis
 from ledger.core.errors import Remedy
 
 _ERROR_CODE = re.compile(r"[A-Z][A-Z0-9_]{0,63}")
@@ -32,7 +36,7 @@ _NODE_ID = re.compile(r"[!-~]{1,128}")
 class RequestEnd(StrEnum):
     """How a request ended, as seen by the client."""
 
-    REFUSED = "connection refused or host not found"
+    REFUSED = "no connection"
     CONNECT_TIMEOUT = "timed out before the request was sent"
     TIMED_OUT = "timed out waiting for the response"
     CONNECTION_LOST = "the connection closed before the response was complete"
@@ -89,7 +93,9 @@ class Exchange:
         status: The HTTP status, or None without a response.
         headers: The response headers, with lower-case names.
         body: The response body.
-        detail: The HTTP client's error message if there is no response.
+        detail: The limit that ended the request, if one did.
+        diagnosis: What went wrong on the way, if there is no response or it may be a proxy's.
+        is_forwarded: Whether a proxy handled the request in the clear, and so could make up the response.
         earlier_sent: Whether an earlier attempt of the same call reached the server.
     """
 
@@ -98,6 +104,8 @@ class Exchange:
     headers: Mapping[str, str] = field(default_factory=dict)
     body: ResponseBody = ResponseBody(Shape.NOT_JSON)
     detail: str = ""
+    diagnosis: Diagnosis | None = None
+    is_forwarded: bool = False
     earlier_sent: bool = False
 
     @property
@@ -116,13 +124,23 @@ class Exchange:
         return self.ending is RequestEnd.REFUSED or self.shed
 
     @property
+    def may_be_from_proxy(self) -> bool:
+        """Whether a forward proxy may have made up this failure. Infrahub's own have a JSON body with ``errors``."""
+        if not self.is_forwarded or self.status in (None, 200):
+            return False
+        return self.status == 407 or self.body.shape not in (Shape.ERRORS, Shape.MALFORMED)
+
+    @property
     def is_sure_refusal(self) -> bool:
         """Whether Infrahub has turned the request down, and so cannot still be working on it.
 
         An error without a path precedes the mutation. Any other 4xx status can come from a proxy that gave up waiting.
+        Behind a forward proxy, every status can.
         """
-        if self.shed or self.status in (401, 403, 404):
+        if self.shed:
             return True
+        if self.status in (401, 403, 404):
+            return not self.is_forwarded
         if self.status != 200 or self.body.shape is not Shape.ERRORS or _has_result(self.body.data):
             return False
         return all(not error.path or 400 <= (error.http_status or 0) < 500 for error in self.body.errors)
@@ -248,6 +266,7 @@ class ResponseCause(Enum):
         "a redirect, or a body that is not GraphQL",
         "check that the address is an Infrahub server and not a proxy or login page",
     )
+    PROXY_RESPONSE = ("an HTTP error that a forward proxy may have made up", "check the proxy")
     TOO_LARGE = ("a response above the size limit", "check the address, and that no object has oversized values")
     BUSY = ("HTTP 429, or a merge that locks the branch", "wait until the destination is less busy")
     SERVER_FAULT = ("HTTP 5xx, or an internal error", "check the server's log")
@@ -281,11 +300,14 @@ class ResponseCause(Enum):
         self.advice = advice
         self.remedy = remedy
 
-    @property
-    def next_action(self) -> str:
-        """The next step after an operation failed with this cause."""
+    def suggest_next_action(self, diagnosis: Diagnosis | None = None) -> str:
+        """Return the next step after an operation failed with this cause.
+
+        A diagnosis knows the setting at fault. After a lost response, the state of the object matters more.
+        """
+        advice = self.advice if diagnosis is None or self is ResponseCause.RESPONSE_LOST else diagnosis.advice
         step = "make a fresh plan" if self.remedy is Remedy.REPLAN else "resume the run"
-        return f"{self.advice}, then {step}"
+        return f"{advice}, then {step}"
 
 
 REFUSALS = frozenset(
@@ -331,6 +353,8 @@ def classify(exchange: Exchange, expected: Expectation | None = None) -> Respons
     """Return the meaning of a response. ``expected`` is the mutation that was sent, or None for a failed read."""
     if exchange.ending is not RequestEnd.RESPONDED:
         return _BY_ENDING[exchange.ending]
+    if exchange.may_be_from_proxy:
+        return ResponseCause.PROXY_RESPONSE
     if exchange.status != 200:
         return _classify_status(exchange.status or 0)
 

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from pathlib import Path
 from urllib.parse import urlsplit
 
-from pydantic import BaseModel, ConfigDict, Field, SecretStr, field_validator
+from pydantic import BaseModel, ConfigDict, Field, InstanceOf, SecretStr, field_validator
 
 from ledger.core.binding import DestinationBinding, normalise_url
+from ledger.core.connection import Route
 from ledger.core.errors import ConfigurationError
 
 
@@ -18,7 +18,7 @@ class InfrahubSettings(BaseModel):
     for one page during planning. A retryable request is sent at most ``attempts`` times, with a backoff that grows from
     ``retry_wait`` to ``retry_wait_max``.
 
-    Requests go to ``url``. If the server has moved, ``log_url`` is the name under which the ledger knows it.
+    Requests go to ``url`` by ``route``. If the server has moved, ``log_url`` is the ledger's name for it.
     """
 
     model_config = ConfigDict(frozen=True, extra="forbid", hide_input_in_errors=True)
@@ -27,8 +27,7 @@ class InfrahubSettings(BaseModel):
     log_url: str | None = None
     branch: str = Field(min_length=1)
     token: SecretStr | None = None
-    ca_file: Path | None = None
-    verify_tls: bool = True
+    route: InstanceOf[Route] = Route()
     request_timeout: float = Field(default=30.0, gt=0)
     read_timeout: float = Field(default=120.0, gt=0)
     connect_timeout: float = Field(default=5.0, gt=0)
@@ -71,4 +70,5 @@ class InfrahubSettings(BaseModel):
     @property
     def secrets(self) -> tuple[str, ...]:
         """The values that must be redacted."""
-        return () if self.token is None else (self.token.get_secret_value(),)
+        tokens = () if self.token is None else (self.token.get_secret_value(),)
+        return (*tokens, *self.route.secrets)

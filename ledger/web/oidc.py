@@ -13,6 +13,8 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import hmac
+import os
+import ssl
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
@@ -31,7 +33,7 @@ from pydantic import BaseModel, SecretStr, ValidationError
 
 from ledger.app.settings import OidcSettings, ProviderUrl
 from ledger.app.tokens import Role, is_valid_name
-from ledger.core.credentials import create_tls_context
+from ledger.core.connection import Route
 from ledger.core.errors import ForbiddenError, UnavailableError
 
 CALLBACK_PATH = "/login/oidc/callback"
@@ -66,7 +68,6 @@ class OidcClient:
         self._settings = settings
         self._client_secret = client_secret
         self._redirect_uri = dashboard_url + CALLBACK_PATH
-        self._tls = create_tls_context(ca_file=None)
 
     async def build_authorization_url(self, browser_secret: str) -> str:
         """Return the provider's page at which the browser with this secret signs in."""
@@ -124,9 +125,11 @@ class OidcClient:
     async def _request(self, method: str, url: str, **options: Any) -> Any:
         """Return the JSON of a response. Errors quote nothing of it, because it may contain tokens (G12)."""
         try:
-            async with asyncio.timeout(_TIMEOUT_SECONDS), httpx.AsyncClient(verify=self._tls) as client:
+            route = Route.from_environment(url, os.environ)
+            client_options = await asyncio.to_thread(route.build_client_options, url)  # Loading authorities is slow.
+            async with asyncio.timeout(_TIMEOUT_SECONDS), httpx.AsyncClient(**client_options) as client:
                 response = await client.request(method, url, timeout=_TIMEOUT_SECONDS, **options)
-        except (httpx.HTTPError, httpx.InvalidURL, TimeoutError) as error:
+        except (httpx.HTTPError, httpx.InvalidURL, ssl.SSLError, TimeoutError) as error:
             raise _build_provider_error(f"cannot be reached ({type(error).__name__})") from None
         if method == "POST" and response.status_code in (400, 401):
             raise ForbiddenError(

@@ -36,8 +36,11 @@ BRANCH_VARIABLE = "INFRAHUB_DEFAULT_BRANCH"
 
 
 def find_secret_settings(settings: Mapping[str, Any]) -> set[str]:
-    """Return the names of the settings that are credentials."""
-    return {name for name in settings if _SECRET_NAME.fullmatch(str(name))}
+    """Return the names of the settings that are credentials. A proxy's URL is one if it has user info."""
+    names = {name for name in settings if _SECRET_NAME.fullmatch(str(name))}
+    if "@" in str(reveal(settings.get("proxy"))):
+        names.add("proxy")
+    return names
 
 
 def protect_settings(settings: Mapping[str, Any]) -> dict[str, Any]:

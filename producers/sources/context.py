@@ -5,16 +5,19 @@ from __future__ import annotations
 import re
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from dataclasses import dataclass, field
-from pathlib import Path
 from typing import Any, Self
 
 import httpx
 from pydantic import BaseModel, ConfigDict, Field, SecretStr, ValidationError, field_validator
 
+from ledger.core.connection import ConnectionSettings
 from ledger.core.errors import ConfigurationError
 from ledger.infrahub.reader import InfrahubReader
 from producers.config.model import EntryTable
 from producers.config.transforms import can_see_whole_row, find_transform_paths
+
+SETTING_PLACE = "the source's {}"
+"""How the advice of a connection error refers to a setting."""
 
 _FIELD_NAME = re.compile(r"(?<!custom_fields\.)\b\w+")
 
@@ -39,27 +42,35 @@ class SourceSettings(BaseModel):
         raise build_setting_error(str(error["loc"][0]), f"is invalid: {reason[0].lower()}{reason[1:]}")
 
 
-class ServerSettings(SourceSettings):
+class ServerSettings(SourceSettings, ConnectionSettings):
     """The settings of every source that reads from a server. ``timeout`` is in seconds."""
 
     url: str = ""
     token: SecretStr | None = None
-    verify_ssl: bool = True
-    ca_file: Path | None = None
     timeout: float = Field(default=60, gt=0)
     attempts: int = Field(default=4, ge=1, le=20)
     page_size: int = Field(default=500, ge=2, le=1000)
 
+    @classmethod
+    def list_names(cls) -> frozenset[str]:
+        """Return the names that ``source.settings`` may have."""
+        return frozenset({*cls.model_fields, "verify_ssl"})
+
     @field_validator("url")
     @classmethod
     def _validate_url(cls, text: str) -> str:
-        try:
-            url = httpx.URL(text.strip())
-        except httpx.InvalidURL:
-            url = httpx.URL()
-        if url.scheme not in ("http", "https") or not url.host or url.userinfo or url.query or url.fragment:
-            raise ValueError("it must be an HTTP or HTTPS address without credentials or a query")
-        return str(url).rstrip("/")
+        return validate_url(text).rstrip("/")
+
+
+def validate_url(text: str) -> str:
+    """Return a server's address in its normal form, or raise ``ValueError`` if it could hold a credential (G12)."""
+    try:
+        url = httpx.URL(text.strip())
+    except httpx.InvalidURL:
+        url = httpx.URL()
+    if url.scheme not in ("http", "https") or not url.host or url.userinfo or url.query or url.fragment:
+        raise ValueError("it must be an HTTP or HTTPS address without credentials or a query")
+    return str(url)
 
 
 class InfrahubSourceSettings(ServerSettings):

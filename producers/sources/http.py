@@ -1,4 +1,4 @@
-"""The HTTP client of the REST sources: authentication, TLS, retries and errors."""
+"""The HTTP client of the REST sources: authentication, retries and errors."""
 
 from __future__ import annotations
 
@@ -7,17 +7,18 @@ import copy
 import logging
 import ssl
 from collections.abc import Collection, Mapping
-from pathlib import Path
-from typing import Any, Literal, Self
+from typing import Annotated, Any, Literal, Self
 from urllib.parse import urlsplit
 
 import httpx
-from pydantic import Field, SecretStr
+from pydantic import AfterValidator, Field, SecretStr
 from tenacity import RetryCallState, Retrying, retry_if_exception, stop_after_attempt, wait_exponential
 
+from ledger.core.connection import Route
 from producers.config.settings import list_secrets, omit_public_headers, redact_secrets, reveal
 from producers.errors import SourceUnreadableError
-from producers.sources.context import ServerSettings, build_setting_error
+from producers.sources.context import SETTING_PLACE, ServerSettings, build_setting_error, validate_url
+from producers.sources.oauth import ClientCredentials, TokenRequestError
 
 PAGING_SETTINGS = (
     "cursor_param",
@@ -34,8 +35,6 @@ _TRANSIENT_STATUSES = frozenset({408, 429, 500, 502, 503, 504})
 _MAX_RETRY_WAIT = 60
 _MAX_REDIRECTS = 3
 _MAX_DETAIL_LENGTH = 200
-_X509_EXPIRED = 10  # OpenSSL's codes for a failed verification.
-_X509_NAME_MISMATCHES = (62, 64)  # Of a host name, and of an IP address.
 _BACKOFF = wait_exponential(multiplier=0.5, max=10)
 _ADVICE = {
     400: "check the source's params",
@@ -49,9 +48,14 @@ class RestSettings(ServerSettings):
     """The settings of a REST source, with the defaults of ``genericrestapi``."""
 
     api_endpoint: str = "/api/v0"
-    auth_method: Literal["token", "bearer", "x-auth-token", "api-key", "key", "basic", "none"] = "token"
+    auth_method: Literal["token", "bearer", "x-auth-token", "api-key", "key", "basic", "oauth2", "none"] = "token"
     username: str | None = None
     password: SecretStr | None = None
+    token_url: Annotated[str, AfterValidator(validate_url)] | None = None
+    client_id: str | None = None
+    client_secret: SecretStr | None = None
+    scope: str | list[str] | None = None
+    audience: str | None = None
     headers: dict[str, SecretStr] = Field(default_factory=dict)
     params: dict[str, Any] = Field(default_factory=dict)
     response_key_pattern: str | None = None
@@ -79,35 +83,42 @@ class RestSettings(ServerSettings):
                     break
         return cls.parse(merged)
 
-    def require(self, name: Literal["url", "token", "username", "password"]) -> str:
+    def require(self, name: str) -> str:
         """Return a setting as plain text, or raise ``ConfigurationError`` if it is missing."""
         value: str | None = reveal(getattr(self, name))
         if not value:
-            places = " or ".join((*getattr(self, f"{name}_env_vars")[:1], f"source.settings.{name}"))
+            places = " or ".join((*getattr(self, f"{name}_env_vars", ())[:1], f"source.settings.{name}"))
             raise build_setting_error(name, "is missing", f"set {places}")
         return value
+
+    def build_route(self, url: str, environ: Mapping[str, str]) -> Route:
+        """Return the route to the API or to its token endpoint."""
+        return Route.from_environment(url, environ).with_settings(self, SETTING_PLACE)
 
 
 class RestClient:
     """Sends GET requests to the configured server, and never to another one."""
 
-    def __init__(self, settings: RestSettings, base_directory: Path) -> None:
+    def __init__(self, settings: RestSettings, environ: Mapping[str, str]) -> None:
         prefix = f"/{settings.api_endpoint.strip('/')}".rstrip("/")
         url = settings.require("url")
         self.base_url = url if urlsplit(url).path.endswith(prefix) else url + prefix
         self._settings = settings
         headers = _build_headers(settings)
         self._secrets = list_secrets(omit_public_headers({**dict(settings), "headers": headers}))
+        self._route = settings.build_route(url, environ)
+        options = self._route.build_client_options(url)
+        self._oauth = _create_oauth(settings, environ) if settings.auth_method == "oauth2" else None
         self._client = httpx.Client(
-            headers={"accept": "application/json", **headers},
-            timeout=settings.timeout,
-            verify=_build_tls_context(settings, base_directory),
+            headers={"accept": "application/json", **headers}, auth=self._oauth, timeout=settings.timeout, **options
         )
         logging.getLogger("httpx").addFilter(self._hide_query)
 
     def close(self) -> None:
         """Close the connections."""
         self._client.close()
+        if self._oauth is not None:
+            self._oauth.close()
         logging.getLogger("httpx").removeFilter(self._hide_query)
 
     def without_filters(self) -> RestClient:
@@ -129,7 +140,7 @@ class RestClient:
         """
         query = self.get_configured_params(path).merge(params)
         retrying = Retrying(
-            retry=retry_if_exception(_is_transient),
+            retry=retry_if_exception(self._is_transient),
             stop=stop_after_attempt(self._settings.attempts),
             wait=_compute_wait,
             reraise=True,
@@ -141,12 +152,14 @@ class RestClient:
             advice = "check the endpoint in the mapping"
         except httpx.HTTPStatusError as exc:
             reason, advice = self._explain_status(exc.response)
-        except httpx.TimeoutException:
+        except (httpx.ReadTimeout, httpx.WriteTimeout):
             reason = f"no response within {self._settings.timeout:g} seconds"
             advice = "check the server, raise the source's timeout or lower its page_size"
-        except httpx.HTTPError as exc:
-            reason = redact_secrets(str(exc) or type(exc).__name__, self._secrets)
-            advice = _get_connection_advice(exc)
+        except (httpx.RequestError, ssl.SSLError) as exc:
+            diagnosis = self._route.diagnose(exc)
+            reason, advice = self._redact(diagnosis.reason), diagnosis.advice
+        except TokenRequestError as exc:
+            reason, advice = self._redact(exc.diagnosis.reason), exc.diagnosis.advice
         raise self.build_error(path, reason, advice)
 
     def get_configured_params(self, path: str) -> httpx.QueryParams:
@@ -171,6 +184,17 @@ class RestClient:
             response = self._client.send(redirect)
         return response.raise_for_status()
 
+    def _is_transient(self, error: BaseException) -> bool:
+        if isinstance(error, httpx.HTTPStatusError):
+            return error.response.status_code in _TRANSIENT_STATUSES
+        if isinstance(error, httpx.RequestError | ssl.SSLError):
+            return self._route.diagnose(error).is_transient
+        return isinstance(error, TokenRequestError) and error.diagnosis.is_transient
+
+    def _redact(self, text: str) -> str:
+        access_secrets = () if self._oauth is None else self._oauth.secrets
+        return redact_secrets(text, {*self._secrets, *self._route.secrets, *access_secrets})
+
     def _explain_status(self, response: httpx.Response) -> tuple[str, str]:
         """Return the reason for a failure and the next action."""
         if response.next_request is not None:
@@ -181,8 +205,15 @@ class RestClient:
             body = response.json()
         except (ValueError, RecursionError):
             body = None
+        is_like_api = body is not None and response.status_code != httpx.codes.PROXY_AUTHENTICATION_REQUIRED
+        if not is_like_api and self._route.is_forwarded(self.base_url):
+            diagnosis = self._route.diagnose_proxy_response(response.status_code)
+            advice = diagnosis.advice
+            if response.status_code in _ADVICE:  # NetBox also answers an unknown endpoint with a page.
+                advice = f"{_ADVICE[response.status_code]}; then {advice}"
+            return f"{reason}, and {diagnosis.reason}", advice
         if isinstance(body, dict):
-            detail = redact_secrets(str(body.get("detail", body)), self._secrets)
+            detail = self._redact(str(body.get("detail", body)))
             reason += f" ({detail[:_MAX_DETAIL_LENGTH]})"
         return reason, _ADVICE.get(response.status_code, "check the server, then try again")
 
@@ -208,7 +239,7 @@ def _build_headers(settings: RestSettings) -> dict[str, str]:
         headers["authorization"] = f"Basic {base64.b64encode(credentials.encode()).decode()}"
     elif settings.auth_method == "x-auth-token":
         headers["x-auth-token"] = settings.require("token").strip()
-    elif settings.auth_method != "none" and "authorization" not in headers:
+    elif settings.auth_method not in ("none", "oauth2") and "authorization" not in headers:
         headers["authorization"] = f"{settings.auth_method.title()} {settings.require('token').strip()}"
     for name, value in headers.items():
         # httpx would quote the value in its own error.
@@ -218,38 +249,12 @@ def _build_headers(settings: RestSettings) -> dict[str, str]:
     return headers
 
 
-def _build_tls_context(settings: RestSettings, base_directory: Path) -> ssl.SSLContext | bool:
-    if not settings.verify_ssl:
-        return False
-    ca_file = base_directory / settings.ca_file if settings.ca_file else None
-    try:
-        return ssl.create_default_context(cafile=ca_file)
-    except OSError as exc:
-        raise build_setting_error("ca_file", f"is not a readable PEM file: {settings.ca_file}") from exc
-
-
-def _get_connection_advice(error: BaseException) -> str:
-    certificate_error = _find_certificate_error(error)
-    if certificate_error is None:
-        return "check the source's url and the network"
-    if certificate_error.verify_code in _X509_NAME_MISMATCHES:
-        return "set the source's url to a host that the certificate names"
-    if certificate_error.verify_code == _X509_EXPIRED:
-        return "renew the server's certificate"
-    return "set the source's ca_file"
-
-
-def _find_certificate_error(error: BaseException | None) -> ssl.SSLCertVerificationError | None:
-    """Return the failed certificate check behind an error of httpx, if there is one."""
-    while error is not None and not isinstance(error, ssl.SSLCertVerificationError):
-        error = error.__cause__ or error.__context__
-    return error
-
-
-def _is_transient(error: BaseException) -> bool:
-    if isinstance(error, httpx.HTTPStatusError):
-        return error.response.status_code in _TRANSIENT_STATUSES
-    return isinstance(error, httpx.TransportError) and _find_certificate_error(error) is None
+def _create_oauth(settings: RestSettings, environ: Mapping[str, str]) -> ClientCredentials:
+    url = settings.require("token_url")
+    client = (settings.require("client_id"), settings.require("client_secret").strip())
+    route = settings.build_route(url, environ).with_url_setting(SETTING_PLACE.format("token_url"))
+    params = {"scope": settings.scope, "audience": settings.audience}
+    return ClientCredentials(url, route, client, params, timeout=settings.timeout)
 
 
 def _compute_wait(state: RetryCallState) -> float:

@@ -9,9 +9,10 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any, ClassVar, TypeVar
 
-from ledger.core.errors import ApplyLedgerError
+from ledger.core.errors import ApplyLedgerError, ConfigurationError
 from ledger.core.schema import DestinationSchema, Kind
 from ledger.core.text import with_close_match
+from ledger.infrahub.errors import DestinationReadError
 from ledger.infrahub.nodes import FieldSelection, PeerPointer
 from ledger.infrahub.reader import InfrahubReader
 from producers.config.model import EntryTable
@@ -29,15 +30,14 @@ class InfrahubSource:
     Create it in the event loop, and call its methods from another thread.
     """
 
-    KNOWN_SETTINGS: ClassVar[frozenset[str]] = frozenset(InfrahubSourceSettings.model_fields)
+    KNOWN_SETTINGS: ClassVar[frozenset[str]] = InfrahubSourceSettings.list_names()
     VERIFIES_READS: ClassVar[bool] = True
 
     def __init__(self, *, settings: Mapping[str, Any], base_directory: Path, context: SourceContext) -> None:
         if context.infrahub is None:
             raise ValueError("the infrahub source needs a connector")
         parsed = InfrahubSourceSettings.parse({**settings, "url": settings.get("url") or context.infrahub.default_url})
-        ca_file = base_directory / parsed.ca_file if parsed.ca_file else None
-        self._settings = parsed.model_copy(update={"ca_file": ca_file})
+        self._settings = parsed.resolve_paths(base_directory)
         self._connect = context.infrahub.connect
         self._context = context
         self._loop = asyncio.get_running_loop()
@@ -115,6 +115,9 @@ class InfrahubSource:
             return asyncio.run_coroutine_threadsafe(coroutine, self._loop).result()
         except ApplyLedgerError as exc:
             advice = "check url, branch and token in source.settings, and plan again when the source is idle"
+            is_about_route = isinstance(exc, DestinationReadError) and exc.is_about_route
+            if is_about_route or isinstance(exc, ConfigurationError):  # Its advice names the setting at fault.
+                advice = exc.next_action
             raise self._build_error(exc.message, advice) from exc
 
     def _build_error(self, reason: str, next_action: str) -> SourceUnreadableError:

@@ -42,7 +42,7 @@ def _build_preset(prefix: str) -> dict[str, Any]:
 class RestSource:
     """Rows from any JSON API. An endpoint is a path below ``api_endpoint``, with an optional query."""
 
-    KNOWN_SETTINGS: ClassVar[frozenset[str]] = frozenset(RestSettings.model_fields)
+    KNOWN_SETTINGS: ClassVar[frozenset[str]] = RestSettings.list_names()
     VERIFIES_READS: ClassVar[bool] = True
     PRESET: ClassVar[Mapping[str, Any]] = {}
 
@@ -51,7 +51,7 @@ class RestSource:
     ) -> None:
         self._context = context
         self._settings = RestSettings.resolve({**self.PRESET, **settings}, context.environ, overridden)
-        self._client = RestClient(self._settings, base_directory)
+        self._client = RestClient(self._settings.resolve_paths(base_directory), context.environ)
         self._single_pages: dict[str, SourcePage] = {}  # By endpoint: an only page, which count() keeps for rows().
         self.incomplete_read: str | None = None
         self.location = self._client.base_url

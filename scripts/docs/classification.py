@@ -40,5 +40,5 @@ def render() -> str:
 
 
 def _format_row(cause: ResponseCause) -> str:
-    next_action = "none" if cause is ResponseCause.CONFIRMED else cause.next_action
+    next_action = "none" if cause is ResponseCause.CONFIRMED else cause.suggest_next_action()
     return f"| {cause.description} | {_OUTCOMES.get(cause, 'unknown')} | {next_action} |\n"

@@ -16,12 +16,12 @@ import pytest
 from infrahub_sdk import Config
 from pydantic import SecretStr
 
+from ledger.core.connection import ConnectionSettings, Route
 from ledger.core.errors import ConfigurationError
 from ledger.infrahub.errors import DestinationReadError, DestinationUnavailableError
 from ledger.infrahub.gateway import (
     LARGE_REQUEST,
     InfrahubGateway,
-    create_destination_tls_context,
     open_gateway,
 )
 from ledger.infrahub.responses import Exchange, RequestEnd
@@ -288,4 +288,4 @@ async def test_setting_that_the_sdk_rejects_is_named_without_its_value() -> None
 
 def test_unreadable_ca_file_is_reported(tmp_path: Path) -> None:
     with pytest.raises(ConfigurationError, match=r"ca\.pem"):
-        create_destination_tls_context(lab_settings(url="https://a.test", ca_file=tmp_path / "ca.pem"))
+        Route(ConnectionSettings(ca_file=tmp_path / "ca.pem")).build_client_options("https://a.test")

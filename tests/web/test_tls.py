@@ -8,18 +8,17 @@ from pathlib import Path
 
 import pytest
 
+from ledger.core.connection import ConnectionSettings, Route
 from ledger.core.credentials import create_tls_context
-from ledger.infrahub.gateway import create_destination_tls_context
 from scripts.paths import ROOT
-from tests.support.fakes.scripted_infrahub import lab_settings
 
 CERTIFICATE = ROOT / "tests/data/localhost.pem"
 
+URL = "https://server.test"
+
 CONTEXTS: dict[str, Callable[[], ssl.SSLContext]] = {
-    "destination": lambda: create_destination_tls_context(lab_settings(url="https://infrahub.test")),
-    "destination with a file": lambda: create_destination_tls_context(
-        lab_settings(url="https://infrahub.test", ca_file=CERTIFICATE)
-    ),
+    "system": lambda: Route().build_client_options(URL)["verify"],
+    "file": lambda: Route(ConnectionSettings(ca_file=CERTIFICATE)).build_client_options(URL)["verify"],
 }
 
 

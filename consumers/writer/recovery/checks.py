@@ -27,6 +27,7 @@ _SERVER_WIDE_CAUSES = frozenset(
         ResponseCause.TOKEN_REFUSED,
         ResponseCause.DATABASE_UNAVAILABLE,
         ResponseCause.NOT_INFRAHUB,
+        ResponseCause.PROXY_RESPONSE,
         ResponseCause.BUSY,
         ResponseCause.BRANCH_UNAVAILABLE,
     }

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import ssl
 import uuid
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from functools import cache, partial
+from functools import cached_property, partial
 from importlib.metadata import version
 from pathlib import Path
 from typing import Any, TypeVar
@@ -37,7 +38,15 @@ from ledger.app.runs.submit import Receipt, publish
 from ledger.app.settings import DestinationSettings
 from ledger.app.tokens import parse_token_id
 from ledger.core.binding import DestinationBinding
-from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding, ForbiddenError, RefusalError
+from ledger.core.connection import Route
+from ledger.core.errors import (
+    ApplyLedgerError,
+    ConfigurationError,
+    Finding,
+    ForbiddenError,
+    RefusalError,
+    format_sentence,
+)
 from ledger.core.models import View
 from ledger.database.errors import LedgerUnavailableError
 from ledger.events.commit import PlanCommit
@@ -57,6 +66,7 @@ T = TypeVar("T")
 RETRY_SECONDS = 30.0
 """How long a request is repeated, which covers the restart of a server or the failover of its database."""
 
+_OUTAGE_ADVICE = "check APPLY_LEDGER_SERVER and that `apply-ledger serve` runs there"
 _TIMEOUT = httpx.Timeout(600, connect=10)
 """Before it answers a planner, the server may wait for a settle period or a merge."""
 
@@ -214,14 +224,24 @@ class RemoteBackend:
                 getattr(self._context.reporter, notice.level)(notice.text)
         return answer.result
 
+    @cached_property
+    def _route(self) -> Route:
+        return Route.from_environment(self._url, os.environ).with_url_setting("APPLY_LEDGER_SERVER")
+
+    @cached_property
+    def _client_options(self) -> dict[str, Any]:
+        return self._route.build_client_options(self._url)  # Loading the authorities is slow.
+
     async def _send(self, path: str, request: Mapping[str, Any]) -> bytes:
-        tls = _load_tls_context(is_used=self._url.startswith("https:"))
         try:
             # Redirects are not followed, so the token goes to no other address (G12).
-            async with httpx.AsyncClient(headers=self._build_headers(), verify=tls, timeout=_TIMEOUT) as client:
+            async with httpx.AsyncClient(
+                headers=self._build_headers(), timeout=_TIMEOUT, **self._client_options
+            ) as client:
                 response = await client.post(f"{self._url}/api/v1/{path}", **request)
         except (httpx.RequestError, ssl.SSLError) as error:
-            raise self._build_outage_error(str(error) or type(error).__name__) from None
+            diagnosis = self._route.diagnose(error)
+            raise self._build_outage_error(diagnosis.reason, diagnosis.advice) from None
         if not response.is_success:
             raise self._build_error(response)
         return response.content
@@ -248,14 +268,17 @@ class RemoteBackend:
             )
         with suppress(ValidationError):
             return _Problem.model_validate_json(response.content).to_error()
+        if self._route.is_forwarded(self._url) and status == httpx.codes.PROXY_AUTHENTICATION_REQUIRED:
+            diagnosis = self._route.diagnose_proxy_response(status)
+            return ConfigurationError(format_sentence(diagnosis.reason), next_action=diagnosis.advice)
         if response.is_server_error:  # A proxy has answered.
-            return self._build_outage_error(f"HTTP {status}")
+            return self._build_outage_error(f"HTTP {status}", _OUTAGE_ADVICE)
         return self._build_mismatch_error(f"HTTP {status}")
 
-    def _build_outage_error(self, cause: str) -> LedgerUnavailableError:
+    def _build_outage_error(self, cause: str, advice: str) -> LedgerUnavailableError:
         return LedgerUnavailableError(
             f"Cannot reach the ledger at {self._url}: {cause.removesuffix('.')}.",
-            next_action="check APPLY_LEDGER_SERVER and that `apply-ledger serve` runs there; it is safe to try again",
+            next_action=f"{advice}; it is safe to try again",
         )
 
     def _build_mismatch_error(self, found: str) -> ConfigurationError:
@@ -263,12 +286,6 @@ class RemoteBackend:
             f"The server at {self._url} answered with {found}.",
             next_action=f"check that APPLY_LEDGER_SERVER is the URL of apply-ledger {version('apply-ledger')}",
         )
-
-
-@cache
-def _load_tls_context(*, is_used: bool) -> ssl.SSLContext:
-    """Return a context that trusts the system's authorities, or ``SSL_CERT_FILE``. Loading them is slow."""
-    return ssl.create_default_context() if is_used else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 
 
 class _Problem(View):

@@ -16,6 +16,7 @@ from ledger.app.context import ProgressCallback
 from ledger.app.destinations import build_infrahub_settings, select_destination
 from ledger.app.settings import Settings
 from ledger.core.binding import DestinationBinding
+from ledger.core.connection import FILE_SETTINGS
 from ledger.core.errors import ConfigurationError, UsageError
 from ledger.infrahub.gateway import open_gateway
 from ledger.infrahub.reader import InfrahubReader
@@ -130,9 +131,11 @@ def _require_new(path: Path) -> None:
 
 def _open_source(options: InitOptions) -> Source:
     if secrets := find_secret_settings(options.settings):
+        name = min(secrets)
+        variable = "HTTPS_PROXY or HTTP_PROXY" if name == "proxy" else f"{options.source.upper()}_TOKEN"
         raise UsageError(
-            f"The source setting {min(secrets)!r} is a credential, which must not be written to a file.",
-            next_action=f"set {options.source.upper()}_TOKEN instead",
+            f"The source setting {name!r} is a credential, which must not be written to a file.",
+            next_action=f"set {variable} instead",
         )
     return open_source(
         options.source,
@@ -147,7 +150,7 @@ def _build_header(options: InitOptions, source: Source, binding: DestinationBind
     settings = dict(options.settings)
     if options.source in KNOWN_SOURCES:
         settings["url"] = str(get_location(source)).removesuffix("/api")
-    for name in settings.keys() & {"directory", "ca_file"}:  # In the file, a path starts at the file's folder.
+    for name in settings.keys() & {"directory", *FILE_SETTINGS}:  # In the file, a path starts at the file's folder.
         if not Path(settings[name]).is_absolute():
             settings[name] = os.path.relpath(settings[name], options.config_file.parent)
     return {

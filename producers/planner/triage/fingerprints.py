@@ -13,6 +13,7 @@ import hashlib
 from collections.abc import Iterable, Mapping, Sized
 from typing import Any
 
+from ledger.core.connection import ConnectionSettings
 from ledger.plan.canonical import config_version
 from ledger.plan.holds import Hold
 from producers.config.model import EntryTable, LoadedConfiguration, SyncConfiguration
@@ -22,7 +23,14 @@ from producers.planner.model import Matches, PlanningContext
 from producers.sources.http import PAGING_SETTINGS
 
 _FINGERPRINT_BYTES = 4
-_CONNECTION_SETTINGS = ("timeout", "attempts", "page_size", "verify_ssl", "ca_file", *PAGING_SETTINGS)
+_CONNECTION_SETTINGS = (
+    "timeout",
+    "attempts",
+    "page_size",
+    "verify_ssl",
+    *ConnectionSettings.model_fields,
+    *PAGING_SETTINGS,
+)
 """The settings that change how rows are fetched, but not which."""
 
 
@@ -142,6 +150,7 @@ def _hash_token(settings: Mapping[str, Any], *, salt: str) -> str:
 
     Plans are stored and shown, so the hash is salted, slow to compute and too short to identify a token (G12).
     """
-    tokens = sorted(list_secrets({name: value for name, value in settings.items() if name != "password"}))
+    candidates = {name: value for name, value in settings.items() if name not in ("password", "proxy")}
+    tokens = sorted(list_secrets(candidates))
     key = hashlib.scrypt(repr(tokens).encode(), salt=salt.encode(), n=2**12, r=8, p=1, dklen=_FINGERPRINT_BYTES)
     return key.hex()

@@ -1,0 +1,1 @@
+"""Proxies, certificates and OAuth 2, for Infrahub and the sources."""

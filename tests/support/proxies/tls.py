@@ -1,0 +1,81 @@
+"""A private certificate authority, and a front end that puts a plain server behind mutual TLS."""
+
+from __future__ import annotations
+
+import ipaddress
+import select
+import socket
+import socketserver
+import ssl
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+import httpx
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
+
+
+def write_certificates(folder: Path) -> None:
+    """Write ``ca``, and ``server`` and ``client`` that it has signed, each as a ``.pem`` and a ``.key`` file."""
+    keys = {name: ec.generate_private_key(ec.SECP256R1()) for name in ("ca", "server", "client")}
+    now = datetime.now(UTC)
+    for name, key in keys.items():
+        builder = x509.CertificateBuilder(
+            issuer_name=x509.Name.from_rfc4514_string("CN=ca"),
+            subject_name=x509.Name.from_rfc4514_string(f"CN={name}"),
+            public_key=key.public_key(),
+            serial_number=x509.random_serial_number(),
+            not_valid_before=now - timedelta(days=1),
+            not_valid_after=now + timedelta(days=1),
+        )
+        address = x509.IPAddress(ipaddress.ip_address("127.0.0.1"))
+        builder = builder.add_extension(x509.BasicConstraints(ca=name == "ca", path_length=None), critical=True)
+        builder = builder.add_extension(x509.SubjectAlternativeName([address]), critical=False)
+        (folder / f"{name}.pem").write_bytes(builder.sign(keys["ca"], hashes.SHA256()).public_bytes(Encoding.PEM))
+        (folder / f"{name}.key").write_bytes(key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
+
+
+@contextmanager
+def serve_tls(server_url: str, folder: Path, *, verify_client: bool = True) -> Iterator[str]:
+    """Yield an HTTPS address for a plain server, with the certificates in ``folder``."""
+    target = httpx.URL(server_url)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(folder / "server.pem", folder / "server.key")
+    context.load_verify_locations(folder / "ca.pem")
+    context.verify_mode = ssl.CERT_REQUIRED if verify_client else ssl.CERT_NONE
+
+    class Handler(socketserver.BaseRequestHandler):
+        def handle(self) -> None:
+            client = context.wrap_socket(self.request, server_side=True, do_handshake_on_connect=False)
+            with suppress(OSError), client:
+                try:
+                    client.do_handshake()
+                except ssl.SSLError:
+                    while socket.socket.recv(client, 65536):  # Closing with unread data could discard the alert.
+                        pass
+                    return
+                with socket.create_connection((target.host, target.port)) as upstream:
+                    _relay(client, upstream)
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler) as server:
+        server.daemon_threads = True
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        try:
+            yield f"https://127.0.0.1:{server.server_address[1]}"
+        finally:
+            server.shutdown()
+
+
+def _relay(client: socket.socket, upstream: socket.socket) -> None:
+    peers = {client: upstream, upstream: client}
+    while True:
+        for side in select.select(list(peers), [], [])[0]:
+            data = side.recv(65536)  # More than a TLS record, so nothing stays in OpenSSL's buffer.
+            if not data:
+                return
+            peers[side].sendall(data)
