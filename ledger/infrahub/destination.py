@@ -37,7 +37,7 @@ from ledger.infrahub.mutations import Mutation, Peers
 from ledger.infrahub.nodes import FieldSelection, NodeReader
 from ledger.infrahub.peers import InfrahubPeerResolver
 from ledger.infrahub.reader import InfrahubReader
-from ledger.infrahub.responses import REFUSALS, Exchange, ResponseCause, classify
+from ledger.infrahub.responses import REFUSALS, Exchange, ResponseCause, classify, suggest_next_action
 from ledger.infrahub.server import SchemaCache, fetch_schema
 from ledger.infrahub.settings import InfrahubSettings
 from ledger.plan.describe import SecretFields, format_object
@@ -212,7 +212,7 @@ class InfrahubWriteSurface(PlannedWriteDestination):
     ) -> StaleDestinationIdError:
         problem = f"Could not {operation.action} {self._format(operation)} because it no longer exists"
         message = format_sentence(f"{problem}: {self._gateway.describe(exchange)}")
-        return StaleDestinationIdError(message, next_action=cause.suggest_next_action())
+        return StaleDestinationIdError(message, next_action=suggest_next_action(cause))
 
     def _build_unknown_error(
         self, operation: PlannedOperation, exchange: Exchange, cause: ResponseCause, reason: str | None = None
@@ -223,7 +223,7 @@ class InfrahubWriteSurface(PlannedWriteDestination):
         code = exchange.server_code
         return OutcomeUnknownError(
             format_sentence(f"{problem} the request to {operation.action} {self._format(operation)}: {reason}"),
-            next_action=cause.suggest_next_action(exchange.diagnosis),
+            next_action=suggest_next_action(cause, exchange.diagnosis),
             remedy=cause.remedy,
             sent=exchange.sent,
             rejected=cause in REFUSALS,

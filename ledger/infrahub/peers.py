@@ -18,7 +18,7 @@ from ledger.core.schema import Attribute, DestinationSchema, KeyPath, Kind
 from ledger.infrahub.errors import OutcomeUnknownError, PeerAmbiguousError, PeerNotFoundError
 from ledger.infrahub.gateway import InfrahubGateway
 from ledger.infrahub.queries import get_edges, get_id, get_variable_type
-from ledger.infrahub.responses import Exchange, FailedExchange, classify
+from ledger.infrahub.responses import Exchange, FailedExchange, classify, suggest_next_action
 from ledger.plan.canonical import Identity, canonical_json_bytes, canonical_operation_id, same_bytes
 from ledger.plan.describe import SecretFields, format_object, is_reference, quote_name
 from ledger.plan.keys import is_unique_by, is_usable
@@ -170,7 +170,7 @@ class InfrahubPeerResolver:
         code = exchange.server_code
         return OutcomeUnknownError(
             format_sentence(f"Could not look up {peer.label}, so the write was not sent: {reason}"),
-            next_action=cause.suggest_next_action(exchange.diagnosis),
+            next_action=suggest_next_action(cause, exchange.diagnosis),
             remedy=cause.remedy,
             sent=False,
             http_status=exchange.status,

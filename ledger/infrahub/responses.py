@@ -300,14 +300,15 @@ class ResponseCause(Enum):
         self.advice = advice
         self.remedy = remedy
 
-    def suggest_next_action(self, diagnosis: Diagnosis | None = None) -> str:
-        """Return the next step after an operation failed with this cause.
 
-        A diagnosis knows the setting at fault. After a lost response, the state of the object matters more.
-        """
-        advice = self.advice if diagnosis is None or self is ResponseCause.RESPONSE_LOST else diagnosis.advice
-        step = "make a fresh plan" if self.remedy is Remedy.REPLAN else "resume the run"
-        return f"{advice}, then {step}"
+def suggest_next_action(cause: ResponseCause, diagnosis: Diagnosis | None = None) -> str:
+    """Return the next step after an operation failed.
+
+    A diagnosis knows the setting at fault. After a lost response, the state of the object matters more.
+    """
+    advice = cause.advice if diagnosis is None or cause is ResponseCause.RESPONSE_LOST else diagnosis.advice
+    step = "make a fresh plan" if cause.remedy is Remedy.REPLAN else "resume the run"
+    return f"{advice}, then {step}"
 
 
 REFUSALS = frozenset(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ledger.infrahub.responses import ResponseCause
+from ledger.infrahub.responses import ResponseCause, suggest_next_action
 from scripts.paths import ROOT
 
 PAGE = ROOT / "docs/development/generated/classification.md"
@@ -40,5 +40,5 @@ def render() -> str:
 
 
 def _format_row(cause: ResponseCause) -> str:
-    next_action = "none" if cause is ResponseCause.CONFIRMED else cause.suggest_next_action()
+    next_action = "none" if cause is ResponseCause.CONFIRMED else suggest_next_action(cause)
     return f"| {cause.description} | {_OUTCOMES.get(cause, 'unknown')} | {next_action} |\n"
