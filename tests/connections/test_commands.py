@@ -28,9 +28,9 @@ def test_variables_of_the_sdk_are_honoured_and_errors_name_the_setting(cli: Comm
         cli.expect(0, *PLAN, INFRAHUB_ADDRESS=url, INFRAHUB_TLS_CA_FILE="ca.pem", NO_PROXY="fd00::/8")
     with serve_tls(cli.sandbox.url, cli.folder) as url:
         output = cli.expect(8, *PLAN, INFRAHUB_ADDRESS=url, INFRAHUB_TLS_INSECURE="true")
-        assert "requires a client certificate. Set cert_file" in output
+        assert "requires a client certificate.\n  Set cert_file" in output
     output = cli.expect(8, *PLAN, INFRAHUB_PROXY=f"http://me:{PASSWORD}@127.0.0.1:1")
-    assert "the proxy http://127.0.0.1:1 (connection refused). Check INFRAHUB_PROXY" in output
+    assert "the proxy http://127.0.0.1:1 (connection refused).\n  Check INFRAHUB_PROXY" in output
     assert PASSWORD not in output
 
 
