@@ -147,7 +147,12 @@ def build_infrahub_settings(
 
 def _build_destination_route(destination: DestinationSettings) -> Route:
     route = _read_infrahub_route(destination.url).with_settings(destination, "{} in [[destination]]")
-    return route.with_url_setting("the destination's address")
+    if isinstance(destination, ImplicitDestination):  # There is no such table yet, so a variable is less work.
+        route = route.with_places(
+            proxy="INFRAHUB_PROXY (or proxy in [[destination]])",
+            ca_file="INFRAHUB_TLS_CA_FILE (or ca_file in [[destination]])",
+        )
+    return route.with_places(url="the destination's address")
 
 
 def _read_infrahub_route(url: str) -> Route:

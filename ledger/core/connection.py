@@ -54,17 +54,20 @@ _MAX_PORT = 65_535
 # OpenSSL's codes for a failed verification, and its names for the alerts and errors of a handshake.
 _X509_OUTSIDE_VALIDITY = (9, 10)  # Not yet valid, and expired.
 _X509_NAME_MISMATCHES = (62, 64)  # Of a host name, and of an IP address.
-_CLIENT_CERTIFICATE_ALERTS = (
-    "TLSV13_ALERT_CERTIFICATE_REQUIRED",
-    "TLSV1_ALERT_UNKNOWN_CA",
-    "SSLV3_ALERT_BAD_CERTIFICATE",
-    "SSLV3_ALERT_CERTIFICATE_EXPIRED",
-    "SSLV3_ALERT_CERTIFICATE_REVOKED",
-    "SSLV3_ALERT_CERTIFICATE_UNKNOWN",
-    "SSLV3_ALERT_UNSUPPORTED_CERTIFICATE",
-)
+_CLIENT_CERTIFICATE_ALERTS = {
+    "TLSV13_ALERT_CERTIFICATE_REQUIRED": "the server refused the client certificate",
+    "TLSV1_ALERT_UNKNOWN_CA": "the server does not trust the authority that signed the client certificate",
+    "SSLV3_ALERT_BAD_CERTIFICATE": "the server refused the client certificate",
+    "SSLV3_ALERT_CERTIFICATE_EXPIRED": "the client certificate has expired",
+    "SSLV3_ALERT_CERTIFICATE_REVOKED": "the client certificate has been revoked",
+    "SSLV3_ALERT_CERTIFICATE_UNKNOWN": "the server refused the client certificate",
+    "SSLV3_ALERT_UNSUPPORTED_CERTIFICATE": "the client certificate is not meant for clients, or of an unsupported type",
+}
 _HANDSHAKE_ALERT = "SSLV3_ALERT_HANDSHAKE_FAILURE"  # In TLS 1.2, also for a missing client certificate.
 _NOT_TLS_ERRORS = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE", "PACKET_LENGTH_TOO_LONG")
+
+_CLIENT_CERTIFICATE_STATUSES = (400, 495, 496)
+"""What nginx and other front ends answer if they complete the handshake, but do not accept the client."""
 
 _Error = TypeVar("_Error", bound=BaseException)
 
@@ -189,9 +192,9 @@ class Route:
                 route = route._override(name, value, places[name])
         return route
 
-    def with_url_setting(self, name: str) -> Route:
-        """Have errors refer to the server's address as ``name``."""
-        return replace(self, places={**self.places, "url": name})
+    def with_places(self, **places: str) -> Route:
+        """Have errors refer to some settings by other names, as in ``url="APPLY_LEDGER_SERVER"``."""
+        return replace(self, places={**self.places, **places})
 
     def _override(self, name: str, value: object, origin: str) -> Route:
         return replace(
@@ -222,7 +225,7 @@ class Route:
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # Unused, but stops httpx from loading the system's CAs.
         return {"proxy": proxy, "verify": context, "trust_env": False}
 
-    def is_forwarded(self, url: str) -> bool:
+    def is_forwarded(self, url: httpx.URL | str) -> bool:
         """Return whether a proxy handles the requests to ``url`` in the clear, and so can answer in the server's place.
 
         For HTTPS, a proxy only opens a tunnel, and every response is the server's.
@@ -325,8 +328,19 @@ class Route:
             return Diagnosis("timed out waiting for the response", self._suggest_checks())
         return self._diagnose_lost_connection(error, uses_tls=tls_error is not None)
 
-    def diagnose_proxy_response(self, status: int) -> Diagnosis:
-        """Explain a status that the proxy may have made up. See :meth:`is_forwarded`."""
+    def diagnose_error_page(self, url: httpx.URL | str, status: int) -> Diagnosis | None:
+        """Explain an error response that is not in the API's format, or return None if the route is not suspect."""
+        if self.is_forwarded(url):
+            return self._diagnose_proxy_response(status)
+        if httpx.URL(url).scheme == "https" and status in _CLIENT_CERTIFICATE_STATUSES:
+            return Diagnosis(
+                "the answer may come from a front end that asks for a valid client certificate",
+                f"check {self._name('url')} and the front end's log, or {self._suggest_client_certificate()}",
+                is_transient=False,
+            )
+        return None
+
+    def _diagnose_proxy_response(self, status: int) -> Diagnosis:
         proxy = self._describe_first_hop()
         if status == httpx.codes.PROXY_AUTHENTICATION_REQUIRED:
             advice = f"set a valid user and password in {self._name('proxy')}"
@@ -356,8 +370,8 @@ class Route:
         code = getattr(error, "reason", None)
         has_certificate = self.settings.cert_file is not None
         if code in _CLIENT_CERTIFICATE_ALERTS:
-            problem = "refused the client certificate" if has_certificate else "requires a client certificate"
-            reason, advice = f"the server {problem}", self._suggest_client_certificate()
+            reason = _CLIENT_CERTIFICATE_ALERTS[code] if has_certificate else "the server requires a client certificate"
+            advice = self._suggest_client_certificate()
         elif code == _HANDSHAKE_ALERT:
             reason = "the server refused the TLS handshake"
             advice = f"check the server's TLS versions and ciphers, or {self._suggest_client_certificate()}"

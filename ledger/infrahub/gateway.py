@@ -165,8 +165,8 @@ class Transport:
             return self._explain_failure(error, tracker)
 
         exchange = replace(exchange, is_forwarded=self._is_forwarded)
-        if exchange.status is not None and exchange.may_be_from_proxy:
-            return replace(exchange, diagnosis=self._route.diagnose_proxy_response(exchange.status))
+        if exchange.status is not None and exchange.is_error_page:
+            return replace(exchange, diagnosis=self._route.diagnose_error_page(request.url, exchange.status))
         return exchange
 
     def _explain_failure(self, error: httpx.RequestError | ssl.SSLError, tracker: _SendTracker) -> Exchange:

@@ -124,9 +124,9 @@ class Exchange:
         return self.ending is RequestEnd.REFUSED or self.shed
 
     @property
-    def may_be_from_proxy(self) -> bool:
-        """Whether a forward proxy may have made up this failure. Infrahub's own have a JSON body with ``errors``."""
-        if not self.is_forwarded or self.status in (None, 200):
+    def is_error_page(self) -> bool:
+        """Whether this failure does not look like Infrahub's own, which have a JSON body with ``errors``."""
+        if self.status in (None, 200):
             return False
         return self.status == 407 or self.body.shape not in (Shape.ERRORS, Shape.MALFORMED)
 
@@ -354,7 +354,7 @@ def classify(exchange: Exchange, expected: Expectation | None = None) -> Respons
     """Return the meaning of a response. ``expected`` is the mutation that was sent, or None for a failed read."""
     if exchange.ending is not RequestEnd.RESPONDED:
         return _BY_ENDING[exchange.ending]
-    if exchange.may_be_from_proxy:
+    if exchange.is_forwarded and exchange.is_error_page:
         return ResponseCause.PROXY_RESPONSE
     if exchange.status != 200:
         return _classify_status(exchange.status or 0)

@@ -12,6 +12,7 @@ from typing import Any
 
 from pydantic import BaseModel
 
+from ledger.core.connection import ConnectionSettings
 from ledger.core.errors import ConfigurationError, Finding
 from ledger.core.text import sanitize_message, with_close_match
 from producers.config.filters import compile_filter
@@ -25,6 +26,7 @@ from producers.config.model import (
     SyncConfiguration,
     TransformTable,
 )
+from producers.config.paths import is_nested_name
 from producers.config.settings import TOKEN_VARIABLE, find_secret_settings, has_literal_secret, omit_public_headers
 from producers.config.transforms import compile_transform
 
@@ -199,7 +201,8 @@ def collect_warnings(document: Mapping[str, Any], config: SyncConfiguration) -> 
 
 def _warn_about_credentials(config: SyncConfiguration) -> Iterator[str]:
     settings = config.destination.settings
-    in_destination = [name for name in find_secret_settings(settings) if has_literal_secret(settings[name])]
+    credentials = find_secret_settings(settings).difference(ConnectionSettings.model_fields)
+    in_destination = [name for name in credentials if has_literal_secret(settings[name])]
     for name in sorted(in_destination):
         yield (
             f"destination.settings.{name} holds a credential: it is accepted and never stored or shown; "
@@ -218,7 +221,9 @@ def _warn_about_ignored_settings(config: SyncConfiguration) -> Iterator[str]:
     if config.destination.settings.get("verify_ssl") is False:
         yield "destination.settings.verify_ssl turns off TLS checks, unless apply-ledger.toml declares the destination"
     for name in sorted(set(config.destination.settings) - KNOWN_DESTINATION_SETTINGS):
-        if name not in find_secret_settings(config.destination.settings):
+        if name in ConnectionSettings.model_fields:
+            yield f"destination.settings.{name} is ignored: set it in [[destination]] of apply-ledger.toml"
+        elif name not in find_secret_settings(config.destination.settings):
             yield f"unknown key destination.settings.{name}: ignored"
     for name, reason in INEFFECTIVE_FLAGS.items():
         if name in config.diffsync_flags:
@@ -238,7 +243,7 @@ def _warn_about_mapping(config: SyncConfiguration) -> Iterator[str]:
         repeated = {name for name in names if names.count(name) > 1}
         for name in sorted(repeated):
             yield f"schema_mapping.{index} ({entry.name}) lists the field {name!r} more than once: the last one is used"
-        dotted = {transform.field for transform in entry.transforms if "." in transform.field}
+        dotted = {transform.field for transform in entry.transforms if is_nested_name(transform.field)}
         for name in sorted(dotted):
             yield (
                 f"schema_mapping.{index} ({entry.name}).transforms: a nested value hides the result {name!r}. "

@@ -34,6 +34,12 @@ def split_path(text: str) -> ColumnPath:
     return tuple(text.split("."))
 
 
+def is_nested_name(text: str) -> bool:
+    """Return whether a name looks like a path: ``site.id`` does, ``Serial No.`` and ``Mgmt. IP`` do not."""
+    parts = split_path(text)
+    return len(parts) > 1 and all(part and part == part.strip() for part in parts)
+
+
 def find_keys(value: Any, path: ColumnPath) -> list[str] | None:
     """Return the keys that lead along a path, such as ``["site.name"]``, or None if there is no value at its end."""
     if not path:

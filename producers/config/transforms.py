@@ -29,7 +29,8 @@ from producers.config.paths import ABSENT, find_value, split_path
 from producers.errors import InvalidRowError
 
 FILTER_ENTRY_POINT_GROUP = "apply_ledger.jinja_filters"
-_ROW_VARIABLES = ("row", "_row")
+ROW_VARIABLE = "row"
+_ROW_VARIABLES = (ROW_VARIABLE, "_row")
 
 
 def _join_output(values: Iterable[Any]) -> Any:
@@ -142,10 +143,15 @@ def _load_environment() -> _SandboxedNativeEnvironment:
 
 @dataclass(frozen=True, slots=True)
 class CompiledTransform:
-    """A compiled expression, and the column that takes its result."""
+    """A compiled expression, and the column that takes its result.
+
+    Attributes:
+        looks_into_row: Whether it reads from ``row`` without asking if that is a column or the whole row.
+    """
 
     field: str
     template: Template
+    looks_into_row: bool
 
 
 def compile_transform(transform: TransformTable) -> CompiledTransform:
@@ -161,7 +167,8 @@ def compile_transform(transform: TransformTable) -> CompiledTransform:
             f"The transform of {transform.field!r} is not a valid Jinja2 expression: {str(exc).rstrip('.')}.",
             next_action="correct the expression",
         ) from exc
-    return CompiledTransform(field=transform.field, template=template)
+    tree = _load_environment().parse(transform.expression)
+    return CompiledTransform(field=transform.field, template=template, looks_into_row=_only_looks_into_row(tree))
 
 
 def apply_transforms(transforms: tuple[CompiledTransform, ...], row: Mapping[str, Any]) -> dict[str, Any]:
@@ -212,21 +219,31 @@ def computes_column_name(transform: TransformTable) -> bool:
     """Return whether an expression uses ``row`` without spelling the column, as in ``row[side ~ '_name']``."""
     tree = _load_environment().parse(transform.expression)
     uses = [name for name in tree.find_all(nodes.Name) if name.name in _ROW_VARIABLES]
-    methods = [call.node for call in tree.find_all(nodes.Call)]
-    paths = [_get_path(node) for node in tree.find_all((nodes.Getattr, nodes.Getitem)) if node not in methods]
-    spelt = [path for path in paths if len(path) == 2 and path[0] in _ROW_VARIABLES]
+    spelt = [path for path in _list_paths(tree) if len(path) == 2 and path[0] in _ROW_VARIABLES]
     return len(uses) > len(spelt)
+
+
+def _only_looks_into_row(tree: nodes.Template) -> bool:
+    """Return whether an expression has ``row.name`` or the like, and never asks whether a column ``row`` exists."""
+    uses = [name for name in tree.find_all(nodes.Name) if name.name == ROW_VARIABLE]
+    lookups = [
+        node for node in tree.find_all((nodes.Getattr, nodes.Getitem)) if _get_path(node.node) == (ROW_VARIABLE,)
+    ]
+    return bool(uses) and len(uses) == len(lookups)
 
 
 def find_transform_paths(transform: TransformTable) -> set[tuple[str, ...]]:
     """Return the paths that a valid expression names, such as ``site.name``."""
-    tree = _load_environment().parse(transform.expression)
-    methods = [call.node for call in tree.find_all(nodes.Call)]  # In ``name.lower()``, only ``name`` is a path.
-    lookups = tree.find_all((nodes.Name, nodes.Getattr, nodes.Getitem, nodes.Filter))
-    paths = {_get_path(node) for node in lookups if node not in methods}
+    paths = set(_list_paths(_load_environment().parse(transform.expression)))
     # Only the rows show whether ``row`` is a column, so both readings count.
     paths |= {split_path(".".join(path[1:])) for path in paths if len(path) > 1 and path[0] in _ROW_VARIABLES}
     return paths - {()}
+
+
+def _list_paths(tree: nodes.Template) -> list[tuple[str, ...]]:
+    methods = [call.node for call in tree.find_all(nodes.Call)]  # In ``name.lower()``, only ``name`` is a path.
+    lookups = tree.find_all((nodes.Name, nodes.Getattr, nodes.Getitem, nodes.Filter, nodes.Call))
+    return [_get_path(node) for node in lookups if node not in methods]
 
 
 def _get_path(node: nodes.Node) -> tuple[str, ...]:
@@ -237,6 +254,10 @@ def _get_path(node: nodes.Node) -> tuple[str, ...]:
         case nodes.Getattr(node=parent, attr=key) | nodes.Getitem(node=parent, arg=nodes.Const(value=str(key))):
             path = _get_path(parent)
             return (*path, key) if path else ()
+        case nodes.Call(
+            node=nodes.Getattr(node=nodes.Name(name=name), attr="get"), args=[nodes.Const(value=str(key)), *_]
+        ) if name in _ROW_VARIABLES:
+            return (name, key)
         case nodes.Filter(name="map" | "join", node=nodes.Expr() as items):
             path = _get_path(items)  # ``tags | map(attribute='name')`` reads ``tags.name``.
             attribute = _find_attribute_argument(node)

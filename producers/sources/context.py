@@ -121,6 +121,13 @@ class SourceContext:
             paths |= find_entry_paths(entry)
         return paths or None
 
+    def find_id_columns(self, endpoint: str) -> tuple[str, ...]:
+        """Return the ``id_column`` that the mapping names for an endpoint's own rows, or an empty tuple."""
+        for entry in self.entries:
+            if entry.mapping == endpoint and entry.id_column and not entry.for_each:
+                return tuple(entry.id_column)
+        return ()
+
     def computes_column_names(self, endpoint: str) -> bool:
         """Return whether a transform reads columns of an endpoint that :meth:`find_names` cannot know."""
         transforms = [item for entry in self.entries if entry.mapping == endpoint for item in entry.transforms]

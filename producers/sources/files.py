@@ -13,6 +13,7 @@ from typing import Any, ClassVar
 from pydantic import Field
 
 from ledger.core.errors import MAX_LISTED_FINDINGS, ConfigurationError
+from producers.config.paths import is_nested_name
 from producers.errors import SourceUnreadableError
 from producers.sources.context import SourceSettings, build_setting_error
 
@@ -229,11 +230,9 @@ def _parse_header(cells: Sequence[str]) -> list[list[str]]:
 
 
 def _split_column(name: str, names: Sequence[str]) -> list[str]:
-    """Split ``site.id``, unless ``site`` is a column too. The dot in ``Serial No.`` or ``Mgmt. IP`` is text."""
-    keys = name.split(".")
-    is_prose = any(not key or key != key.strip() for key in keys)
+    """Split ``site.id``, unless ``site`` is a column too."""
     is_below_column = any(name.startswith(f"{other}.") for other in names)
-    return [name] if is_prose or is_below_column else keys
+    return name.split(".") if is_nested_name(name) and not is_below_column else [name]
 
 
 def _build_row(header: Sequence[Sequence[str]], cells: Sequence[str]) -> dict[str, Any]:

@@ -206,8 +206,8 @@ class RestClient:
         except (ValueError, RecursionError):
             body = None
         is_like_api = body is not None and response.status_code != httpx.codes.PROXY_AUTHENTICATION_REQUIRED
-        if not is_like_api and self._route.is_forwarded(self.base_url):
-            diagnosis = self._route.diagnose_proxy_response(response.status_code)
+        diagnosis = None if is_like_api else self._route.diagnose_error_page(self.base_url, response.status_code)
+        if diagnosis is not None:
             advice = diagnosis.advice
             if response.status_code in _ADVICE:  # NetBox also answers an unknown endpoint with a page.
                 advice = f"{_ADVICE[response.status_code]}; then {advice}"
@@ -252,7 +252,7 @@ def _build_headers(settings: RestSettings) -> dict[str, str]:
 def _create_oauth(settings: RestSettings, environ: Mapping[str, str]) -> ClientCredentials:
     url = settings.require("token_url")
     client = (settings.require("client_id"), settings.require("client_secret").strip())
-    route = settings.build_route(url, environ).with_url_setting(SETTING_PLACE.format("token_url"))
+    route = settings.build_route(url, environ).with_places(url=SETTING_PLACE.format("token_url"))
     params = {"scope": settings.scope, "audience": settings.audience}
     return ClientCredentials(url, route, client, params, timeout=settings.timeout)
 

@@ -95,9 +95,8 @@ class ClientCredentials(httpx.Auth):
         if isinstance(code, str) and _ERROR_CODE.fullmatch(code) and not is_transient:
             settings = "scope" if code == "invalid_scope" else "client_id and client_secret"
             return Diagnosis(f"HTTP {status} ({code})", f"check the source's {settings}", is_transient=False)
-        if not document and self._route.is_forwarded(self._url):
-            proxy = self._route.diagnose_proxy_response(status)
-            return Diagnosis(f"HTTP {status}, and {proxy.reason}", proxy.advice, is_transient)
+        if not document and (page := self._route.diagnose_error_page(self._url, status)):
+            return Diagnosis(f"HTTP {status}, and {page.reason}", page.advice, is_transient)
         advice = "check the source's token_url, client_id and client_secret, and the server's log"
         return Diagnosis(f"HTTP {status} without a token", advice, is_transient)
 

@@ -14,11 +14,13 @@ from typing import Any
 from urllib.parse import parse_qs, urljoin, urlsplit
 
 from ledger.infrahub.errors import IncompleteExtractionError
-from producers.config.paths import find_keys, split_path
+from producers.config.paths import find_keys, find_value, split_path
 from producers.sources.http import RestClient, RestSettings
 from producers.sources.paging_hints import PagingHints, is_link, parse_hints
 
 Row = dict[str, Any]
+
+DEFAULT_ID_COLUMNS = ("id",)
 
 _PAGING_ADVICE = "name the API's query parameter in the source's cursor_param, page_param or offset_param"
 
@@ -41,11 +43,13 @@ class SourcePage:
     rows: list[Row]
     hints: PagingHints
     next_request: PageRequest | None
+    id_columns: tuple[str, ...]
 
     @property
     def has_ids(self) -> bool:
         """Whether every row has an id."""
-        return all(isinstance(row.get("id"), str | int) for row in self.rows)
+        paths = [split_path(column) for column in self.id_columns]
+        return all(isinstance(find_value(row, path), str | int) for row in self.rows for path in paths)
 
     def repeats(self, other: SourcePage) -> bool:
         """Return whether this page is a copy of another, although values such as an uptime may have changed."""
@@ -60,16 +64,17 @@ class SourcePage:
 
     def _list_identifying_columns(self) -> list[str]:
         if self.has_ids:
-            return ["id"]
-        id_columns = [column for column in self.rows[0] if column.endswith("_id")]
-        if not id_columns:
+            return list(self.id_columns)
+        candidates = [column for column in self.rows[0] if column.endswith("_id")]
+        if not candidates:
             return []
         # Those may be ids of parents: one page has the port eth0 of each device, and the next has eth1.
-        return id_columns + [column for column in self.rows[0] if column.endswith("name")]
+        return candidates + [column for column in self.rows[0] if column.endswith("name")]
 
     def list_values(self, columns: Sequence[str]) -> list[str]:
         """Return a text for each row, which is equal for rows that agree in these columns."""
-        return [repr([row.get(name) for name in columns]) for row in self.rows]
+        paths = [split_path(column) for column in columns]
+        return [repr([find_value(row, path, default=None) for path in paths]) for row in self.rows]
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,6 +86,7 @@ class PagedEndpoint:
         path: The endpoint's path below the API's root. It may have a query.
         params: Query parameters for every request.
         keys: The dotted paths at which a response may hold its rows, in order of preference.
+        id_columns: The paths whose values tell a row from the others.
     """
 
     client: RestClient
@@ -88,6 +94,7 @@ class PagedEndpoint:
     path: str
     params: Mapping[str, Any]
     keys: Sequence[str]
+    id_columns: tuple[str, ...] = DEFAULT_ID_COLUMNS
 
     @property
     def offset_param(self) -> str:
@@ -121,7 +128,7 @@ class PagedEndpoint:
         if next_request is None and _announces_more(request, len(rows), hints):
             reason = "the response announces more rows, but has no link to them"
             raise self.client.build_error(self.path, reason, _PAGING_ADVICE)
-        return SourcePage(rows, hints, next_request)
+        return SourcePage(rows, hints, next_request, self.id_columns)
 
     def build_incomplete_error(self, reason: str) -> IncompleteExtractionError:
         """Return the error for a read that may have missed a row. ``reason`` is a clause."""
@@ -141,12 +148,16 @@ class PagedEndpoint:
         keys = next(filter(None, found), None)
         if keys is None:
             return None, {}
+        *outer_keys, rows_key = keys
+        sections = [body]
+        for key in outer_keys:
+            sections.append(sections[-1][key])
         envelope: dict[str, Any] = {}
-        content = body
-        for key in keys:
-            envelope |= {name: value for name, value in content.items() if name not in (keys[-1], *self.keys)}
-            content = content[key]
-        return content, envelope
+        for section in sections:
+            envelope |= {name: value for name, value in section.items() if name not in (rows_key, *self.keys)}
+        if outer_keys:  # It can have the name of the rows, as in data.data.
+            envelope[outer_keys[0]] = sections[1]
+        return sections[-1][rows_key], envelope
 
     def _extract_rows(self, rows: Any, body: Any) -> list[Row]:
         if isinstance(rows, dict):  # Observium, for example, keys its rows by id.
@@ -156,7 +167,8 @@ class PagedEndpoint:
         reason = f"the response has no list of objects under {self.keys[0]!r}"
         if isinstance(body, dict):
             reason += f" (its keys are {', '.join(list(body)[:10]) or 'none'})"
-        raise self.client.build_error(self.path, reason, "check the endpoint and the source's response_key_pattern")
+        advice = "check the endpoint, or set the source's response_key_pattern to a path such as data.items"
+        raise self.client.build_error(self.path, reason, advice)
 
     # The three ways to the next page. Each returns None if it does not lead to one.
 

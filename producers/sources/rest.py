@@ -19,7 +19,7 @@ from producers.sources.context import SourceContext
 from producers.sources.http import RestClient, RestSettings
 from producers.sources.object_types import normalize_type
 from producers.sources.pager import read_by_id, read_by_offset, read_in_sequence
-from producers.sources.pages import FIRST_PAGE, PagedEndpoint, PageRequest, Row, SourcePage
+from producers.sources.pages import DEFAULT_ID_COLUMNS, FIRST_PAGE, PagedEndpoint, PageRequest, Row, SourcePage
 
 _NOT_APPS = ("status", "graphql", "installed-plugins")
 """What the root of a Django REST framework API lists besides the groups of endpoints."""
@@ -100,7 +100,9 @@ class RestSource:
         is_known_api = bool(self.PRESET)
         if is_known_api or "page_size" in self._settings.model_fields_set:
             params = {self._settings.page_size_param: self._settings.page_size, **params}
-        return PagedEndpoint(self._client, self._settings, self._build_path(endpoint), params, keys)
+        id_columns = () if is_known_api else self._context.find_id_columns(endpoint)
+        path = self._build_path(endpoint)
+        return PagedEndpoint(self._client, self._settings, path, params, keys, id_columns or DEFAULT_ID_COLUMNS)
 
 
 class _DjangoSource(RestSource):
@@ -181,10 +183,8 @@ class LoggedSource(_DjangoSource, ABC):
 
     def is_logged(self, endpoint: str) -> bool:
         """Return whether the log reveals changes to what the mapping reads from an endpoint."""
-        if self._context.computes_column_names(
-            endpoint
-        ):  # It may read a value that the server derives, such as a count.
-            return False
+        if self._context.computes_column_names(endpoint):
+            return False  # It may read a value that the server derives, such as a count.
         return side_effects.is_logged(self._get_resource(endpoint), self.find_field_names(endpoint))
 
     def has_known_fields(self, endpoint: str) -> bool:
@@ -282,4 +282,5 @@ def _can_overlap_pages(first: SourcePage, second: PageRequest, offset_param: str
     size = len(first.rows)
     # Some APIs call an opaque cursor "offset", so check its value. From a link, it is a list of one text.
     is_offset = second.query.get(offset_param) in (size, [str(size)])
-    return is_offset and first.has_ids and 1 < size < (first.hints.total or 0)
+    has_ids = first.has_ids and first.id_columns == DEFAULT_ID_COLUMNS  # Pages overlap by the column id alone.
+    return is_offset and has_ids and 1 < size < (first.hints.total or 0)

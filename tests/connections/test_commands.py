@@ -24,7 +24,7 @@ def test_variables_of_the_sdk_are_honoured_and_errors_name_the_setting(cli: Comm
     write_certificates(cli.folder)
     cli.source(*make_tags("a"))
     with serve_tls(cli.sandbox.url, cli.folder, verify_client=False) as url:
-        assert "Set ca_file in [[destination]]" in cli.expect(8, *PLAN, INFRAHUB_ADDRESS=url)
+        assert "Set INFRAHUB_TLS_CA_FILE (or ca_file" in cli.expect(8, *PLAN, INFRAHUB_ADDRESS=url)
         cli.expect(0, *PLAN, INFRAHUB_ADDRESS=url, INFRAHUB_TLS_CA_FILE="ca.pem", NO_PROXY="fd00::/8")
     with serve_tls(cli.sandbox.url, cli.folder) as url:
         output = cli.expect(8, *PLAN, INFRAHUB_ADDRESS=url, INFRAHUB_TLS_INSECURE="true")

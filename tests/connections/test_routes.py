@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import ssl
 from pathlib import Path
 
@@ -12,8 +13,10 @@ from ledger.core.connection import ConnectionSettings, Route
 from ledger.core.errors import ConfigurationError
 from ledger.infrahub.gateway import open_gateway
 from ledger.infrahub.responses import Exchange, ResponseCause, classify
+from producers.errors import SourceUnreadableError
+from producers.sources import close_source, open_source
 from tests.support.fakes.scripted_infrahub import lab_settings
-from tests.support.proxies.tls import write_certificates
+from tests.support.proxies.tls import serve_tls, write_certificates
 from tests.support.servers.raw_http import Behaviour, disconnect, raw_server, respond
 
 PASSWORD = "canary-proxy-password"
@@ -113,3 +116,41 @@ async def test_status_of_a_forwarding_proxy_proves_nothing(status: int, body: by
 async def test_forwarded_refusal_of_infrahub_keeps_its_advice_but_must_settle() -> None:
     exchange, _, _ = await write_through_proxy(URL, respond(b'{"errors": [{"message": "no"}]}', "401 No"))
     assert (classify(exchange), exchange.is_sure_refusal) == (ResponseCause.TOKEN_REFUSED, False)
+
+
+@pytest.mark.parametrize(
+    ("days_valid", "client", "problem"),
+    [(-1, "client", "client certificate has expired"), (1, "other/client", "not trust the authority")],
+)
+async def test_refused_client_certificate_is_explained(
+    tmp_path: Path, days_valid: int, client: str, problem: str
+) -> None:
+    write_certificates(tmp_path, client_days=days_valid)
+    (tmp_path / "other").mkdir()
+    write_certificates(tmp_path / "other", authority="other")
+    with serve_tls(URL, tmp_path) as url:
+        files = {"cert_file": tmp_path / f"{client}.pem", "key_file": tmp_path / f"{client}.key"}
+        route = resolve(url, {}, ca_file=tmp_path / "ca.pem", **files)
+        async with open_gateway(lab_settings(url=url, route=route)) as gateway:
+            exchange = await gateway.write("mutation Upsert { x }", {})
+            error = gateway.build_read_error(exchange, "the schema")
+    assert problem in error.message
+    assert "cert_file" in error.next_action
+
+
+async def test_error_page_of_a_front_end_points_to_the_client_certificate(tmp_path: Path) -> None:
+    write_certificates(tmp_path)
+    async with raw_server() as server:
+        server.behaviours.extend([respond(b"<html>", "400 Bad Request")] * 2)  # As nginx does, after the handshake.
+        with serve_tls(server.url, tmp_path, verify_client=False) as url:
+            route = resolve(url, {}, ca_file=tmp_path / "ca.pem")
+            async with open_gateway(lab_settings(url=url, route=route)) as gateway:
+                exchange = await gateway.write("mutation Upsert { x }", {})
+                assert "cert_file" in gateway.build_read_error(exchange, "the schema").next_action
+
+            settings = {"url": url, "auth_method": "none", "ca_file": "ca.pem"}
+            source = open_source("genericrestapi", settings=settings, base_directory=tmp_path)
+            with pytest.raises(SourceUnreadableError) as caught:
+                await asyncio.to_thread(source.count, "tags")
+            close_source(source)
+    assert "cert_file" in caught.value.next_action

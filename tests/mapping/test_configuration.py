@@ -92,6 +92,13 @@ def test_transform_of_a_nested_column_gives_a_warning(tmp_path: Path) -> None:
     assert "a nested value hides the result 'notes.text'" in warning
 
 
+@pytest.mark.parametrize(("name", "value"), [("ca_file", "ca.pem"), ("proxy", "http://me:secret@proxy")])
+def test_connection_setting_of_the_destination_is_sent_to_its_place(tmp_path: Path, name: str, value: str) -> None:
+    document = _make_document(destination={"name": "infrahub", "settings": {name: value}})
+    (warning,) = load_configuration(_write(tmp_path, document)).warnings
+    assert warning.startswith(f"destination.settings.{name} is ignored: set it in [[destination]]")
+
+
 def test_unknown_keys_warn_at_every_level(tmp_path: Path) -> None:
     document = _make_document(description="a file", dyffsync_flags=["SKIP_UNMATCHED_DST"])
     document["destination"]["colour"] = "green"

@@ -74,6 +74,16 @@ async def test_named_id_must_be_present_and_unique(tmp_path: Path, rows: list[di
     assert "id_column" in await refuse(tmp_path, {"sites": rows}, [SITES | {"id_column": "key"}])
 
 
+@pytest.mark.parametrize("paging", [{}, {"offset_param": "offset"}])
+async def test_named_id_tells_pages_apart_if_the_column_id_repeats(tmp_path: Path, paging: dict[str, str]) -> None:
+    tags = [{"id": number % 3, "group": number // 3, "name": f"t{number}"} for number in range(7)]
+    with serve_rows(RestServer({"tags": tags})) as server:
+        settings = {"url": server.url, "token": server.token, "api_endpoint": "/api", **paging}
+        source = {"name": "genericrestapi", "settings": settings}
+        run = await plan_rows(tmp_path, {}, [TAGS | {"id_column": ["group", "id"]}], source=source)
+    assert len(operations(run)) == len(tags)
+
+
 async def test_tracking_rows_without_ids_is_a_warning(tmp_path: Path) -> None:
     [warning] = (await plan_rows(tmp_path, TWO_CANDIDATES, [SITES], track_renames=True)).warnings
     assert "track_renames cannot follow 2 rows" in warning
@@ -120,6 +130,8 @@ async def test_item_of_an_excluded_parent_names_the_filter(tmp_path: Path) -> No
 
 async def test_items_never_look_deleted_because_their_list_is_unreadable(tmp_path: Path) -> None:
     assert "not a list" in await refuse(tmp_path, {"sites": [{"name": "a", "racks": 2}]}, [SITES, NESTED])
+    sites = [{"name": "a", "stock": {"racks": []}}, {"name": "b", "stock": "timed out"}]
+    assert "not an object" in await refuse(tmp_path, {"sites": sites}, [SITES, NESTED | {"for_each": "stock.racks"}])
     [warning] = (await plan_rows(tmp_path, {"sites": [{"name": "a"}]}, [SITES, NESTED])).warnings
     assert "deletes wait for a decision" in warning
 
@@ -134,11 +146,23 @@ async def test_rows_and_their_paging_can_be_nested_in_a_response(tmp_path: Path,
     assert (len(operations(run)), run.warnings) == (2, ())
 
 
+@pytest.mark.parametrize(("outer", "inner"), [("data", "data"), ("tags", "items")])
+async def test_cursor_is_found_beside_rows_whatever_encloses_them(tmp_path: Path, outer: str, inner: str) -> None:
+    pages = [{outer: {inner: [{"name": name}], "resume": cursor}} for name, cursor in (("a", "x"), ("b", None))]
+    responses = [httpx.Response(200, json=page) for page in (pages[0], *pages)]
+    with serve_rows(RestServer({}, responses=responses)) as server:
+        paths = {"response_key_pattern": f"{outer}.{inner}", "cursor_path": f"{outer}.resume"}
+        settings = {"url": server.url, "auth_method": "none", "cursor_param": "from", **paths}
+        run = await plan_rows(tmp_path, {}, [TAGS], source={"name": "genericrestapi", "settings": settings})
+    assert (len(operations(run)), run.warnings) == (2, ())
+
+
 def test_server_is_asked_for_all_that_an_entry_reads() -> None:
     table = racks("_parent.site_id", for_each="units", id_column="serial")
-    table["transforms"] = [{"field": "x", "expression": "{{ row['tag'] }}"}]
+    table["transforms"] = [{"field": "x", "expression": "{{ row['tag'] }}{{ row.get('role').name }}"}]
     paths = SourceContext(entries=[EntryTable.model_validate(table)]).find_paths("racks") or set()
     assert paths >= {("units", "name"), ("units", "serial"), ("units", "tag"), ("site_id",), ("site_type",)}
+    assert ("units", "role", "name") in paths
     table["transforms"] = [{"field": "x", "expression": "{{ row[side ~ '_count'] }}"}]
     assert SourceContext(entries=[EntryTable.model_validate(table)]).find_paths("racks") is None
 
@@ -182,6 +206,17 @@ def test_column_named_row_keeps_its_meaning(expression: str, row: dict[str, Any]
     assert apply_transforms((transform,), row)["x"] == result
 
 
+async def test_row_that_lacks_its_column_named_row_is_not_read_in_its_place(tmp_path: Path) -> None:
+    rows: Rows = {"tags": [{"name": "a"}, {"name": "b", "row": {"name": "B"}}]}
+    table = entry("BuiltinTag", "tags", ["name"], mapped("name"), mapped("description"))
+    transform = {"field": "description", "expression": "{{ row.name }}"}
+    assert "_row" in await refuse(tmp_path, rows, [table | {"transforms": [transform]}])
+
+    transform["expression"] = "{{ row.name if row is defined else '-' }}"
+    run = await plan_rows(tmp_path, rows, [table | {"transforms": [transform]}])
+    assert {item.field_values["description"] for item in operations(run)} == {"-", "B"}
+
+
 # Conversions
 
 
@@ -205,6 +240,11 @@ def test_column_named_row_keeps_its_meaning(expression: str, row: dict[str, Any]
 def test_value_is_converted_only_if_nothing_is_lost(kind: str, value: Any, converted: Any) -> None:
     field = FieldMapping("x", ("x",), attribute=Attribute("x", kind))
     assert repr(convert_value(value, field, is_cell=False)) == repr(converted)
+
+
+async def test_conversion_that_would_lose_something_names_a_transform(tmp_path: Path) -> None:
+    rows: Rows = {"sites": [{"name": "a"}], "racks": [{"name": "r1", "site": "a", "height": "042"}]}
+    assert "transform" in await refuse(tmp_path, rows, [SITES, racks("site", mapped("height"))])
 
 
 # Plain values in references

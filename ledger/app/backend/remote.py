@@ -226,7 +226,7 @@ class RemoteBackend:
 
     @cached_property
     def _route(self) -> Route:
-        return Route.from_environment(self._url, os.environ).with_url_setting("APPLY_LEDGER_SERVER")
+        return Route.from_environment(self._url, os.environ).with_places(url="APPLY_LEDGER_SERVER")
 
     @cached_property
     def _client_options(self) -> dict[str, Any]:
@@ -268,8 +268,8 @@ class RemoteBackend:
             )
         with suppress(ValidationError):
             return _Problem.model_validate_json(response.content).to_error()
-        if self._route.is_forwarded(self._url) and status == httpx.codes.PROXY_AUTHENTICATION_REQUIRED:
-            diagnosis = self._route.diagnose_proxy_response(status)
+        diagnosis = self._route.diagnose_error_page(self._url, status)
+        if diagnosis is not None and status == httpx.codes.PROXY_AUTHENTICATION_REQUIRED:
             return ConfigurationError(format_sentence(diagnosis.reason), next_action=diagnosis.advice)
         if response.is_server_error:  # A proxy has answered.
             return self._build_outage_error(f"HTTP {status}", _OUTAGE_ADVICE)

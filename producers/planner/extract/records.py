@@ -240,7 +240,7 @@ def build_value_error(record: SourceRecord, name: str, expected: str, found: str
         checked=f"field {name} of {record.label}",
         expected=expected,
         found=found,
-        next_action="correct the mapping entry or the source and make a new plan",
+        next_action="correct the source or the mapping entry, or convert the value in a transform",
     ).about(name)
 
 

@@ -17,8 +17,8 @@ from typing import Any
 
 from ledger.core.text import escape_text
 from ledger.infrahub.errors import IncompleteExtractionError
-from producers.config.paths import ABSENT, PARENT_COLUMN, ColumnPath, find_value, split_path
-from producers.errors import SourceUnreadableError
+from producers.config.paths import ABSENT, PARENT_COLUMN, ColumnPath, find_value, get_path_value, split_path
+from producers.errors import InvalidRowError, SourceUnreadableError
 from producers.planner.extract.cells import parse_list_cell
 from producers.planner.extract.mapping import EntryMapping, format_row_set
 from producers.planner.extract.records import format_position, format_row_number
@@ -94,7 +94,7 @@ class RowSet:
 
     def _list_items(self, parent: SourceRow, level: int) -> Iterator[SourceRow]:
         path = self._for_each[level]
-        value = find_value(parent.columns, split_path(path))
+        value = _find_list(parent, path)
         self._searched_levels.add(level)
         if value is ABSENT:  # Many APIs omit an empty list.
             return
@@ -102,11 +102,8 @@ class RowSet:
         if self._is_text and isinstance(value, str):
             value = parse_list_cell(value)
         items = _convert_to_objects(value)
-        if items is None:  # Skipping the row would make its items look deleted.
-            raise SourceUnreadableError(
-                f"The column {path} of {parent.position} is not a list, so for_each cannot take rows from it.",
-                next_action="correct for_each, or this row of the source",
-            )
+        if items is None:
+            raise _build_list_error(parent, path, "is not a list")
         name = format_row_set(self.entries[0].endpoint, self._for_each[: level + 1])
         for number, item in enumerate(items, start=1):
             columns = {**item, PARENT_COLUMN: parent.columns}
@@ -137,6 +134,23 @@ def read_row_id(row: SourceRow, paths: Sequence[ColumnPath]) -> str | None:
             return None
         parts.append(part)
     return "__".join(parts) or None
+
+
+def _find_list(row: SourceRow, path: str) -> Any:
+    """Return the value at a path of ``for_each``, or ``ABSENT``. A null on the way does not confirm the path."""
+    try:
+        get_path_value(row.columns, split_path(path))
+    except InvalidRowError:
+        raise _build_list_error(row, path, "is below a value that is not an object") from None
+    return find_value(row.columns, split_path(path))
+
+
+def _build_list_error(row: SourceRow, path: str, problem: str) -> SourceUnreadableError:
+    """Return an error for the whole read, because skipping the row would make its items look deleted."""
+    return SourceUnreadableError(
+        f"The column {path} of {row.position} {problem}, so for_each cannot take rows from it.",
+        next_action="correct this row of the source, or for_each; give a list inside a list as [ports, addresses]",
+    )
 
 
 def _convert_to_objects(value: Any) -> list[Mapping[str, Any]] | None:

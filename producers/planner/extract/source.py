@@ -18,8 +18,8 @@ from ledger.plan.report import EndpointRows
 from ledger.plan.values import matches_only_at_start, normal_form
 from producers.config.filters import CompiledFilter
 from producers.config.paths import ABSENT, ColumnPath, find_value, get_path_value
-from producers.config.transforms import apply_transforms
-from producers.errors import InvalidRowError
+from producers.config.transforms import ROW_VARIABLE, apply_transforms
+from producers.errors import InvalidRowError, PlanningError
 from producers.planner.extract.cells import convert_for_filter, convert_value
 from producers.planner.extract.mapping import CompiledMapping, EntryMapping, FieldMapping
 from producers.planner.extract.records import (
@@ -210,6 +210,7 @@ class _RecordBuilder:
         self._side = side
         self._is_text = is_text
         self._endpoints_with_lists = {entry.endpoint for entry in mapping.entries if entry.for_each}
+        self._has_row_column: dict[int, bool] = {}  # By entry index, as in the first row that the entry has selected.
 
     def build_records(self, entries: Iterable[EntryMapping], row: SourceRow) -> list[SourceRecord]:
         """Return a record for each entry whose filters select a row."""
@@ -232,6 +233,7 @@ class _RecordBuilder:
             record.errors += (_add_row_context(exc, record),)
             record.invalid_fields |= {mapped.name for mapped in entry.fields}
             return record
+        self._require_one_meaning_of_row(entry, row)
         if record.row_id is None:
             side.without_id[entry.index] += 1
         for column in {transform.field for transform in entry.transforms}:
@@ -245,6 +247,18 @@ class _RecordBuilder:
                 record.errors += (_add_row_context(exc, record).about(mapped.name),)
                 record.invalid_fields |= {mapped.name}
         return record
+
+    def _require_one_meaning_of_row(self, entry: EntryMapping, row: SourceRow) -> None:
+        """Refuse the plan if ``row.name`` is the name of a rack's row for one rack, and the rack's own for another."""
+        if not any(transform.looks_into_row for transform in entry.transforms):
+            return
+        has_column = ROW_VARIABLE in row.columns
+        if self._has_row_column.setdefault(entry.index, has_column) != has_column:
+            raise PlanningError(
+                f"A transform of schema_mapping.{entry.index} ({entry.kind}) uses row, which is ambiguous because only "
+                f"some rows of {row.row_set} have a column of that name.",
+                next_action="write _row for the whole row, or _row['row'] for the column",
+            )
 
     def _find_excluding_filter(self, entry: EntryMapping, columns: Mapping[str, Any]) -> CompiledFilter | None:
         """Return the first filter that a row fails, and note which of the filtered columns the row has."""

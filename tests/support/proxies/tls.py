@@ -20,18 +20,21 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 
-def write_certificates(folder: Path) -> None:
-    """Write ``ca``, and ``server`` and ``client`` that it has signed, each as a ``.pem`` and a ``.key`` file."""
+def write_certificates(folder: Path, *, authority: str = "ca", client_days: int = 1) -> None:
+    """Write ``ca``, and ``server`` and ``client`` that it has signed, each as a ``.pem`` and a ``.key`` file.
+
+    ``authority`` is the name in the first of them. The client's expires in ``client_days``, which can be negative.
+    """
     keys = {name: ec.generate_private_key(ec.SECP256R1()) for name in ("ca", "server", "client")}
     now = datetime.now(UTC)
     for name, key in keys.items():
         builder = x509.CertificateBuilder(
-            issuer_name=x509.Name.from_rfc4514_string("CN=ca"),
-            subject_name=x509.Name.from_rfc4514_string(f"CN={name}"),
+            issuer_name=x509.Name.from_rfc4514_string(f"CN={authority}"),
+            subject_name=x509.Name.from_rfc4514_string(f"CN={authority if name == 'ca' else name}"),
             public_key=key.public_key(),
             serial_number=x509.random_serial_number(),
-            not_valid_before=now - timedelta(days=1),
-            not_valid_after=now + timedelta(days=1),
+            not_valid_before=now - timedelta(days=2),
+            not_valid_after=now + timedelta(days=client_days if name == "client" else 1),
         )
         address = x509.IPAddress(ipaddress.ip_address("127.0.0.1"))
         builder = builder.add_extension(x509.BasicConstraints(ca=name == "ca", path_length=None), critical=True)
