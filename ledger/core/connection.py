@@ -387,8 +387,7 @@ class Route:
         hop = self._describe_first_hop()
         if isinstance(error, httpx.ConnectTimeout):
             # A tunnel that is slow to open looks the same as a proxy that does not answer.
-            via = "" if self._parse_proxy() is None else f" through {hop}"
-            return Diagnosis(f"timed out connecting to the server{via}", self._suggest_checks())
+            return Diagnosis(f"timed out connecting to the server{self._describe_way()}", self._suggest_checks())
         if _find_cause(error, socket.gaierror):
             return Diagnosis(f"the host name of {hop} was not found", self._suggest_checks())
         if _find_cause(error, ConnectionRefusedError):
@@ -402,7 +401,8 @@ class Route:
         advice = self._suggest_checks()
         if uses_tls:  # In TLS 1.3, a server checks the client after the handshake, and its alert can get lost.
             advice += f"; if the server asks for a client certificate, {self._suggest_client_certificate()}"
-        return Diagnosis(f"the connection closed before the response was complete ({_describe_error(error)})", advice)
+        reason = f"the connection{self._describe_way()} closed before the response was complete"
+        return Diagnosis(f"{reason} ({_describe_error(error)})", advice)
 
     def _has_tls_proxy(self) -> bool:
         proxy = self._parse_proxy()
@@ -414,6 +414,9 @@ class Route:
     def _describe_first_hop(self) -> str:
         proxy = self._parse_proxy()
         return "the server" if proxy is None else f"the proxy {proxy.url.scheme}://{proxy.url.netloc.decode()}"
+
+    def _describe_way(self) -> str:
+        return "" if self._parse_proxy() is None else f" through {self._describe_first_hop()}"
 
     def _suggest_checks(self) -> str:
         if self._parse_proxy() is None:

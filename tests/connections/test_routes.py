@@ -95,10 +95,11 @@ async def write_through_proxy(url: str, *behaviours: Behaviour) -> tuple[Exchang
 
 
 @pytest.mark.rules("G5", "G12")
-@pytest.mark.parametrize("answer", [respond(b"", f"407 Not {PASSWORD}"), respond(b"", "503 Down"), disconnect()])
+@pytest.mark.parametrize("answer", [respond(b"", f"407 Not {PASSWORD}"), respond(b"", "502 Down"), disconnect()])
 async def test_write_without_a_tunnel_was_never_sent(answer: Behaviour) -> None:
     exchange, reason, methods = await write_through_proxy("https://infrahub.test", answer, answer)
     assert (exchange.sent, exchange.status, methods) == (False, None, [b"CONNECT", b"CONNECT"])
+    assert "the proxy http://127.0.0.1" in reason
     assert PASSWORD not in reason
 
 
