@@ -226,9 +226,9 @@ def computes_column_name(transform: TransformTable) -> bool:
 def _only_looks_into_row(tree: nodes.Template) -> bool:
     """Return whether an expression has ``row.name`` or the like, and never asks whether a column ``row`` exists."""
     uses = [name for name in tree.find_all(nodes.Name) if name.name == ROW_VARIABLE]
-    lookups = [
-        node for node in tree.find_all((nodes.Getattr, nodes.Getitem)) if _get_path(node.node) == (ROW_VARIABLE,)
-    ]
+    parents = [node.node for node in tree.find_all(nodes.Getattr)]
+    parents += [node.node for node in tree.find_all(nodes.Getitem)]
+    lookups = [parent for parent in parents if _get_path(parent) == (ROW_VARIABLE,)]
     return bool(uses) and len(uses) == len(lookups)
 
 

@@ -130,8 +130,8 @@ async def test_item_of_an_excluded_parent_names_the_filter(tmp_path: Path) -> No
 
 async def test_items_never_look_deleted_because_their_list_is_unreadable(tmp_path: Path) -> None:
     assert "not a list" in await refuse(tmp_path, {"sites": [{"name": "a", "racks": 2}]}, [SITES, NESTED])
-    sites = [{"name": "a", "stock": {"racks": []}}, {"name": "b", "stock": "timed out"}]
-    assert "not an object" in await refuse(tmp_path, {"sites": sites}, [SITES, NESTED | {"for_each": "stock.racks"}])
+    rows: Rows = {"sites": [{"name": "a", "stock": {"racks": []}}, {"name": "b", "stock": "timed out"}]}
+    assert "not an object" in await refuse(tmp_path, rows, [SITES, NESTED | {"for_each": "stock.racks"}])
     [warning] = (await plan_rows(tmp_path, {"sites": [{"name": "a"}]}, [SITES, NESTED])).warnings
     assert "deletes wait for a decision" in warning
 

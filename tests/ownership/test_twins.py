@@ -92,7 +92,7 @@ async def test_rows_that_differ_only_in_the_twin_that_they_link_to_are_twins(lab
 
 async def test_reference_by_name_waits_because_it_could_mean_either_twin(lab: Lab) -> None:
     await lab.sync("a", build_north(), **TRACKED)
-    inventory = build_twins() | {"Port": {"eth0": {"host": "sw1"}, "eth9": {"host": "sw1"}}}
+    inventory = build_twins() | {"Port": {"eth0": {"id": 1, "host": "sw1"}, "eth9": {"id": 3, "host": "sw1"}}}
     assert list_changes(await lab.plan("a", inventory, **TRACKED, **PRUNE)) == []
 
 
