@@ -5,16 +5,20 @@ from __future__ import annotations
 import re
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from dataclasses import dataclass, field
-from pathlib import Path
 from typing import Any, Self
 
 import httpx
 from pydantic import BaseModel, ConfigDict, Field, SecretStr, ValidationError, field_validator
 
+from ledger.core.connection import ConnectionSettings
 from ledger.core.errors import ConfigurationError
 from ledger.infrahub.reader import InfrahubReader
 from producers.config.model import EntryTable
-from producers.config.transforms import can_see_whole_row, find_transform_paths
+from producers.config.paths import PARENT_COLUMN, ColumnPath, split_path
+from producers.config.transforms import can_see_whole_row, computes_column_name, find_transform_paths
+
+SETTING_PLACE = "the source's {}"
+"""How the advice of a connection error refers to a setting."""
 
 _FIELD_NAME = re.compile(r"(?<!custom_fields\.)\b\w+")
 
@@ -39,27 +43,35 @@ class SourceSettings(BaseModel):
         raise build_setting_error(str(error["loc"][0]), f"is invalid: {reason[0].lower()}{reason[1:]}")
 
 
-class ServerSettings(SourceSettings):
+class ServerSettings(SourceSettings, ConnectionSettings):
     """The settings of every source that reads from a server. ``timeout`` is in seconds."""
 
     url: str = ""
     token: SecretStr | None = None
-    verify_ssl: bool = True
-    ca_file: Path | None = None
     timeout: float = Field(default=60, gt=0)
     attempts: int = Field(default=4, ge=1, le=20)
     page_size: int = Field(default=500, ge=2, le=1000)
 
+    @classmethod
+    def list_names(cls) -> frozenset[str]:
+        """Return the names that ``source.settings`` may have."""
+        return frozenset({*cls.model_fields, "verify_ssl"})
+
     @field_validator("url")
     @classmethod
     def _validate_url(cls, text: str) -> str:
-        try:
-            url = httpx.URL(text.strip())
-        except httpx.InvalidURL:
-            url = httpx.URL()
-        if url.scheme not in ("http", "https") or not url.host or url.userinfo or url.query or url.fragment:
-            raise ValueError("it must be an HTTP or HTTPS address without credentials or a query")
-        return str(url).rstrip("/")
+        return validate_url(text).rstrip("/")
+
+
+def validate_url(text: str) -> str:
+    """Return a server's address in its normal form, or raise ``ValueError`` if it could hold a credential (G12)."""
+    try:
+        url = httpx.URL(text.strip())
+    except httpx.InvalidURL:
+        url = httpx.URL()
+    if url.scheme not in ("http", "https") or not url.host or url.userinfo or url.query or url.fragment:
+        raise ValueError("it must be an HTTP or HTTPS address without credentials or a query")
+    return str(url)
 
 
 class InfrahubSourceSettings(ServerSettings):
@@ -109,6 +121,18 @@ class SourceContext:
             paths |= find_entry_paths(entry)
         return paths or None
 
+    def find_id_columns(self, endpoint: str) -> tuple[str, ...]:
+        """Return the ``id_column`` that the mapping names for an endpoint's own rows, or an empty tuple."""
+        for entry in self.entries:
+            if entry.mapping == endpoint and entry.id_column and not entry.for_each:
+                return tuple(entry.id_column)
+        return ()
+
+    def computes_column_names(self, endpoint: str) -> bool:
+        """Return whether a transform reads columns of an endpoint that :meth:`find_names` cannot know."""
+        transforms = [item for entry in self.entries if entry.mapping == endpoint for item in entry.transforms]
+        return any(map(computes_column_name, transforms))
+
     def find_names(self, endpoint: str) -> set[str]:
         """Return every word that may name a field of an endpoint's rows or of their peers, except custom fields.
 
@@ -117,17 +141,36 @@ class SourceContext:
         texts = []
         for entry in self.entries:
             if entry.mapping == endpoint:
-                texts += [mapped.mapping for mapped in entry.fields if mapped.mapping]
-                texts += [condition.field for condition in entry.filters]
+                texts += [*entry.for_each, *_list_written_paths(entry)]
                 texts += [f"{transform.field} {transform.expression}" for transform in entry.transforms]
         return set(_FIELD_NAME.findall(" ".join(texts)))
 
 
-def find_entry_paths(entry: EntryTable) -> set[tuple[str, ...]]:
-    """Return the paths that the fields, filters and transforms of an entry name."""
-    paths = {tuple(mapped.mapping.split(".")) for mapped in entry.fields if mapped.mapping}
-    paths.update(tuple(condition.field.split(".")) for condition in entry.filters)
-    return paths.union(*map(find_transform_paths, entry.transforms))
+def find_entry_paths(entry: EntryTable) -> set[ColumnPath]:
+    """Return the paths that an entry names, each as it leads from a row of the endpoint."""
+    paths = set(map(split_path, _list_written_paths(entry))).union(*map(find_transform_paths, entry.transforms))
+    paths.add(())  # The nested list itself, if there is one.
+    return {resolve_path(entry, path) for path in paths} - {()}
+
+
+def resolve_path(entry: EntryTable, path: ColumnPath) -> ColumnPath:
+    """Return a path from the endpoint's row. With ``for_each: ports``, ``name`` is ``ports.name``."""
+    lists = list(entry.for_each)
+    while lists and path[:1] == (PARENT_COLUMN,):
+        lists.pop()
+        path = path[1:]
+    return (*(key for text in lists for key in split_path(text)), *path)
+
+
+def _list_written_paths(entry: EntryTable) -> list[str]:
+    paths = [*entry.id_column, *(condition.field for condition in entry.filters)]
+    for mapped in entry.fields:
+        if mapped.mapping is None:
+            continue
+        paths.append(mapped.mapping)
+        if mapped.reference is not None and mapped.mapping.endswith("_id"):  # A plain id needs the type beside it.
+            paths.append(f"{mapped.mapping.removesuffix('_id')}_type")
+    return paths
 
 
 def build_setting_error(

@@ -19,7 +19,7 @@ from producers.sources.context import SourceContext
 from producers.sources.http import RestClient, RestSettings
 from producers.sources.object_types import normalize_type
 from producers.sources.pager import read_by_id, read_by_offset, read_in_sequence
-from producers.sources.pages import FIRST_PAGE, PagedEndpoint, PageRequest, Row, SourcePage
+from producers.sources.pages import DEFAULT_ID_COLUMNS, FIRST_PAGE, PagedEndpoint, PageRequest, Row, SourcePage
 
 _NOT_APPS = ("status", "graphql", "installed-plugins")
 """What the root of a Django REST framework API lists besides the groups of endpoints."""
@@ -42,7 +42,7 @@ def _build_preset(prefix: str) -> dict[str, Any]:
 class RestSource:
     """Rows from any JSON API. An endpoint is a path below ``api_endpoint``, with an optional query."""
 
-    KNOWN_SETTINGS: ClassVar[frozenset[str]] = frozenset(RestSettings.model_fields)
+    KNOWN_SETTINGS: ClassVar[frozenset[str]] = RestSettings.list_names()
     VERIFIES_READS: ClassVar[bool] = True
     PRESET: ClassVar[Mapping[str, Any]] = {}
 
@@ -51,7 +51,7 @@ class RestSource:
     ) -> None:
         self._context = context
         self._settings = RestSettings.resolve({**self.PRESET, **settings}, context.environ, overridden)
-        self._client = RestClient(self._settings, base_directory)
+        self._client = RestClient(self._settings.resolve_paths(base_directory), context.environ)
         self._single_pages: dict[str, SourcePage] = {}  # By endpoint: an only page, which count() keeps for rows().
         self.incomplete_read: str | None = None
         self.location = self._client.base_url
@@ -74,9 +74,7 @@ class RestSource:
         paged = self._open_endpoint(endpoint, {})
         first = self._single_pages.pop(endpoint, None) or paged.fetch(FIRST_PAGE)
         on_doubt = partial(self._note_doubtful_read, endpoint)
-        if not first.has_ids:  # So it has rows.
-            yield from _add_ids(list(read_in_sequence(paged, first, on_doubt)))
-        elif first.next_request is not None and _can_overlap_pages(first, first.next_request, paged.offset_param):
+        if first.next_request is not None and _can_overlap_pages(first, first.next_request, paged.offset_param):
             # This starts again from the first row. The query may have more than the offset, such as a page size.
             yield from read_by_offset(self._open_endpoint(endpoint, first.next_request.query))
         else:
@@ -102,7 +100,9 @@ class RestSource:
         is_known_api = bool(self.PRESET)
         if is_known_api or "page_size" in self._settings.model_fields_set:
             params = {self._settings.page_size_param: self._settings.page_size, **params}
-        return PagedEndpoint(self._client, self._settings, self._build_path(endpoint), params, keys)
+        id_columns = () if is_known_api else self._context.find_id_columns(endpoint)
+        path = self._build_path(endpoint)
+        return PagedEndpoint(self._client, self._settings, path, params, keys, id_columns or DEFAULT_ID_COLUMNS)
 
 
 class _DjangoSource(RestSource):
@@ -183,6 +183,8 @@ class LoggedSource(_DjangoSource, ABC):
 
     def is_logged(self, endpoint: str) -> bool:
         """Return whether the log reveals changes to what the mapping reads from an endpoint."""
+        if self._context.computes_column_names(endpoint):
+            return False  # It may read a value that the server derives, such as a count.
         return side_effects.is_logged(self._get_resource(endpoint), self.find_field_names(endpoint))
 
     def has_known_fields(self, endpoint: str) -> bool:
@@ -276,16 +278,9 @@ def _count_expansions(path: tuple[str, ...]) -> int:
 
 
 def _can_overlap_pages(first: SourcePage, second: PageRequest, offset_param: str) -> bool:
-    """Return whether an API pages by offset, has a total, and sends enough rows for one of them to be an overlap."""
+    """Return whether an API pages by offset, has ids and a total, and sends enough rows for one to be an overlap."""
     size = len(first.rows)
     # Some APIs call an opaque cursor "offset", so check its value. From a link, it is a list of one text.
     is_offset = second.query.get(offset_param) in (size, [str(size)])
-    return is_offset and 1 < size < (first.hints.total or 0)
-
-
-def _add_ids(rows: list[Row]) -> Iterator[Row]:
-    """Use the first column that ends in ``_id`` as the row id, as infrahub-sync does, provided that it is unique."""
-    column = next((name for name in rows[0] if name.endswith("_id")), None)
-    if column is None or len({str(row.get(column)) for row in rows}) < len(rows):
-        return iter(rows)
-    return (row | {"id": row.get(column)} if row.get("id") is None else row for row in rows)
+    has_ids = first.has_ids and first.id_columns == DEFAULT_ID_COLUMNS  # Pages overlap by the column id alone.
+    return is_offset and has_ids and 1 < size < (first.hints.total or 0)

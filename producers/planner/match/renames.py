@@ -182,7 +182,7 @@ def _hold_reassigned_ids(
         if any(node.id in unrecorded for node in (rename.node, *rename.holders)):
             sign = f"keys of {kind} have changed again since their reassigned ids were rejected"
         elif issuer != context.sync.issuer and IssuedIds(kind, issuer) not in former_addresses:
-            sign = "the row ids were recorded at another address of the source, which may have been another system"
+            sign = "the row ids were recorded at another address of the source, or from another id_column"
         elif mass_rename:
             sign = mass_rename
         elif _is_in_chain(matches, rename):
