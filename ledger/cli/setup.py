@@ -30,6 +30,7 @@ from ledger.cli.output import (
 )
 from ledger.cli.plan import SourceOptions, SourceSelection, parse_source_settings
 from ledger.core.binding import DEFAULT_BRANCH
+from ledger.core.errors import UsageError
 from ledger.core.exit_codes import ExitCode
 from ledger.core.text import format_count
 from producers.scaffold.report import MappingReport
@@ -54,6 +55,12 @@ def init(
     no_extension: Annotated[
         bool, typer.Option("--no-extension", help="Fit the schema as it is, instead of writing schema-extension.yml.")
     ] = False,
+    pair: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--pair", metavar="TABLE=KIND", help="The kind for a table or an endpoint. KIND can also be new or none."
+        ),
+    ] = None,
 ) -> None:
     """Read a source and Infrahub, and write the configuration of a sync and a schema extension for you to review.
 
@@ -67,12 +74,26 @@ def init(
         url=url,
         branch=branch,
         can_extend=not no_extension,
+        pairs=_parse_pairs(pair or []),
     )
     with TerminalReporter().progress("rows") as report_progress:
         result = asyncio.run(write_scaffold(get_settings(context), options, report_progress))
     _print_report(result.scaffold.report)
     _print_made_up(result.scaffold.made_up)
     _print_next_steps(result, options)
+
+
+def _parse_pairs(arguments: list[str]) -> dict[str, str]:
+    advice = "give each table once, as in --pair dcim.devices=DcimDevice"
+    pairs: dict[str, str] = {}
+    for argument in arguments:
+        table, _, kind = argument.rpartition("=")
+        if not table or not kind:
+            raise UsageError(f"The pair {argument!r} is not of the form TABLE=KIND.", next_action=advice)
+        if table in pairs:
+            raise UsageError(f"The table {table!r} is paired twice.", next_action=advice)
+        pairs[table] = kind
+    return pairs
 
 
 def _print_report(report: MappingReport) -> None:

@@ -7,13 +7,58 @@ manufacturers gets the peer of that relationship, whatever it is called.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from ledger.core.errors import UsageError
 from ledger.core.schema import Kind
+from ledger.core.text import with_close_match
 from producers.scaffold.catalog import Column, Table, find_synonyms, list_nouns, stem
+from producers.scaffold.inventory import Inventory
 from producers.scaffold.schema import SYSTEM_RELATIONSHIPS, Schema, is_built_in
+
+NEW_KIND = "new"
+NO_KIND = "none"
+
+
+class Overrides:
+    """The pairs that the user has chosen with ``--pair TABLE=KIND``.
+
+    A table is given by its name or its endpoint, which stands for all of its tables that are not named. A kind is one
+    of the schema, ``NEW_KIND`` or ``NO_KIND``.
+
+    Raises:
+        UsageError: A table or a kind does not exist, or a new kind is asked for although there is to be no extension.
+    """
+
+    def __init__(self, pairs: Mapping[str, str], tables: Sequence[Table], schema: Schema, *, can_extend: bool) -> None:
+        table_names = sorted({name for table in tables for name in (table.name, table.endpoint)})
+        kind_names = [*(kind.kind for kind in schema.kinds), NEW_KIND, NO_KIND]
+        for table_name, kind_name in pairs.items():
+            if table_name not in table_names:
+                raise UsageError(
+                    f"The source has no table {with_close_match(table_name, table_names)}.",
+                    next_action="give --pair an endpoint, or a table that init lists when it runs without --pair",
+                )
+            if kind_name not in kind_names:
+                raise UsageError(
+                    f"The schema has no kind {with_close_match(kind_name, kind_names)}.",
+                    next_action=f"give --pair a kind that is no generic, or {NEW_KIND} or {NO_KIND}",
+                )
+            if kind_name == NEW_KIND and not can_extend:
+                raise UsageError(
+                    f"A new kind for {table_name} needs a schema extension.", next_action="leave out --no-extension"
+                )
+        self._pairs = pairs
+
+    def get(self, table: Table) -> str | None:
+        """Return what the user has chosen for a table, if anything."""
+        return self._pairs.get(table.name) or self._pairs.get(table.endpoint)
+
+    def excludes(self, table: Table) -> bool:
+        """Return whether a table must get no kind, not even a new one."""
+        return self.get(table) == NO_KIND
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,16 +88,23 @@ class _Rank(NamedTuple):
     is_other_namespace: bool
 
 
-def pair_tables(tables: Sequence[Table], schema: Schema) -> list[Pair]:
+def pair_tables(
+    tables: Sequence[Table], schema: Schema, inventory: Inventory, overrides: Overrides, *, can_extend: bool
+) -> list[Pair]:
     """Return the pairs in the order of the tables. A table for which the schema has no kind is left out."""
     pairs: dict[Table, Pair] = {}
-    for pair in _list_candidates(tables, schema):
+    for table in tables:
+        if kind := schema.parsed.node(overrides.get(table) or ""):
+            pairs[table] = Pair(table, kind)
+
+    open_tables = [table for table in tables if overrides.get(table) is None]
+    for pair in _list_candidates(open_tables, schema):
         if pair.table not in pairs and _is_free(pair, pairs.values()):
             pairs[pair.table] = pair
 
     pending = list(pairs.values())
     while pending:
-        for pair in _follow_links(pending.pop(0), tables, schema):
+        for pair in _follow_links(pending.pop(0), open_tables, schema):
             # The kind need not be free: one Organization may be both a manufacturer and a provider.
             if all(table.endpoint != pair.table.endpoint for table in pairs):
                 pairs[pair.table] = pair

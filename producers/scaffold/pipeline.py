@@ -25,11 +25,10 @@ from ledger.infrahub.reader import InfrahubReader
 from ledger.plan.keys import get_candidate_keys
 from producers.config.model import SyncConfiguration
 from producers.planner.extract.mapping import compile_mapping
-from producers.scaffold.catalog import Table
 from producers.scaffold.entries import MappingDraft, draft_entries
 from producers.scaffold.extension import Extension, complete_extension, propose_fields, propose_keys, propose_nodes
 from producers.scaffold.inventory import Inventory
-from producers.scaffold.pairing import Pair, pair_tables
+from producers.scaffold.pairing import Overrides, Pair, pair_tables
 from producers.scaffold.render import render_configuration, render_extension
 from producers.scaffold.report import MappingReport, build_report, read_objects
 from producers.scaffold.schema import Schema, apply_extension
@@ -51,7 +50,13 @@ class Scaffold:
 
 
 async def build_scaffold(
-    header: Mapping[str, Any], inventory: Inventory, schema: Schema, gateway: InfrahubGateway, *, can_extend: bool
+    header: Mapping[str, Any],
+    inventory: Inventory,
+    schema: Schema,
+    gateway: InfrahubGateway,
+    *,
+    can_extend: bool,
+    pairs: Mapping[str, str] | None = None,
 ) -> Scaffold:
     """Return the configuration for a source and a destination. The same rows and schema give the same text.
 
@@ -61,8 +66,10 @@ async def build_scaffold(
         schema: The destination's schema.
         gateway: The destination. It is only read.
         can_extend: Whether the configuration may depend on a schema extension.
+        pairs: The kinds that the user has chosen, by table. See ``pairing.Overrides``.
 
     Raises:
+        UsageError: ``pairs`` names a table or a kind that does not exist.
         ConfigurationError: Nothing in the source fits the schema.
         ApplyLedgerError: One of the two cannot be read.
     """
@@ -70,7 +77,7 @@ async def build_scaffold(
     keyless = [kind.kind for kind in schema.kinds if not get_candidate_keys(kind)]
     counts = await InfrahubReader(gateway, schema=schema.parsed).counts(keyless)
     keyable = {kind for kind in keyless if not counts[kind]}
-    draft, extension = await asyncio.to_thread(_draft, inventory, schema, keyable, can_extend=can_extend)
+    draft, extension = await asyncio.to_thread(_draft, inventory, schema, keyable, pairs or {}, can_extend=can_extend)
     extended = _extend(schema, extension).parsed
 
     # Names do not decide which objects are read, so the draft serves before its twins are qualified.
@@ -103,19 +110,26 @@ def _list_made_up(config: SyncConfiguration) -> dict[str, Any]:
 
 
 def _draft(
-    inventory: Inventory, schema: Schema, keyable: set[str], *, can_extend: bool
+    inventory: Inventory, schema: Schema, keyable: set[str], chosen: Mapping[str, str], *, can_extend: bool
 ) -> tuple[MappingDraft, Extension]:
     tables = list_tables(inventory)
+    overrides = Overrides(chosen, tables, schema, can_extend=can_extend)
+
+    def pair(schema: Schema) -> list[Pair]:
+        """Pair the tables with kinds. Only those that get one are read."""
+        pairs = pair_tables(tables, schema, inventory, overrides, can_extend=can_extend)
+        return [replace(pair, table=describe_columns(inventory, pair.table)) for pair in pairs]
+
     proposed = Extension()
     if can_extend:
         # A new kind comes first, because it needs fields too, and can be the peer of others.
-        pairs = pair_tables(tables, schema)
+        pairs = pair(schema)
         nodes = propose_nodes(inventory, pairs, schema) + propose_keys(pairs, schema, keyable)
         with_nodes = _extend(schema, Extension(nodes))
-        proposed = Extension(nodes, propose_fields(inventory, _pair(inventory, tables, with_nodes), with_nodes))
+        proposed = Extension(nodes, propose_fields(inventory, pair(with_nodes), with_nodes))
 
     extended = _extend(schema, proposed)
-    draft = draft_entries(inventory, _pair(inventory, tables, extended), extended, can_extend=can_extend)
+    draft = draft_entries(inventory, pair(extended), extended, can_extend=can_extend)
     if not draft.entries:
         reasons = "".join(f" For {endpoint}, {reason}." for endpoint, reason in _join_reasons(draft).items())
         raise ConfigurationError(
@@ -123,11 +137,6 @@ def _draft(
             next_action="load a schema for this data, or name each file after its kind, as in devices.csv",
         )
     return draft, complete_extension(proposed, draft.entries, extended)
-
-
-def _pair(inventory: Inventory, tables: Sequence[Table], schema: Schema) -> list[Pair]:
-    """Pair the tables with kinds. Only those that get one are read."""
-    return [replace(pair, table=describe_columns(inventory, pair.table)) for pair in pair_tables(tables, schema)]
 
 
 def _extend(schema: Schema, extension: Extension) -> Schema:

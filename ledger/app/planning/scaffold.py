@@ -46,6 +46,7 @@ class InitOptions:
         config_file: The file to create. The extension is created beside it.
         url, branch: The destination. The defaults are those of a document.
         can_extend: Whether the configuration may depend on a schema extension.
+        pairs: The kind, ``new`` or ``none`` for some tables, by their name or endpoint. The others are guessed.
     """
 
     source: str
@@ -54,6 +55,7 @@ class InitOptions:
     url: str | None = None
     branch: str | None = None
     can_extend: bool = True
+    pairs: Mapping[str, str] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,7 +73,7 @@ async def write_scaffold(settings: Settings, options: InitOptions, report_progre
 
     Raises:
         ConfigurationError: A file exists, Infrahub has no schema or refuses the extension, or nothing fits its schema.
-        UsageError: A setting is a credential.
+        UsageError: A setting is a credential, or a pair names a table or a kind that does not exist.
         ApplyLedgerError: The source or the destination cannot be read, or a file cannot be written.
     """
     extension_file = options.config_file.with_name(EXTENSION_FILE)
@@ -95,7 +97,9 @@ async def write_scaffold(settings: Settings, options: InitOptions, report_progre
                 )
             header = _build_header(options, source, destination.binding)
             inventory = await asyncio.to_thread(Inventory, source, load_catalog(options.source), count_row)
-            scaffold = await build_scaffold(header, inventory, schema, gateway, can_extend=options.can_extend)
+            scaffold = await build_scaffold(
+                header, inventory, schema, gateway, can_extend=options.can_extend, pairs=options.pairs
+            )
             is_checked = False
             if scaffold.extension is not None:
                 if not _has_text(extension_file, scaffold.extension):  # An identical file may be overwritten.
