@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from fnmatch import fnmatchcase
 from functools import cache
 from importlib.resources import files
-from typing import Any
+from typing import Any, Literal
 
 import yaml
 from pydantic import BaseModel, ConfigDict
@@ -16,6 +16,13 @@ MAX_NAME_LENGTH = 64
 """The length of the longest field name that Infrahub accepts."""
 
 KNOWN_SOURCES = ("netbox", "nautobot")
+
+ColumnType = Literal["text", "longtext", "integer", "decimal", "boolean", "datetime", "url", "json", "host", "network"]
+
+_SECRET = re.compile(
+    r"pass(word|wd|phrase)|secret|token|credential|(?<![a-z])(psk|pwd|pass|pin)(?![a-z])|snmp.*community"
+    r"|(auth|api|access|private|shared|encryption|licen[cs]e|md5).?key|(?<![a-z])keys?$|plaintext|ciphertext"
+)
 
 
 class _Data(BaseModel):
@@ -39,8 +46,13 @@ class Column(_Data):
 
     Attributes:
         value: A dotted path or a Jinja expression. The default is the column's name.
+        type: What it holds, unless it is a link. A column of text whose ``choices`` are all known is a dropdown.
+        homes: The names that a new field for it can have, best first.
+        derived: Whether it only repeats other data. It can fill a field that the schema has, but gets no new one.
+        mandatory: Whether every row has a value, also in future as far as is known.
         fields: Further names of the fields that it can fill. Of several links, the first with a peer wins.
         choices: The values that it can take besides those in the rows. None if it is no choice.
+        is_open_ended: Whether it can also take values that are not among its ``choices``.
         peers: The endpoints that a link refers to.
         many: Whether it is a list.
         peer_type: The path of the type of a link's peer: in the row or, for a list, in each peer.
@@ -57,6 +69,11 @@ class Column(_Data):
 
     name: str
     value: str = ""
+    type: ColumnType | None = None
+    homes: tuple[str, ...] = ()
+    derived: bool = False
+    mandatory: bool = False
+    is_open_ended: bool = False
     fields: tuple[str, ...] = ()
     choices: tuple[str, ...] | None = None
     peers: tuple[str, ...] = ()
@@ -76,7 +93,7 @@ class Column(_Data):
 
     def list_names(self) -> set[str]:
         """Return the stems of all names of the fields that this column can fill."""
-        return {*find_synonyms(self.name), *map(stem, self.fields)}
+        return {*find_synonyms(self.name), *map(stem, self.fields), *map(stem, self.homes)}
 
     @property
     def is_name(self) -> bool:
@@ -106,6 +123,8 @@ class Table(_Data):
         unnamed: An expression for the name of a row that has none.
         qualified: Expressions that make ``$name`` unique, best first.
         qualifies_all: Whether twins are so usual that all names are qualified as soon as there are some.
+        namespace, generic: The namespace of a new kind, if not that of the endpoint, and a generic that it inherits.
+        key: The columns, or fields of ``generic``, that identify an object of a new kind. The default is inferred.
     """
 
     name: str
@@ -118,25 +137,52 @@ class Table(_Data):
     unnamed: str = ""
     qualified: tuple[str, ...] = ()
     qualifies_all: bool = False
+    namespace: str = ""
+    generic: str = ""
+    key: tuple[str, ...] = ()
+
+    @property
+    def is_remainder(self) -> bool:
+        """Whether it takes the rows that the endpoint's other tables leave."""
+        return self.where is not None and not self.where.values and not self.where.contains
 
 
 class Catalog(_Data):
-    """What is known about a source. The ignored names are patterns for what is not inventory, or only derived."""
+    """What is known about a source. The ignored names are patterns for what is not inventory, or only derived.
+
+    Attributes:
+        prefix: What a new field's name starts with if the column's own name is taken.
+        owners: The names of links whose peer owns a row, as a device owns its ports. The first that a table has counts.
+        columns: The definitions of columns that mean the same in any table.
+    """
 
     title: str = "the source"
+    prefix: str = "source"
+    owners: tuple[str, ...] = ()
+    columns: dict[str, Column] = {}
     foreign_endpoints: dict[str, str] = {}  # Endpoints that only another source lists, and its title.
     ignored_endpoints: tuple[str, ...] = ()
     ignored_columns: tuple[str, ...] = ("id",)
     tables: tuple[Table, ...] = ()
 
+    @property
+    def id_field(self) -> str:
+        """The attribute for a row's id, which identifies objects that have no other key."""
+        return f"{self.prefix}_id"
+
     def is_inventory(self, endpoint: str) -> bool:
         """Return whether an endpoint's rows count as objects, unlike users or logs."""
         is_known = any(table.endpoint == endpoint and table.where is None for table in self.tables)
-        return is_known or not _matches_any(endpoint, self.ignored_endpoints)
+        return is_known or not (_matches_any(endpoint, self.ignored_endpoints) or is_secret(endpoint))
 
     def is_ignored(self, column: str) -> bool:
         """Return whether a column holds nothing of its own, like a count or a URL."""
         return _matches_any(column, self.ignored_columns)
+
+
+def is_secret(name: str) -> bool:
+    """Return whether a column or an endpoint is named like a password, a token or a key."""
+    return _SECRET.search(name.lower()) is not None
 
 
 def _matches_any(name: str, patterns: Iterable[str]) -> bool:
@@ -149,7 +195,8 @@ def load_catalog(source: str) -> Catalog:
     if source not in KNOWN_SOURCES:
         return Catalog()
     document = _read_data(source)
-    shared = document.pop("columns")
+    shared = document["columns"]
+    document["columns"] = {name: {"name": name, **definition} for name, definition in shared.items()}
     for table in document["tables"]:
         columns = []
         for name, definition in table["columns"].items():

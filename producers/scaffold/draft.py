@@ -98,7 +98,10 @@ class Field:
     """A mapped field.
 
     Attributes:
-        column: The column that ``value`` is based on.
+        column: The column that ``value`` is based on. Of several links, it is the first.
+        is_lossy: Whether it loses or changes some values that the column can have.
+        peers: The endpoints of a link whose peers all arrive.
+        can_be_empty: Whether the links that a relationship is named after may have no peer that fits.
         reference: The kind of a relationship's peers.
         comments: What the reader of the file should know, such as a guess.
         new_choices: The choices that the extension must add to the attribute.
@@ -110,6 +113,9 @@ class Field:
     reference: str | None = None
     comments: list[str] = field(default_factory=list)
     new_choices: Sequence[str] = ()
+    is_lossy: bool = False
+    peers: frozenset[str] = frozenset()
+    can_be_empty: bool = False
 
     def add_fallback(self, fallback: Expression | Constant) -> None:
         """Use another value in the rows that have none."""

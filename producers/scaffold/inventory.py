@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import cached_property
 
 from ledger.core.errors import ConfigurationError
 from producers.errors import SourceUnreadableError
 from producers.scaffold.catalog import Catalog
 from producers.scaffold.draft import Row
+from producers.scaffold.openapi import ApiDescription
 from producers.sources import Source
+from producers.sources.object_types import parse_url_type
 
 
 class Inventory:
@@ -69,6 +72,19 @@ class Inventory:
         except SourceUnreadableError as error:
             self.unreadable[endpoint] = error
             return []
+
+    @cached_property
+    def description(self) -> ApiDescription:
+        """The source's own description. It is empty if the source has none, or fails to send it."""
+        fetch = getattr(self._source, "fetch_description", None)
+        return ApiDescription(fetch() if fetch else None)
+
+    def find_endpoint_of(self, peer: Row) -> str | None:
+        """Return the listed name of the endpoint in a peer's URL, if it has one."""
+        name = parse_url_type(peer)
+        if name is None or "/api/plugins/" not in peer["url"]:
+            return name
+        return f"plugins/{name.replace('.', '/')}" if "_" in name else f"plugins.{name}"
 
     def find_name(self, endpoint: str) -> str:
         """Return the listed name of an endpoint that a mapping may spell ``dcim/device_types?status=active``."""

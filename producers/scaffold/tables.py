@@ -1,22 +1,31 @@
 """Describing the source: which tables does it have, and which columns does each have?
 
-The catalog says what is known in advance, and the rows correct that. NetBox's ``dcim.interfaces``, for example, gives
-the tables "lag interface", "virtual interface" and "physical interface". Each has the catalog's columns that this
-version of NetBox sends, any other column that holds data, and the custom fields of interfaces.
+The catalog says what is known in advance, the rows correct that, and the source's OpenAPI document adds what the rows
+cannot show. NetBox's ``dcim.interfaces``, for example, gives the tables "lag interface", "virtual interface" and
+"physical interface". Each has the catalog's columns that this version of NetBox sends, any other column whose type is
+known, and the custom fields of interfaces. Columns that may hold a secret are never listed.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
-from producers.scaffold.catalog import MAX_NAME_LENGTH, Column, RowSelection, Table
+from producers.scaffold.catalog import Column, ColumnType, RowSelection, Table, is_secret, stem
 from producers.scaffold.draft import Row, has_data
 from producers.scaffold.inventory import Inventory
-from producers.sources.object_types import is_same_type, parse_url_type
+from producers.scaffold.naming import name_fields, name_object
+from producers.scaffold.openapi import ColumnDescription
+from producers.sources.object_types import is_same_type, parse_type_name
 
-_LINK_TYPES = ("object", "multiobject")
-_LIST_TYPES = ("multiobject", "multiselect", "multi-select")
+_MAX_CHOICES = 40
+"""A longer list, such as that of interface types, grows with every release of the source. It counts as open-ended."""
+
+_MAX_LINE_LENGTH = 1000
+"""The length of the longest text for an attribute that Infrahub indexes."""
+
+_VALUE_TYPES: dict[type, ColumnType] = {str: "text", int: "integer", float: "decimal", bool: "boolean"}
 
 
 def list_tables(inventory: Inventory) -> list[Table]:
@@ -30,7 +39,7 @@ def list_tables(inventory: Inventory) -> list[Table]:
     known = {table.endpoint for table in tables}
     for endpoint, count in inventory.counts.items():
         if count and endpoint not in known:
-            tables.append(Table(name=endpoint.rpartition(".")[2], endpoint=endpoint))
+            tables.append(Table(name=name_object(endpoint), endpoint=endpoint))
     return tables
 
 
@@ -50,33 +59,123 @@ def _split_locations(inventory: Inventory, table: Table) -> Iterator[Table]:
 
 
 def describe_columns(inventory: Inventory, table: Table) -> Table:
-    """Return a table with the columns that its rows really have: the known ones, the others, and the custom fields."""
+    """Return a table with the columns that its rows can have: the known ones, the others, and the custom fields."""
+    if any(column.homes for column in table.columns):  # It is described already.
+        return table
     rows = inventory.read(table.endpoint)
-    samples = _find_samples(rows)
+    values = _collect_values(rows)
+    descriptions = inventory.description.describe(table.endpoint)
+    known = {column.name: column for column in table.columns}
+    catalog = inventory.catalog
+
     columns = []
-    for column in table.columns:
-        is_missing = rows and not column.value and column.name not in samples  # As in another version of the source.
-        if not is_missing:
-            columns.append(_add_choice_path(column, samples.get(column.name)))
+    for name in dict.fromkeys([*known, *values]):
+        observed = _observe_column(inventory, name, values, descriptions.get(name), rows)
+        if name in known:
+            is_missing = rows and not known[name].value and name not in values  # As in another version of the source.
+            column = None if is_missing else _complete_column(known[name], observed)
+        elif name == "custom_fields" or catalog.is_ignored(name):
+            column = None
+        else:
+            column = _apply_shared_definition(catalog.columns.get(name), observed)
+        if column and not _holds_secret(name, values.get(name, ())) and not _is_reverse(inventory, table, column):
+            columns.append(column.model_copy(update={"homes": _name_homes(column, catalog.prefix)}))
 
-    known = {"custom_fields", *(column.name for column in table.columns)}
-    for name, sample in samples.items():
-        shows_type = sample is not None and sample != []
-        if shows_type and name not in known and not inventory.catalog.is_ignored(name):
-            columns.append(_infer_column(name, sample, sparse=any(name not in row for row in rows)))
-
-    columns += _read_custom_fields(inventory, table.endpoint)
+    columns += _read_custom_fields(inventory, table.endpoint, {stem(column.name) for column in columns})
+    if rows and len(values.get("id", ())) == len(rows):
+        name = catalog.id_field
+        columns.append(Column(name=name, value="id", type=_infer_type(values["id"]), derived=True, homes=(name,)))
     return table.model_copy(update={"columns": tuple(columns)})
 
 
-def _find_samples(rows: Sequence[Row]) -> dict[str, Any]:
-    """Return a value of each column, with data if any row has some."""
-    samples: dict[str, Any] = {}
+def _collect_values(rows: Iterable[Row]) -> dict[str, list[Any]]:
+    """Return the values of each column, without the empty ones."""
+    values: dict[str, list[Any]] = defaultdict(list)
     for row in rows:
         for name, value in row.items():
-            if not has_data(samples.get(name)):
-                samples[name] = value
-    return samples
+            found = values[name]
+            if has_data(value):
+                found.append(value)
+    return dict(values)
+
+
+def _holds_secret(name: str, values: Iterable[Any]) -> bool:
+    """Return whether a column is named like a secret, or holds JSON with such a key. Of a peer, only the id is read."""
+    if is_secret(name):
+        return True
+    for value in values:
+        if isinstance(value, list) and _holds_secret("", value):
+            return True
+        is_json = isinstance(value, Mapping) and not ("id" in value and "url" in value)
+        if is_json and any(_holds_secret(str(key), [item]) for key, item in value.items()):
+            return True
+    return False
+
+
+def _name_homes(column: Column, prefix: str) -> tuple[str, ...]:
+    """Return the names for a new field. A link such as ``role`` can also be named after its peers: ``device_role``."""
+    nouns = [name_object(endpoint) for endpoint in column.peers] if len(column.peers) == 1 else []
+    return name_fields(column.name, prefix, *(noun for noun in nouns if noun.endswith(f" {column.name}")))
+
+
+def _is_reverse(inventory: Inventory, table: Table, column: Column) -> bool:
+    """Return whether a list of peers only repeats their own links, as the ``accounts`` of a provider do.
+
+    If both ends are lists, as for sites and ASNs, that of the endpoint which sorts first counts.
+    """
+    is_known = any(known.name == column.name for known in table.columns)
+    if is_known or not column.many or len(column.peers) != 1 or column.peers[0] not in inventory.counts:
+        return False
+    (peer,) = column.peers
+    for row in inventory.read(peer)[:1]:
+        for name, value in row.items():
+            if stem(name) == stem(name_object(table.endpoint)) and not inventory.catalog.is_ignored(name):
+                return not isinstance(value, list) or peer < table.endpoint
+    return False
+
+
+# What the rows and the OpenAPI document show
+
+
+def _observe_column(
+    inventory: Inventory,
+    name: str,
+    values: Mapping[str, Sequence[Any]],
+    description: ColumnDescription | None,
+    rows: Sequence[Row],
+) -> Column:
+    """Return a column as far as its values and its description show it. It has no type and no peers if neither does."""
+    found = values.get(name, ())
+    is_list = any(isinstance(value, list) for value in found) or (description is not None and description.many)
+    items = [item for value in found for item in (value if isinstance(value, list) else [value])]
+    has_type_column = f"{name}_type" in values and f"{name}_id" in values  # As a generic relation of Django has.
+    settings: dict[str, Any] = {
+        "name": name,
+        "many": is_list,
+        "sparse": any(name not in row for row in rows),
+        "mandatory": bool(rows) and len(found) == len(rows) and (description is None or description.is_mandatory),
+        "derived": description is not None and description.is_read_only and not has_type_column,
+        "peer_type": f"{name}_type" if has_type_column else "",
+    }
+
+    peers = {inventory.find_endpoint_of(item) for item in items if isinstance(item, Mapping)}
+    if description is not None and description.type is None:
+        peers.add(description.peer or (None if items else _guess_endpoint(inventory, name)))
+    if endpoints := sorted(filter(None, peers)):
+        return Column(**settings, peers=tuple(endpoints))
+    if has_type_column or _is_part_of_link(name, values):
+        return Column(**settings | {"derived": not has_type_column})
+
+    is_wrapped = any(map(_is_choice, items)) or (not items and description is not None and description.is_wrapped)
+    choices = description.choices if description is not None else ()
+    if is_wrapped or choices:
+        settings["value"] = f"{name}.value" if is_wrapped and not is_list else ""
+        settings["choices"] = tuple(map(str, choices)) if len(choices) <= _MAX_CHOICES and not is_list else ()
+    stated_type = description.type if description is not None else None
+    column_type = _choose_type(_infer_type([item["value"] if _is_choice(item) else item for item in items]), stated_type)
+    if column_type == "integer":  # Such as the widths of racks, which are numbers rather than names.
+        settings["choices"] = None if settings.get("choices") is None else ()
+    return Column(**settings, type=column_type, fractional=column_type == "decimal")
 
 
 def _is_choice(value: Any) -> bool:
@@ -84,42 +183,100 @@ def _is_choice(value: Any) -> bool:
     return isinstance(value, Mapping) and "value" in value and "label" in value
 
 
-def _add_choice_path(column: Column, sample: Any) -> Column:
-    """Return a column of choices with a path such as ``status.value``, unless its rows hold the bare value."""
-    needs_path = column.choices is not None and not column.value and not column.peers
-    is_bare = has_data(sample) and not _is_choice(sample)
-    if needs_path and not is_bare:
-        return column.model_copy(update={"value": f"{column.name}.value"})
-    return column
+def _is_part_of_link(name: str, values: Mapping[str, Sequence[Any]]) -> bool:
+    """Return whether a column is the ``scope_type`` or ``scope_id`` beside a link ``scope``."""
+    link, _, suffix = name.rpartition("_")
+    has_all_parts = values.keys() >= {link, f"{link}_type", f"{link}_id"}
+    return has_all_parts and suffix in ("type", "id") and all(map(parse_type_name, values[f"{link}_type"]))
 
 
-def _infer_column(name: str, sample: Any, *, sparse: bool) -> Column:
-    if _is_choice(sample):
-        return Column(name=name, value=f"{name}.value", choices=())
-    is_list = isinstance(sample, list)
-    item = sample[0] if is_list else sample
-    endpoint = parse_url_type(item) if isinstance(item, Mapping) else None
-    return Column(name=name, many=is_list, sparse=sparse, peers=(endpoint,) if endpoint else ())
+def _guess_endpoint(inventory: Inventory, name: str) -> str | None:
+    """Return the only endpoint that a link is named after. Nautobot's document does not tell the type of a peer."""
+    endpoints = [endpoint for endpoint in inventory.counts if stem(name_object(endpoint)) == stem(name)]
+    return endpoints[0] if len(endpoints) == 1 else None
+
+
+def _infer_type(values: Sequence[Any]) -> ColumnType | None:
+    types = {_VALUE_TYPES.get(type(value), "json") for value in values}
+    if types == {"text"} and any("\n" in value or len(value) > _MAX_LINE_LENGTH for value in values):
+        return "longtext"
+    if types == {"integer", "decimal"}:
+        return "decimal"
+    return "json" if len(types) > 1 else next(iter(types), None)
+
+
+def _choose_type(inferred: ColumnType | None, stated: ColumnType | None) -> ColumnType | None:
+    """Return the stated type if the values do not contradict it. Documents are not always right."""
+    refinements = (("integer", "decimal"), ("text", "datetime"))
+    is_compatible = inferred is None or stated == "json" or (inferred, stated) in refinements
+    return stated if is_compatible else inferred
+
+
+def _complete_column(known: Column, observed: Column) -> Column:
+    """Return a column of the catalog with what the source shows about it."""
+    changes: dict[str, Any] = {"mandatory": observed.mandatory}
+    if known.peers:
+        changes["peers"] = tuple(dict.fromkeys([*known.peers, *observed.peers]))
+        return known.model_copy(update=changes)
+    if known.value and known.value != known.name:  # What the source shows is about something else.
+        return known
+
+    changes["type"] = known.type or observed.type
+    changes["fractional"] = known.fractional or observed.fractional
+    changes["many"] = observed.many
+    changes["value"] = known.value or observed.value
+    if known.choices is not None or observed.choices is not None:
+        changes["choices"] = tuple(dict.fromkeys([*(known.choices or ()), *(observed.choices or ())]))
+    is_unseen_choice = known.choices is not None and observed.type is None
+    if is_unseen_choice and not known.value:  # Most choices are wrapped.
+        changes["value"] = f"{known.name}.value"
+    return known.model_copy(update=changes)
+
+
+def _apply_shared_definition(shared: Column | None, observed: Column) -> Column | None:
+    """Return a column that its table does not list, or None if nothing tells what it holds."""
+    if observed.type is None and not observed.peers:
+        return _complete_column(shared, observed) if shared else None
+    is_same_sort = shared is not None and (set(observed.peers) <= set(shared.peers))
+    if shared is None or not is_same_sort or bool(shared.peers) != bool(observed.peers) or observed.derived:
+        return observed
+    return _complete_column(shared, observed).model_copy(update={"sparse": observed.sparse})
 
 
 # Custom fields. NetBox and Nautobot name the parts of a definition differently.
 
+_LINK_TYPES = ("object", "multiobject")
+_LIST_TYPES = ("multiobject", "multiselect", "multi-select")
+_CUSTOM_TYPES: dict[str, ColumnType] = {
+    "integer": "integer",
+    "decimal": "decimal",
+    "boolean": "boolean",
+    "date": "datetime",
+    "datetime": "datetime",
+    "url": "url",
+    "json": "json",
+    "longtext": "longtext",
+    "markdown": "longtext",
+}
 
-def _read_custom_fields(inventory: Inventory, endpoint: str) -> Iterator[Column]:
-    values = [row.get("custom_fields") for row in inventory.read(endpoint)]
-    samples = _find_samples([item for item in values if isinstance(item, Mapping)])
+
+def _read_custom_fields(inventory: Inventory, endpoint: str, taken_stems: set[str]) -> Iterator[Column]:
+    custom_fields = [row.get("custom_fields") for row in inventory.read(endpoint)]
+    values = _collect_values(item for item in custom_fields if isinstance(item, Mapping))
     for definition in sorted(inventory.read_if_possible("extras.custom-fields"), key=_get_custom_name):
-        object_types = definition.get("object_types") or definition.get("content_types") or ()
-        if not any(is_same_type(object_type, endpoint) for object_type in object_types):
-            continue
         name, custom_type = _get_custom_name(definition), definition["type"]["value"]
-        is_selection = custom_type == "select"
+        object_types = definition.get("object_types") or definition.get("content_types") or ()
+        is_for_endpoint = any(is_same_type(object_type, endpoint) for object_type in object_types)
+        if not is_for_endpoint or _holds_secret(name, values.get(name, ())):
+            continue
         peer_type = definition.get("related_object_type") if custom_type in _LINK_TYPES else None
+        homes = name_fields(name, "cf")
         yield Column(
             name=name,
-            value=f"custom_fields.{name}" + (".value" if _is_choice(samples.get(name)) else ""),
-            fields=(f"cf_{name}", name[:MAX_NAME_LENGTH]),  # For a name that is taken, or too long.
-            choices=_read_custom_choices(inventory, definition) if is_selection else None,
+            value=f"custom_fields.{name}" + (".value" if any(map(_is_choice, values.get(name, ()))) else ""),
+            type=_CUSTOM_TYPES.get(custom_type, None if custom_type == "select" else "text"),
+            homes=homes[-1:] if stem(name) in taken_stems else homes,
+            choices=_read_custom_choices(inventory, definition) if custom_type == "select" else None,
             peers=(_find_endpoint(inventory, peer_type),) if peer_type else (),
             many=custom_type in _LIST_TYPES,
             fractional=custom_type == "decimal",

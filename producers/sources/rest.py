@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, ClassVar
@@ -23,6 +23,9 @@ from producers.sources.pages import FIRST_PAGE, PagedEndpoint, PageRequest, Row,
 
 _NOT_APPS = ("status", "graphql", "installed-plugins")
 """What the root of a Django REST framework API lists besides the groups of endpoints."""
+
+_DESCRIPTION_TIMEOUT = 300
+"""Seconds. The server builds its OpenAPI document on request, which can take minutes."""
 
 _ONE_ROW = PageRequest({"limit": 1})
 
@@ -51,6 +54,7 @@ class RestSource:
     ) -> None:
         self._context = context
         self._settings = RestSettings.resolve({**self.PRESET, **settings}, context.environ, overridden)
+        self._base_directory = base_directory
         self._client = RestClient(self._settings, base_directory)
         self._single_pages: dict[str, SourcePage] = {}  # By endpoint: an only page, which count() keeps for rows().
         self.incomplete_read: str | None = None
@@ -108,6 +112,8 @@ class RestSource:
 class _DjangoSource(RestSource):
     """Base class for Django REST framework APIs, where ``dcim.device_types`` means ``dcim/device-types/``."""
 
+    DESCRIPTION_PATH: ClassVar[str] = "schema/?format=json"
+
     def count(self, endpoint: str) -> int | None:
         """Return the current number of rows."""
         return self._open_endpoint(endpoint, {}).fetch(_ONE_ROW).hints.total
@@ -124,6 +130,15 @@ class _DjangoSource(RestSource):
                     endpoints += [f"plugins.{name}.{item}" for item in self._list_names(f"plugins/{name}/")]
         # _build_path would turn the underscore of a dotted name into a hyphen, so such a name is given as a path.
         return [name.replace(".", "/") if "_" in name else name for name in endpoints]
+
+    def fetch_description(self) -> Any:
+        """Return the API's OpenAPI document, or None if the server does not send it at the first attempt."""
+        patient = {"attempts": 1, "timeout": max(self._settings.timeout, _DESCRIPTION_TIMEOUT)}
+        with closing(RestClient(self._settings.model_copy(update=patient), self._base_directory)) as client:
+            try:
+                return client.without_filters().get(self.DESCRIPTION_PATH, {}).json()
+            except (SourceUnreadableError, ValueError, RecursionError):
+                return None
 
     def _list_names(self, path: str) -> set[str]:
         try:
@@ -236,6 +251,7 @@ class NautobotSource(LoggedSource):
     """Rows from Nautobot."""
 
     PRESET = _build_preset("NAUTOBOT")
+    DESCRIPTION_PATH = "swagger.json"
     LOG_API = NAUTOBOT_LOG
     IDS_PER_REQUEST = 50
     _OPT_IN_FIELDS = frozenset({"computed_fields", "config_context", "relationships"})

@@ -1,0 +1,145 @@
+"""The names of new kinds and fields. They depend only on the table and the column, so every run chooses the same.
+
+The endpoint ``dcim.power-feeds`` gives the kind ``DcimPowerFeed`` with the label "Power feed". Its column ``voltage``
+gives the field ``voltage`` or, if the kind has another field of that name, ``netbox_voltage``.
+"""
+
+from __future__ import annotations
+
+import keyword
+import re
+import zlib
+
+from producers.scaffold.catalog import MAX_NAME_LENGTH, Catalog, Table
+
+_MAX_KIND_NAME_LENGTH = 32
+_MIN_NAME_LENGTH = 3
+_DEFAULT_NAMESPACE = "Inventory"
+_RESTRICTED_NAMESPACES = {"Account", "Branch", "Builtin", "Core", "Deprecated", "Diff", "Infrahub", "Internal"}
+_RESTRICTED_NAMESPACES |= {"Lineage", "Profile", "Schema", "Template"}
+
+_RESERVED_NAMES = {"any", "attr", "attrs", "attribute", "attributes", "rel", "rels", "relationship", "relationships"}
+_RESERVED_NAMES |= {"save", "hfid", "ancestors", "descendants", "display_label", "kind", "node_metadata", "profiles"}
+_RESERVED_NAMES |= {"process_pools", "member_of_groups", "subscriber_of_groups", "object_template", "template_name"}
+_RESERVED_NAMES |= {"profile_name", "profile_priority", "related_nodes", "human_friendly_id", "children"}
+_RESERVED_NAMES |= {"delete", "load", "new", "validate"}  # A field would hide these methods of Infrahub's nodes.
+
+_ACRONYMS = {"asn", "bgp", "dns", "fhrp", "id", "ike", "ip", "l2vpn", "lag", "lan", "mac", "mtu", "nat", "oob"}
+_ACRONYMS |= {"rir", "vlan", "vm", "vpn", "vrf", "wwn"}
+_IRREGULAR_TYPES = {"virtualization.interfaces": "virtualization.vminterface"}
+
+
+# Words
+
+
+def split_words(name: str) -> list[str]:
+    """Return the words of a name in lower case. Only ASCII letters and digits count, as in Infrahub's names."""
+    return re.findall(r"[a-z0-9]+", name.lower())
+
+
+def make_singular(noun: str) -> str:
+    """Return the singular of a regular English noun. A singular stays as it is."""
+    if noun.endswith("ies"):
+        return noun.removesuffix("ies") + "y"
+    if noun.endswith(("sses", "xes", "ches", "shes", "statuses")):
+        return noun.removesuffix("es")
+    return noun if noun.endswith(("ss", "sis", "status")) else noun.removesuffix("s")
+
+
+def make_plural(noun: str) -> str:
+    """Return the plural of a regular English noun."""
+    if re.search("[^aeiou]y$", noun):
+        return noun.removesuffix("y") + "ies"
+    return noun + ("es" if noun.endswith(("s", "x", "ch", "sh")) else "s")
+
+
+def make_label(name: str) -> str:
+    """Return a name as people write it: ``vlan_group`` gives "VLAN group"."""
+    label = " ".join(word.upper() if word in _ACRONYMS else word for word in split_words(name))
+    return (label[:1].upper() + label[1:])[:MAX_NAME_LENGTH]
+
+
+def name_object(endpoint: str) -> str:
+    """Return what one object of an endpoint is called: ``dcim.power-feeds`` gives "power feed"."""
+    resource = re.split("[./]", endpoint)[-1]
+    return make_singular(re.sub("[-_]", " ", resource))
+
+
+def name_content_type(endpoint: str) -> str:
+    """Return the type by which a link refers to an endpoint: ``dcim.power-feeds`` gives ``dcim.powerfeed``."""
+    app = endpoint.partition(".")[0]
+    return _IRREGULAR_TYPES.get(endpoint) or f"{app}.{name_object(endpoint).replace(' ', '')}"
+
+
+# Kinds
+
+
+def name_kind(table: Table) -> str:
+    """Return the kind that the extension adds for a table, such as ``DcimPowerFeed``."""
+    return "".join(split_kind(table))
+
+
+def split_kind(table: Table) -> tuple[str, str]:
+    """Return the namespace and the name of the kind that the extension adds for a table."""
+    namespace = table.namespace or _name_namespace(table.endpoint)
+    words = split_words(name_noun(table))
+    if len(words) > 1 and words[0] == namespace.lower():  # IpamRole, not IpamIpamRole.
+        words = words[1:]
+    return namespace, join_words(words)
+
+
+def split_fallback_kind(table: Table, catalog: Catalog) -> tuple[str, str]:
+    """Return the namespace and the name for a schema in which ``name_kind`` is something else."""
+    return catalog.prefix.capitalize(), _shorten(name_kind(table), _MAX_KIND_NAME_LENGTH)
+
+
+def name_noun(table: Table) -> str:
+    """Return what an object of a table's new kind is called. The kind may also take the endpoint's other tables."""
+    takes_other_tables = table.per_location_type or table.is_remainder
+    return name_object(table.endpoint) if takes_other_tables else table.name
+
+
+def join_words(words: list[str]) -> str:
+    """Return a valid name of a kind, without its namespace."""
+    name = "".join(word.upper() if word in _ACRONYMS else word.capitalize() for word in words)
+    if not re.match("[A-Z].", name):
+        name = f"Object{name}"
+    return _shorten(name, _MAX_KIND_NAME_LENGTH)
+
+
+def _name_namespace(endpoint: str) -> str:
+    """Return the namespace for an endpoint's app or plug-in: ``plugins/netbox_bgp/sessions`` gives ``Bgp``."""
+    *apps, _ = re.split("[./]", endpoint)
+    words = [word for word in split_words(apps[-1]) if word not in ("netbox", "nautobot")] if apps else []
+    namespace = "".join(words).capitalize()[:_MAX_KIND_NAME_LENGTH]
+    is_valid = re.match("[A-Z]..", namespace) and namespace not in _RESTRICTED_NAMESPACES
+    return namespace if is_valid else _DEFAULT_NAMESPACE
+
+
+def _shorten(name: str, length: int) -> str:
+    """Return a name of at most some length. A checksum keeps names with the same start apart."""
+    if len(name) <= length:
+        return name
+    checksum = f"{zlib.crc32(name.encode()):08x}"[:4]
+    return name[: length - len(checksum)] + checksum
+
+
+# Fields
+
+
+def name_fields(name: str, prefix: str, *alternatives: str) -> tuple[str, ...]:
+    """Return the names that Infrahub accepts for a column's field, best first. The last one has the prefix."""
+    plain = ["_".join(split_words(item))[:MAX_NAME_LENGTH] for item in (name, *alternatives)]
+    prefixed = "_".join([prefix, *split_words(name)])[:MAX_NAME_LENGTH]
+    return tuple(dict.fromkeys([*filter(_is_valid_field, plain), prefixed]))
+
+
+def name_field_for_peer(field: str, peer: str) -> str:
+    """Return the relationship for one of the kinds that a link can refer to: ``scope`` gives ``scope_rack``."""
+    _namespace, *words = re.findall("[A-Z]+(?![a-z])[0-9]*|[A-Z][a-z0-9]*", peer)
+    return _shorten("_".join([field, *words]).lower(), MAX_NAME_LENGTH)
+
+
+def _is_valid_field(name: str) -> bool:
+    is_reserved = name in _RESERVED_NAMES or keyword.iskeyword(name)
+    return len(name) >= _MIN_NAME_LENGTH and name[0].isalpha() and not is_reserved
