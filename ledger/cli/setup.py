@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import shlex
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Annotated, Literal
 
@@ -33,9 +34,12 @@ from ledger.core.binding import DEFAULT_BRANCH
 from ledger.core.errors import UsageError
 from ledger.core.exit_codes import ExitCode
 from ledger.core.text import format_count
-from producers.scaffold.report import MappingReport
+from producers.scaffold.pairing import Pair
+from producers.scaffold.pipeline import Scaffold
+from producers.scaffold.report import MappingReport, format_counts
 
 _LABELS = {"ok": ("ok    ", "green"), "warning": ("warn  ", "yellow"), "failed": ("FAIL  ", "bold red")}
+_PAIRS_WIDTH = 120
 
 
 def init(
@@ -78,6 +82,7 @@ def init(
     )
     with TerminalReporter().progress("rows") as report_progress:
         result = asyncio.run(write_scaffold(get_settings(context), options, report_progress))
+    _print_pairs(result.scaffold)
     _print_report(result.scaffold.report)
     _print_made_up(result.scaffold.made_up)
     _print_next_steps(result, options)
@@ -96,18 +101,52 @@ def _parse_pairs(arguments: list[str]) -> dict[str, str]:
     return pairs
 
 
+def _print_pairs(scaffold: Scaffold) -> None:
+    existing = [pair for pair in scaffold.pairs if pair.kind.kind not in scaffold.new_kinds]
+    if existing:
+        print_line("Tables and their kinds:", "bold")
+    _print_in_columns([pair for pair in existing if not pair.guess])
+    for pair in existing:
+        if pair.guess:
+            print_line(f"  {_format_pair(pair)} is a guess, because {pair.guess}.", "yellow")
+
+    new = [pair for pair in scaffold.pairs if pair.kind.kind in scaffold.new_kinds]
+    if new:
+        print_line("Tables that get a new kind:", "bold")
+    _print_in_columns(new)
+    for pair in new:
+        if doubt := next((other.doubt for other in scaffold.rejected if other.table.name == pair.table.name), None):
+            print_line(f"  {_format_pair(pair)} is new, because {doubt}.")
+    print_line("To correct a pair, remove the files and run init with --pair 'TABLE=KIND'. KIND can be new or none.")
+
+
+def _print_in_columns(pairs: Sequence[Pair]) -> None:
+    cells = sorted(map(_format_pair, pairs), key=str.lower)
+    if not cells:
+        return
+    width = max(map(len, cells)) + 2
+    columns = max(_PAIRS_WIDTH // width, 1)
+    height = math.ceil(len(cells) / columns)
+    for start in range(height):
+        print_line("  " + "".join(cell.ljust(width) for cell in cells[start::height]).rstrip())
+
+
+def _format_pair(pair: Pair) -> str:
+    return f"{pair.table.name}={pair.kind.kind}"
+
+
 def _print_report(report: MappingReport) -> None:
     print_line(report.summary, "bold")
     for sentence in report.list_omissions():
         print_line(f"  {sentence}")
     for problem in report.problems:
         print_problem(problem, console=get_stdout_console())
-    if report.unmapped:
-        print_line("Columns with data that are not mapped:", "bold")
-    for endpoint, columns in report.unmapped.items():
-        print_line(f"  {endpoint}: {', '.join(columns)}")
+    for heading, lines in report.list_lost_values().items():
+        print_line(f"{heading}:", "bold")
+        for line in lines:
+            print_line(f"  {line}")
     if report.unmatched:
-        kinds = ", ".join(f"{kind} ({count:,})" for kind, count in report.unmatched.items())
+        kinds = format_counts(report.unmatched)
         print_warning(
             f"Infrahub has objects that match no row: {kinds}. If the source has them under another name, "
             "rename them on one side first. Otherwise the sync creates them again."

@@ -33,6 +33,8 @@ class Vocabulary(_Data):
     """Names that mean the same. ``vocabulary.yml`` explains each part."""
 
     kinds: dict[str, list[str]]
+    loose_kinds: dict[str, list[str]]
+    namespaces: list[str]
     keys: dict[str, list[str]]
     fields: list[list[str]]
     choices: dict[str, list[str]]
@@ -104,12 +106,13 @@ class Column(_Data):
 class RowSelection(_Data):
     """The rows in which ``column`` has one of the ``values``, or ``contains`` a value.
 
-    With neither, it selects the rows that no other table of the endpoint takes.
+    With neither, it selects the rows that no other table of the endpoint takes, and that have no value of ``without``.
     """
 
     column: str
     values: tuple[str, ...] = ()
     contains: str = ""
+    without: tuple[str, ...] = ()
 
 
 class Table(_Data):

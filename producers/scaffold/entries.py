@@ -2,30 +2,199 @@
 
 The pair of "lag interface" and ``InterfaceLag``, for example, gives an entry that selects the interfaces of type
 ``lag``, maps the columns that the kind has fields for, and is identified by ``device`` and ``name``.
+
+Such a draft is also the test of a pair: ``pair_tables`` takes the first of a table's candidates for which it succeeds.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Container, Hashable, Sequence
+from dataclasses import dataclass, replace
 
+from ledger.core.text import format_count
 from ledger.plan.keys import get_candidate_keys
 from producers.config.model import FilterTable
 from producers.planner.extract.mapping import NAMESPACE_FIELD, has_namespace
 from producers.scaffold.attributes import AttributeMapper
-from producers.scaffold.draft import DraftEntry, UnmappableError
+from producers.scaffold.catalog import Table
+from producers.scaffold.draft import DraftEntry, UnmappableError, has_data
+from producers.scaffold.extension import propose_keys
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.links import LinkMapper
-from producers.scaffold.pairing import Pair
+from producers.scaffold.pairing import Overrides, Pair, choose_pairs, list_candidates
 from producers.scaffold.schema import Schema
+from producers.scaffold.tables import describe_columns
+
+_MAX_LOST_SHARE = 0.1
+"""The share of a table's rows that a kind may lose before a new kind is preferred."""
 
 
 @dataclass(frozen=True, slots=True)
 class MappingDraft:
-    """The entries and, by endpoint, why tables that have a kind cannot be mapped. Tables can share an endpoint."""
+    """The entries, their pairs and, by endpoint, why other tables are not mapped. Tables can share an endpoint."""
 
     entries: Sequence[DraftEntry]
     reasons: dict[str, list[str]]
+    pairs: Sequence[Pair] = ()
+    rejected: Sequence[Pair] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Pairing:
+    """The result of ``pair_tables``.
+
+    Attributes:
+        pairs: The pairs, in the order of the tables.
+        rejected: The best candidate of each other table that had any. Its ``doubt`` says why it was rejected.
+        excluded: The tables that the user wants to have no kind.
+    """
+
+    pairs: Sequence[Pair]
+    rejected: Sequence[Pair]
+    excluded: Sequence[Table]
+
+    def explain(self, draft: MappingDraft) -> MappingDraft:
+        """Return a draft that also has the reasons why tables have no kind. A table may have got a new one since."""
+        reasons = {endpoint: list(clauses) for endpoint, clauses in draft.reasons.items()}
+        mapped = {(pair.table.endpoint, pair.table.name) for pair in draft.pairs}
+        for pair in self.rejected:
+            if (pair.table.endpoint, pair.table.name) not in mapped:
+                reasons.setdefault(pair.table.endpoint, []).append(pair.doubt)
+        for table in self.excluded:
+            reasons.setdefault(table.endpoint, []).append("--pair excludes them")
+        return replace(draft, reasons=reasons, rejected=self.rejected)
+
+
+def pair_tables(
+    tables: Sequence[Table],
+    schema: Schema,
+    inventory: Inventory,
+    overrides: Overrides,
+    *,
+    can_extend: bool,
+    keyable: Container[str] = (),
+) -> Pairing:
+    """Give each table the best kind that it can fill, and describe its columns. A table without one is left out.
+
+    With ``can_extend``, a kind is also rejected if it would lose many rows or need a placeholder for most, because a
+    new kind does neither. ``keyable`` has the kinds that lack a key, and to which the extension can give one.
+    """
+    described = [describe_columns(inventory, table) for table in overrides.exclude(tables)]
+    settled, open_tables = [], []
+    for table in described:
+        if kind := overrides.find_settled_kind(table, schema, inventory.catalog):
+            settled.append(Pair(table, kind, is_exclusive=not table.shares_kind, is_settled=True))
+        elif overrides.get(table) is None:
+            open_tables.append(table)
+
+    ranked = list_candidates(open_tables, schema, settled)
+    candidates = [pair for pair in ranked if not pair.doubt]
+    rejected: list[Pair] = []
+    trial = _Trial(inventory, schema, keyable, can_extend=can_extend)
+    while True:
+        # The user may give one kind to several tables, so settled pairs never displace each other.
+        guessed = [pair for pair in choose_pairs([*settled, *candidates]) if not pair.is_settled]
+        pairs = sorted([*settled, *guessed], key=lambda pair: described.index(pair.table))
+        faults = trial.find_faults(pairs)
+        if not faults:
+            break
+        for pair, reason in _select_root_causes(faults):
+            candidates = [candidate for candidate in candidates if candidate is not pair]
+            rejected.append(replace(pair, doubt=reason))
+
+    rejected += [pair for pair in ranked if pair.doubt]
+    best_rejected = {pair.table.name: pair for pair in reversed(rejected)}
+    for pair in pairs:
+        best_rejected.pop(pair.table.name, None)
+    return Pairing(pairs, list(best_rejected.values()), list(filter(overrides.excludes, tables)))
+
+
+def _select_root_causes(faults: Sequence[tuple[Pair, str]]) -> Sequence[tuple[Pair, str]]:
+    """Return the faults of the tables that refer to no other faulty one. Ports may fit once devices have moved."""
+    endpoints = {pair.table.endpoint for pair, _ in faults}
+    roots = []
+    for pair, reason in faults:
+        if endpoints.isdisjoint(_list_peer_endpoints(pair.table) - {pair.table.endpoint}):
+            roots.append((pair, reason))
+    return roots or faults[:1]  # In a cycle, the catalog lists the table first that the others need.
+
+
+def _list_peer_endpoints(table: Table) -> set[str]:
+    return {endpoint for column in table.columns for endpoint in column.peers}
+
+
+class _Trial:
+    """Drafts entries to see whether their kinds fit. A pair is only tried again if the kinds of its peers change."""
+
+    def __init__(self, inventory: Inventory, schema: Schema, keyable: Container[str], *, can_extend: bool) -> None:
+        self._inventory = inventory
+        self._schema = schema
+        self._keyable = keyable
+        self._can_extend = can_extend
+        self._faults: dict[Hashable, str] = {}
+
+    def find_faults(self, pairs: Sequence[Pair]) -> list[tuple[Pair, str]]:
+        """Return the pairs that do not fit, each with a clause that says why."""
+        started = [_start_entry(self._inventory, pair, pairs) for pair in pairs]
+        links = LinkMapper(self._schema, started, by_name=not self._inventory.catalog.tables)
+        faults = []
+        for pair, entry in zip(pairs, started, strict=True):
+            if pair.is_settled:
+                continue
+            peers = _list_peer_endpoints(pair.table)
+            peer_kinds = [(other.table.name, other.kind.kind) for other in pairs if other.table.endpoint in peers]
+            key = (pair.table.endpoint, pair.table.name, pair.kind.kind, len(entry.rows), *peer_kinds)
+            if key not in self._faults:
+                self._faults[key] = self._find_fault(pair, entry, links)
+            if self._faults[key]:
+                faults.append((pair, self._faults[key]))
+        return faults
+
+    def _find_fault(self, pair: Pair, entry: DraftEntry, links: LinkMapper) -> str:
+        offered = len(entry.rows)
+        try:
+            derived = _fill_entry(entry, AttributeMapper(self._inventory, self._schema, self._can_extend), links)
+            if not propose_keys([pair], self._schema, self._keyable):
+                _choose_identifiers(entry)
+        except UnmappableError as reason:
+            return str(reason)
+        if not self._can_extend:  # Any kind is better than none.
+            return ""
+
+        lost = offered - _count_complete_rows(entry)
+        if lost > offered * _MAX_LOST_SHARE:
+            return f"{entry.kind.kind} cannot take {lost:,} of the {format_count(offered, 'row')}"
+        placeholders = derived if self._inventory.catalog.tables else []  # A file names its peers itself.
+        for name in _list_placeholder_fields(entry, placeholders):
+            made_up = sum(isinstance(peer, str) for peer in entry.evaluate(name))  # A real peer is a nested row.
+            if made_up > offered / 2:
+                return f"{entry.kind.kind} would need a placeholder for {name}"
+        return ""
+
+
+def _count_complete_rows(entry: DraftEntry) -> int:
+    """Count the rows that have a peer for each mandatory relationship, and a valid choice wherever they have one."""
+    incomplete: set[int] = set()
+    for name in entry.fields:
+        relationship, attribute = entry.kind.relationships.get(name), entry.kind.attributes.get(name)
+        if relationship is not None and not relationship.optional:
+            incomplete.update(index for index, peer in enumerate(entry.evaluate(name)) if not has_data(peer))
+        elif attribute is not None and attribute.enum:  # An extension cannot add to these.
+            valid = (*attribute.enum, None, "")
+            incomplete.update(index for index, value in enumerate(entry.evaluate(name)) if value not in valid)
+    return len(entry.rows) - len(incomplete)
+
+
+def _list_placeholder_fields(entry: DraftEntry, derived: Sequence[DraftEntry]) -> list[str]:
+    """Return the relationships whose placeholders speak against the kind.
+
+    Two sorts do not. Those that the catalog names stand for something real, such as the VLANs of a site. And a missing
+    level of a hierarchy is no reason to give up its sites, and with them the devices that must be in one.
+    """
+    if not derived or any(column.placeholder for column in entry.table.columns):
+        return []
+    mandatory = [link.name for link in entry.kind.relationships.values() if not link.optional]
+    return [name for name in mandatory if name in entry.fields and name != "parent"]
 
 
 def draft_entries(inventory: Inventory, pairs: Sequence[Pair], schema: Schema, *, can_extend: bool) -> MappingDraft:
@@ -39,9 +208,7 @@ def draft_entries(inventory: Inventory, pairs: Sequence[Pair], schema: Schema, *
     reasons: dict[str, list[str]] = {}
     for pair, entry in zip(pairs, started, strict=True):
         try:
-            attributes.map_attributes(entry)
-            derived = links.map_relationships(entry)
-            attributes.fill_mandatory(entry)
+            derived = _fill_entry(entry, attributes, links)
             entry.identifiers = _choose_identifiers(entry)
         except UnmappableError as reason:
             reasons.setdefault(pair.table.endpoint, []).append(str(reason))
@@ -49,13 +216,21 @@ def draft_entries(inventory: Inventory, pairs: Sequence[Pair], schema: Schema, *
             entries += [*derived, entry]
             mappable.append(pair)
     if not reasons:
-        return MappingDraft(entries, reasons)
+        return MappingDraft(entries, reasons, mappable)
 
     # The entries may refer to the kinds that failed, so start again without those.
     retry = draft_entries(inventory, mappable, schema, can_extend=can_extend)
     for endpoint, further in retry.reasons.items():
         reasons.setdefault(endpoint, []).extend(further)
-    return MappingDraft(retry.entries, reasons)
+    return replace(retry, reasons=reasons)
+
+
+def _fill_entry(entry: DraftEntry, attributes: AttributeMapper, links: LinkMapper) -> list[DraftEntry]:
+    """Add an entry's fields, and return the entries of the peers that it derives."""
+    attributes.map_attributes(entry)
+    derived = links.map_relationships(entry)
+    attributes.fill_mandatory(entry)
+    return derived
 
 
 def _start_entry(inventory: Inventory, pair: Pair, pairs: Sequence[Pair]) -> DraftEntry:
@@ -76,7 +251,7 @@ def _build_filters(pair: Pair, pairs: Sequence[Pair]) -> list[FilterTable]:
         return [FilterTable(field=where.column, operation="contains", value=where.contains)]
     if where.values:
         return [FilterTable(field=where.column, operation="in", value=list(where.values))]
-    taken: list[str] = []
+    taken = list(where.without)
     for other in pairs:
         if other.table.endpoint == pair.table.endpoint and other.table.where is not None:
             taken += other.table.where.values

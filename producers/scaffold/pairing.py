@@ -1,25 +1,51 @@
-"""Choosing the kind for each table.
+"""Finding the kinds that each table may describe, best first. ``entries.pair_tables`` then tries them in that order.
 
-Names decide first: the table "device type" gets ``DcimDeviceType`` or, by a synonym, ``AcmeHardwareModel``. A table
-that is left over can then get a kind through a link. If devices have a ``manufacturer`` on both sides, the table of
-manufacturers gets the peer of that relationship, whatever it is called.
+Suppose that a schema has ``PhysicalDevice``, ``Interface`` with a relationship ``device`` to it, a design element with
+the label "Network Elements", and a ``Registry`` of container images.
+
+1. Names give the first candidates. "physical interface" finds ``Interface``, which is a synonym. "device" finds the
+   design element and "rir" the registry, but only by loose synonyms, which are also the names of other things.
+2. Relationships confirm candidates, and add more. The source links interfaces to devices, so the peer of
+   ``Interface.device`` is a candidate for "device", whatever it is called. It comes before any that only has a name.
+3. Nothing confirms the design element or the registry, so they are doubtful.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from enum import IntEnum
 from typing import NamedTuple
 
 from ledger.core.errors import UsageError
-from ledger.core.schema import Kind
+from ledger.core.schema import Kind, Relationship
 from ledger.core.text import with_close_match
-from producers.scaffold.catalog import Column, Table, find_synonyms, list_nouns, stem
-from producers.scaffold.inventory import Inventory
+from producers.scaffold.catalog import Catalog, Column, Table, find_synonyms, list_nouns, load_vocabulary, stem
+from producers.scaffold.naming import name_kind, split_fallback_kind
 from producers.scaffold.schema import SYSTEM_RELATIONSHIPS, Schema, is_built_in
 
 NEW_KIND = "new"
 NO_KIND = "none"
+
+
+@dataclass(frozen=True, slots=True)
+class Pair:
+    """A table and its kind.
+
+    Attributes:
+        guess: Why they were paired, as a clause, unless their names mean the same.
+        doubt: Why the kind is probably about something else, as a clause.
+        is_exclusive: Whether the kind must have no other exclusive table.
+        is_settled: Whether the user chose the kind, or it was made for the table. Then no other kind is tried.
+    """
+
+    table: Table
+    kind: Kind
+    guess: str = ""
+    doubt: str = ""
+    is_exclusive: bool = True
+    is_settled: bool = False
 
 
 class Overrides:
@@ -51,6 +77,7 @@ class Overrides:
                     f"A new kind for {table_name} needs a schema extension.", next_action="leave out --no-extension"
                 )
         self._pairs = pairs
+        self._schema = schema
 
     def get(self, table: Table) -> str | None:
         """Return what the user has chosen for a table, if anything."""
@@ -60,14 +87,64 @@ class Overrides:
         """Return whether a table must get no kind, not even a new one."""
         return self.get(table) == NO_KIND
 
+    def exclude(self, tables: Sequence[Table]) -> Iterator[Table]:
+        """Yield the tables that are not excluded. One that takes the rest of an endpoint leaves the excluded rows."""
+        without: dict[str, tuple[str, ...]] = defaultdict(tuple)
+        for table in filter(self.excludes, tables):
+            without[table.endpoint] += table.where.values if table.where else ()
+        for table in tables:
+            if self.excludes(table):
+                continue
+            if table.where is not None and table.is_remainder:
+                where = table.where.model_copy(update={"without": without[table.endpoint]})
+                yield table.model_copy(update={"where": where})
+            else:
+                yield table
 
-@dataclass(frozen=True, slots=True)
-class Pair:
-    """A table and its kind. ``guess`` says why they were paired, unless their names mean the same."""
+    def find_settled_kind(self, table: Table, schema: Schema, catalog: Catalog) -> Kind | None:
+        """Return the kind that the user has chosen for a table, or that was made for it. ``schema`` may be extended."""
+        choice = self.get(table)
+        if choice not in (None, NEW_KIND):
+            return schema.parsed.node(choice or "")
+        if choice is None and table.per_location_type:  # A new kind only takes the types that get no other.
+            return None
+        names = ["".join(split_fallback_kind(table, catalog))]
+        if name_kind(table) not in self._schema.parsed.kinds:  # Otherwise, it may be the schema's own.
+            names.append(name_kind(table))
+        return next(filter(None, map(schema.parsed.node, names)), None)
+
+
+class _Naming(IntEnum):
+    """How the name of a kind fits a table, best first."""
+
+    AS_NEW_KIND = 0  # It has the name that an extension gives it.
+    SAME = 1
+    LOOSE = 2
+    SUBSTITUTE = 3  # It is among the table's ``guesses``.
+    OTHER = 4
+
+
+@dataclass(slots=True, eq=False)
+class _Candidate:
+    """A kind for a table, and the evidence for it.
+
+    Attributes:
+        position: The position of the kind's name among the table's synonyms.
+        referrers: The relationships to the kind that match a link to the table, each as "the device of AcmePort".
+        is_connected: Whether a link from or to the table has a matching relationship.
+    """
 
     table: Table
     kind: Kind
-    guess: str = ""
+    naming: _Naming
+    position: int = 0
+    referrers: set[str] = field(default_factory=set)
+    is_connected: bool = False
+
+    @property
+    def is_credible(self) -> bool:
+        """Whether its relationships count as evidence for others."""
+        return self.naming <= _Naming.SAME or self.is_connected
 
 
 class _Rank(NamedTuple):
@@ -75,115 +152,199 @@ class _Rank(NamedTuple):
 
     Attributes:
         is_room: The table chooses last: a NetBox location is a room, and a schema's Location more likely holds sites.
-        is_substitute: The kind's name is only among the table's ``guesses``.
-        is_isolated: The kind may be about something else, as an IdentityProvider is no provider of circuits.
-        name_position: The position of the kind's name among the table's synonyms.
     """
 
+    is_doubtful: bool
     is_room: bool
+    lacks_name_of_new_kind: bool
     is_substitute: bool
-    is_isolated: bool
-    name_position: int
+    lacks_referrers: bool
+    is_unconnected: bool
+    naming: _Naming
+    negated_referrers: int
+    position: int
     negated_shared_columns: int
     is_other_namespace: bool
 
 
-def pair_tables(
-    tables: Sequence[Table], schema: Schema, inventory: Inventory, overrides: Overrides, *, can_extend: bool
-) -> list[Pair]:
-    """Return the pairs in the order of the tables. A table for which the schema has no kind is left out."""
-    pairs: dict[Table, Pair] = {}
-    for table in tables:
-        if kind := schema.parsed.node(overrides.get(table) or ""):
-            pairs[table] = Pair(table, kind)
+def list_candidates(tables: Sequence[Table], schema: Schema, settled: Sequence[Pair]) -> list[Pair]:
+    """Return the kinds that some described tables may have, best first. ``settled`` pairs only serve as evidence."""
+    candidates = [candidate for table in tables for candidate in _match_names(table, schema)]
+    witnesses = [_Candidate(pair.table, pair.kind, _Naming.SAME) for pair in settled]
+    evidence = _Evidence(tables, schema, [*witnesses, *candidates])
+    evidence.collect()
 
-    open_tables = [table for table in tables if overrides.get(table) is None]
-    for pair in _list_candidates(open_tables, schema):
-        if pair.table not in pairs and _is_free(pair, pairs.values()):
-            pairs[pair.table] = pair
-
-    pending = list(pairs.values())
-    while pending:
-        for pair in _follow_links(pending.pop(0), open_tables, schema):
-            # The kind need not be free: one Organization may be both a manufacturer and a provider.
-            if all(table.endpoint != pair.table.endpoint for table in pairs):
-                pairs[pair.table] = pair
-                pending.append(pair)
-    return [pairs[table] for table in tables if table in pairs]
-
-
-def _is_free(pair: Pair, others: Collection[Pair]) -> bool:
-    if pair.table.shares_kind:
-        return True
-    return all(other.table.shares_kind for other in others if other.kind is pair.kind)
-
-
-def _list_candidates(tables: Sequence[Table], schema: Schema) -> list[Pair]:
-    """Return each table with each kind that has one of its names, best first."""
-    matches = []
-    for table in tables:
-        names = [*list_nouns(table.name), *map(stem, table.guesses)]
-        for kind in schema.kinds:
-            kind_names = schema.list_kind_names(kind)
-            position = next((index for index, name in enumerate(names) if name in kind_names), None)
-            if position is not None:
-                matches.append((table, kind, position))
-
-    isolated = _find_isolated({kind.kind for _, kind, _ in matches}, schema)
+    connected = {item.kind.kind: item.kind for item in evidence.candidates if item.is_connected}
+    subjects = Counter(map(schema.get_namespace, connected.values()))
     ranked = []
-    for table, kind, position in matches:
-        rank = _Rank(
-            is_room=stem(table.name) == stem("location"),
-            is_substitute=position >= len(list_nouns(table.name)),
-            is_isolated=kind.kind in isolated,
-            name_position=position,
-            negated_shared_columns=-_count_shared_columns(table, kind),
-            is_other_namespace=stem(schema.get_namespace(kind)) != stem(table.endpoint.partition(".")[0]),
-        )
-        ranked.append((rank, Pair(table, kind, _explain_guess(table, rank))))
+    for candidate in evidence.candidates[len(witnesses) :]:
+        doubt = _explain_doubt(candidate, schema, subjects)
+        # One Organization may be both the manufacturer of a platform and the provider of a circuit.
+        is_exclusive = not candidate.table.shares_kind and candidate.naming is not _Naming.OTHER
+        pair = Pair(candidate.table, candidate.kind, _explain_guess(candidate, schema, subjects), doubt, is_exclusive)
+        ranked.append((_rank(candidate, schema, is_doubtful=bool(doubt)), pair))
     return [pair for _, pair in sorted(ranked, key=lambda item: item[0])]
 
 
-def _find_isolated(names: set[str], schema: Schema) -> set[str]:
-    """Return the kinds that no relationship connects with another of them. Tags do not count, as any kind has some."""
-    own = {name for name in names if not is_built_in(schema.parsed.kinds[name])}
-    connected: set[str] = set()
-    for name in own:
-        for relationship in schema.parsed.kinds[name].relationships.values():
-            peers = own.intersection(schema.parsed.concrete_kinds(relationship.peer)) - {name}
-            if peers and relationship.kind not in SYSTEM_RELATIONSHIPS:
-                connected.update(peers, [name])
-    return (own - connected) if connected else set()  # In a schema without relationships, none stands out.
+def choose_pairs(candidates: Iterable[Pair]) -> list[Pair]:
+    """Return the first candidate of each table whose kind is still free."""
+    chosen: dict[tuple[str, str], Pair] = {}
+    taken: set[str] = set()
+    for pair in candidates:
+        table_key = (pair.table.endpoint, pair.table.name)
+        if table_key in chosen or (pair.is_exclusive and pair.kind.kind in taken):
+            continue
+        chosen[table_key] = pair
+        if pair.is_exclusive:
+            taken.add(pair.kind.kind)
+    return list(chosen.values())
 
 
-def _count_shared_columns(table: Table, kind: Kind) -> int:
-    fields = set(map(stem, [*kind.attributes, *kind.relationships]))
-    return sum(not fields.isdisjoint(column.list_names()) for column in table.columns)
+# Names
 
 
-def _explain_guess(table: Table, rank: _Rank) -> str:
-    if rank.is_substitute:
-        return f"the schema has no kind for a {table.name}"
-    if rank.is_isolated:
-        return "its name fits, although no relationship connects it with the other kinds"
-    return ""
+def _match_names(table: Table, schema: Schema) -> Iterator[_Candidate]:
+    namings = dict.fromkeys(list_nouns(table.name), _Naming.SAME)
+    for noun, synonyms in load_vocabulary().loose_kinds.items():
+        if stem(noun) == stem(table.name):
+            namings |= dict.fromkeys(map(stem, synonyms), _Naming.LOOSE)
+    for guess in table.guesses:
+        namings.setdefault(stem(guess), _Naming.SUBSTITUTE)
+
+    for kind in schema.kinds:
+        kind_names = schema.list_kind_names(kind)
+        matches = [(naming, position) for position, (name, naming) in enumerate(namings.items()) if name in kind_names]
+        if kind.kind == name_kind(table) and not table.per_location_type:
+            yield _Candidate(table, kind, _Naming.AS_NEW_KIND)
+        elif matches:
+            yield _Candidate(table, kind, *min(matches))
 
 
-def _follow_links(pair: Pair, tables: Sequence[Table], schema: Schema) -> list[Pair]:
-    """Pair the peers of links with the peers of the relationships of the same name, whatever that kind is called."""
-    found = []
-    for column in pair.table.columns:
-        peer_tables = [table for table in tables if (table.endpoint,) == column.peers]
-        kind = _find_peer_kind(pair.kind, column, schema)
-        if kind is not None and len(peer_tables) == 1:
-            found.append(Pair(peer_tables[0], kind, f"it is the {column.name} of {pair.kind.kind}"))
-    return found
+# Relationships
 
 
-def _find_peer_kind(kind: Kind, column: Column, schema: Schema) -> Kind | None:
-    for relationship in kind.relationships.values():
+class _Evidence:
+    """Compares the links of the source with the relationships of the schema, which confirms and adds ``candidates``."""
+
+    def __init__(self, tables: Sequence[Table], schema: Schema, candidates: Iterable[_Candidate]) -> None:
+        self.candidates = list(candidates)
+        self._schema = schema
+        self._heirs: dict[str, set[str]] = {}
+        self._tables_by_endpoint: dict[str, list[Table]] = defaultdict(list)
+        for table in tables:
+            self._tables_by_endpoint[table.endpoint].append(table)
+
+    def collect(self) -> None:
+        """Follow the links of all candidates, until that makes no further one credible."""
+        while True:
+            credible = self._count_credible()
+            for candidate in list(self.candidates):
+                for column, relationship in self._match_links(candidate):
+                    self._follow(candidate, column, relationship)
+            if self._count_credible() == credible:
+                return
+
+    def _count_credible(self) -> int:
+        return sum(candidate.is_credible for candidate in self.candidates)
+
+    def _match_links(self, candidate: _Candidate) -> Iterator[tuple[Column, Relationship]]:
+        """Yield each link with each relationship that it may fill. Tags do not count, as any kind has some."""
+        links = [column for column in candidate.table.columns if column.peers and not column.custom_type]
+        for relationship in candidate.kind.relationships.values():
+            peer = self._schema.parsed.kinds.get(relationship.peer)
+            if peer is None or is_built_in(peer) or relationship.kind in SYSTEM_RELATIONSHIPS:
+                continue
+            names = self._schema.list_field_names(candidate.kind, relationship.name)
+            named = [column for column in links if not names.isdisjoint(column.list_names())]
+            for column in named if named or relationship.optional else links:
+                yield column, relationship
+
+    def _follow(self, origin: _Candidate, column: Column, relationship: Relationship) -> None:
+        is_named = self._schema.is_named_after(column, origin.kind, relationship.name)
+        if origin.is_credible and is_named:
+            self._add_peer_kinds(column, relationship)
+        allowed = self._list_heirs(relationship.peer)
+        for peer in self.candidates:
+            if peer.table.endpoint not in column.peers or peer.kind.kind not in allowed or peer.kind is origin.kind:
+                continue
+            # Two loose names confirm each other only if the relationship has the link's name too.
+            if is_named or origin.is_credible or peer.is_credible:
+                origin.is_connected = peer.is_connected = True
+            if is_named and origin.is_credible:
+                peer.referrers.add(f"the {column.name} of {origin.kind.kind}")
+
+    def _add_peer_kinds(self, column: Column, relationship: Relationship) -> None:
+        """Make the peer of a relationship a candidate for the peers of the link of the same name."""
         # In a hierarchy, "parent" and "location" can be anything.
-        is_specific = relationship.kind != "Hierarchy" and relationship.name != "location"
-        if is_specific and stem(relationship.name) in find_synonyms(column.name):
-            return next((peer for peer in schema.kinds if peer.kind == relationship.peer), None)
-    return None
+        is_specific = relationship.kind != "Hierarchy" and relationship.name not in ("parent", "location")
+        has_same_name = stem(relationship.name) in find_synonyms(column.name)
+        tables = self._tables_by_endpoint[column.peers[0]]
+        if not is_specific or not has_same_name or len(column.peers) != 1 or len(tables) != 1:
+            return
+        (table,) = tables
+        known = {candidate.kind.kind for candidate in self.candidates if candidate.table is table}
+        for kind in self._schema.kinds:
+            # Among the kinds of a generic, a PhysicalDevice is a device, but a Firewall is only a special one.
+            is_sort_of_table = stem(kind.kind).endswith(stem(table.name))
+            is_heir = is_sort_of_table and kind.kind in self._list_heirs(relationship.peer)
+            if (kind.kind == relationship.peer or is_heir) and kind.kind not in known:
+                self.candidates.append(_Candidate(table, kind, _Naming.OTHER))
+
+    def _list_heirs(self, peer: str) -> set[str]:
+        if peer not in self._heirs:
+            is_any_kind = peer.startswith("Core")  # A relationship to CoreNode says nothing about its peers.
+            self._heirs[peer] = set() if is_any_kind else set(self._schema.parsed.concrete_kinds(peer))
+        return self._heirs[peer]
+
+
+# Ranking
+
+
+def _rank(candidate: _Candidate, schema: Schema, *, is_doubtful: bool) -> _Rank:
+    table, kind = candidate.table, candidate.kind
+    fields = set(map(stem, [*kind.attributes, *kind.relationships]))
+    return _Rank(
+        is_doubtful=is_doubtful,
+        is_room=stem(table.name) == stem("location"),
+        lacks_name_of_new_kind=candidate.naming is not _Naming.AS_NEW_KIND,
+        is_substitute=candidate.naming is _Naming.SUBSTITUTE,
+        lacks_referrers=not candidate.referrers,
+        is_unconnected=not candidate.is_connected,
+        naming=candidate.naming,
+        negated_referrers=-len(candidate.referrers),
+        position=candidate.position,
+        negated_shared_columns=-sum(not fields.isdisjoint(column.list_names()) for column in table.columns),
+        is_other_namespace=not _is_in_namespace_of_endpoint(candidate, schema),
+    )
+
+
+def _is_in_namespace_of_endpoint(candidate: _Candidate, schema: Schema) -> bool:
+    return stem(schema.get_namespace(candidate.kind)) == stem(candidate.table.endpoint.partition(".")[0])
+
+
+def _explain_doubt(candidate: _Candidate, schema: Schema, subjects: Counter[str]) -> str:
+    """Return why a kind is doubtful, if it is. ``subjects`` counts the connected candidates in each namespace."""
+    kind = candidate.kind
+    if candidate.is_connected or candidate.naming is _Naming.AS_NEW_KIND:
+        return ""
+    if candidate.naming is _Naming.LOOSE:
+        return f"{kind.kind} only has a similar name"
+    return f"{kind.kind} seems to belong to another subject" if _is_foreign(candidate, schema, subjects) else ""
+
+
+def _is_foreign(candidate: _Candidate, schema: Schema, subjects: Counter[str]) -> bool:
+    """Return whether a kind is apart from the others, in a namespace like that of a firewall's ``SecurityIPRange``."""
+    namespace = schema.get_namespace(candidate.kind)
+    is_usual = stem(namespace) in map(stem, load_vocabulary().namespaces) or is_built_in(candidate.kind)
+    if is_usual or _is_in_namespace_of_endpoint(candidate, schema) or candidate.naming is _Naming.AS_NEW_KIND:
+        return False
+    neighbours = subjects[namespace] - (1 if candidate.is_connected else 0)
+    return not neighbours and max(subjects.values(), default=0) > 1
+
+
+def _explain_guess(candidate: _Candidate, schema: Schema, subjects: Counter[str]) -> str:
+    if candidate.naming is _Naming.SUBSTITUTE:
+        return f"the schema has no kind for a {candidate.table.name}"
+    if candidate.naming <= _Naming.SAME and not _is_foreign(candidate, schema, subjects):
+        return ""
+    return f"it is {min(candidate.referrers)}" if candidate.referrers else "its name is similar, and its links fit"

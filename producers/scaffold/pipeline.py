@@ -11,7 +11,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence, Set
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -25,14 +25,14 @@ from ledger.infrahub.reader import InfrahubReader
 from ledger.plan.keys import get_candidate_keys
 from producers.config.model import SyncConfiguration
 from producers.planner.extract.mapping import compile_mapping
-from producers.scaffold.entries import MappingDraft, draft_entries
+from producers.scaffold.entries import MappingDraft, Pairing, draft_entries, pair_tables
 from producers.scaffold.extension import Extension, complete_extension, propose_fields, propose_keys, propose_nodes
 from producers.scaffold.inventory import Inventory
-from producers.scaffold.pairing import Overrides, Pair, pair_tables
+from producers.scaffold.pairing import Overrides, Pair
 from producers.scaffold.render import render_configuration, render_extension
 from producers.scaffold.report import MappingReport, build_report, read_objects
 from producers.scaffold.schema import Schema, apply_extension
-from producers.scaffold.tables import describe_columns, list_tables
+from producers.scaffold.tables import list_tables
 from producers.scaffold.twins import qualify_twins
 
 
@@ -41,12 +41,17 @@ class Scaffold:
     """The text of the two files, and what a sync with them would do.
 
     ``extension`` is None if none is needed. ``made_up`` has the constants that mandatory fields get, by ``Kind.field``.
+    ``pairs`` has the kind of each mapped table, and ``new_kinds`` those that the extension adds. ``rejected`` has the
+    schema's own kinds that were considered for the tables that have none of them.
     """
 
     configuration: str
     extension: str | None
     report: MappingReport
     made_up: Mapping[str, Any]
+    pairs: Sequence[Pair]
+    new_kinds: Set[str]
+    rejected: Sequence[Pair]
 
 
 async def build_scaffold(
@@ -94,7 +99,15 @@ async def build_scaffold(
     report = await asyncio.to_thread(
         build_report, config, compile_mapping(config, extended), inventory, destination, reasons
     )
-    return Scaffold(text, render_extension(extension) if extension else None, report, _list_made_up(config))
+    return Scaffold(
+        configuration=text,
+        extension=render_extension(extension) if extension else None,
+        report=report,
+        made_up=_list_made_up(config),
+        pairs=draft.pairs,
+        new_kinds=extended.kinds.keys() - schema.parsed.kinds.keys(),
+        rejected=draft.rejected,
+    )
 
 
 def _join_reasons(draft: MappingDraft) -> dict[str, str]:
@@ -115,21 +128,20 @@ def _draft(
     tables = list_tables(inventory)
     overrides = Overrides(chosen, tables, schema, can_extend=can_extend)
 
-    def pair(schema: Schema) -> list[Pair]:
-        """Pair the tables with kinds. Only those that get one are read."""
-        pairs = pair_tables(tables, schema, inventory, overrides, can_extend=can_extend)
-        return [replace(pair, table=describe_columns(inventory, pair.table)) for pair in pairs]
+    def pair(schema: Schema) -> Pairing:
+        return pair_tables(tables, schema, inventory, overrides, can_extend=can_extend, keyable=keyable)
 
     proposed = Extension()
     if can_extend:
         # A new kind comes first, because it needs fields too, and can be the peer of others.
-        pairs = pair(schema)
+        pairs = pair(schema).pairs
         nodes = propose_nodes(inventory, pairs, schema) + propose_keys(pairs, schema, keyable)
         with_nodes = _extend(schema, Extension(nodes))
-        proposed = Extension(nodes, propose_fields(inventory, pair(with_nodes), with_nodes))
+        proposed = Extension(nodes, propose_fields(inventory, pair(with_nodes).pairs, with_nodes))
 
     extended = _extend(schema, proposed)
-    draft = draft_entries(inventory, pair(extended), extended, can_extend=can_extend)
+    pairing = pair(extended)
+    draft = pairing.explain(draft_entries(inventory, pairing.pairs, extended, can_extend=can_extend))
     if not draft.entries:
         reasons = "".join(f" For {endpoint}, {reason}." for endpoint, reason in _join_reasons(draft).items())
         raise ConfigurationError(

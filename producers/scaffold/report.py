@@ -1,4 +1,4 @@
-"""The report on a mapping: how many objects arrive, which do not and why, and which data is not mapped.
+"""The report on a mapping: how many objects, values and links arrive, which do not, and why.
 
 It comes from a trial of the real planner, which saves nothing and knows nothing of the ledger.
 """
@@ -6,9 +6,9 @@ It comes from a trial of the real planner, which saves nothing and knows nothing
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Hashable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -31,12 +31,9 @@ from producers.planner.model import ComputedPlan, PlanningContext, SyncContext
 from producers.planner.pipeline import compute_plan
 from producers.planner.problem_report import list_problems
 from producers.planner.request import PlanOptions
-from producers.scaffold.draft import Row, has_data
+from producers.scaffold.delivery import Delivery, DeliveryCounter, Share
+from producers.scaffold.draft import Row
 from producers.scaffold.inventory import Inventory
-from producers.sources.context import SourceContext
-
-_RowKey = tuple[str, Hashable]
-"""The listed name of a row's endpoint, and the row's id. A row that two queries or entries select has one key."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,37 +41,50 @@ class MappingReport:
     """What a sync would bring to Infrahub.
 
     Attributes:
-        total: The number of objects in the source.
-        arriving: The number of those that Infrahub has or would get.
-        left_out: The number of the others, by reason and endpoint. A reason is a clause.
+        objects: How many rows the source has, and how many of them Infrahub has or would get.
+        delivery: The same for their values and links.
+        left_out: The number of the other rows, by reason and endpoint. A reason is a clause.
         problems: What the plan would report.
         has_invalid_rows: Whether the plan would be refused without ``--continue-on-error``.
-        unmapped: The columns that hold data and are not mapped, by endpoint.
         unreadable: The error for each endpoint that could not be read. Their objects are not counted.
         unmatched: The number of objects in Infrahub that no row describes, for each kind that gets new objects.
     """
 
-    total: int
-    arriving: int
+    objects: Share
+    delivery: Delivery
     left_out: Mapping[str, Mapping[str, int]]
     problems: Sequence[Problem]
     has_invalid_rows: bool
-    unmapped: Mapping[str, Sequence[str]]
     unreadable: Mapping[str, SourceUnreadableError]
     unmatched: Mapping[str, int]
 
     @property
     def summary(self) -> str:
-        """The sentence with the totals. The share is rounded down, so that 100% means all."""
-        share = self.arriving * 100 // self.total if self.total else 100
-        return f"{self.arriving:,} of {format_count(self.total, 'object')} will arrive ({share}%)."
+        """The sentence with the totals. It mentions links only if the source has some."""
+        objects = self.objects
+        start = f"{objects.arriving:,} of {format_count(objects.total, 'object')} will arrive ({objects.percent}%)"
+        parts = [_format_share(self.delivery.values, "value")]
+        if self.delivery.links.total:
+            parts.append(_format_share(self.delivery.links, "link"))
+        return f"{start}, with {' and '.join(parts)}."
+
+    def list_lost_values(self) -> dict[str, list[str]]:
+        """Return a line for each endpoint whose objects arrive without some values, under a heading for each cause."""
+        causes = {
+            "Columns with data that are not mapped": self.delivery.unmapped,
+            "Values that the mapping reads but does not deliver": self.delivery.discarded,
+        }
+        sections = {}
+        for heading, losses in causes.items():
+            if losses:
+                sections[heading] = [f"{endpoint}: {format_counts(counts)}" for endpoint, counts in losses.items()]
+        return sections
 
     def list_omissions(self) -> list[str]:
         """Return a sentence for each reason why objects are left out, or endpoints could not be read."""
         sentences = []
         for reason, counts in self.left_out.items():
-            endpoints = ", ".join(f"{endpoint} ({count:,})" for endpoint, count in counts.items())
-            sentences.append(f"Left out, because {reason}: {endpoints}.")
+            sentences.append(f"Left out, because {reason}: {format_counts(counts)}.")
         # Each message names its own endpoint, but errors with one cause have the same next action.
         groups: dict[str, list[str]] = defaultdict(list)
         for endpoint, error in self.unreadable.items():
@@ -82,6 +92,24 @@ class MappingReport:
         for group in groups.values():
             sentences.append(f"Not counted: {', '.join(group)}. {self.unreadable[group[0]]}")
         return sentences
+
+
+def format_counts(counts: Mapping[str, int]) -> str:
+    """Return names with their counts, sorted, as in "role (3), type (1,586)"."""
+    return ", ".join(f"{name} ({count:,})" for name, count in sorted(counts.items()))
+
+
+def _format_share(share: Share, noun: str) -> str:
+    return f"{share.arriving:,} of {format_count(share.total, noun)} ({share.percent}%)"
+
+
+@dataclass(frozen=True, slots=True)
+class _SourceRow:
+    """A row, and the records that the entries which select it have made of it."""
+
+    row: Row
+    is_outside_query: bool
+    records: list[SourceRecord] = field(default_factory=list)
 
 
 class _InventorySource:
@@ -132,38 +160,26 @@ def build_report(
         records = load_source(_InventorySource(inventory), mapping, snapshots, _ignore_progress).records
     computed = compute_plan(_build_context(config, mapping, destination), records)
 
-    # Several endpoints of a mapping, such as dcim.devices?site=ams and dcim.devices?site=fra, can have one listed name.
-    names = {entry.endpoint: inventory.find_name(entry.endpoint) for entry in mapping.entries}
-    row_keys = {endpoint: _list_row_keys(inventory, endpoint) for endpoint in names}
-    read = Counter(name for name, _ in {key for keys in row_keys.values() for key in keys})
-    selected = _count_rows(records, row_keys)
-    skipped = _count_rows(filter(computed.problems.is_skipped, records), row_keys)
-    offered = inventory.counts | {name: read[name] for name in names.values()}
-    read_in_full = {name for endpoint, name in names.items() if "?" not in endpoint}
+    counter = DeliveryCounter(config, mapping, computed, inventory.catalog)
+    objects = Share()
+    left_out: dict[str, dict[str, int]] = defaultdict(Counter)
+    for name, rows in sorted(_collect_rows(inventory, mapping, records).items()):
+        unselected = reasons.get(name) or _explain_unselected(config, inventory, name)
+        for item in rows:
+            reason = _explain_absence(item, computed, unselected)
+            objects.total += 1
+            if reason is None:
+                objects.arriving += 1
+            else:
+                left_out[reason][name] += 1
+            counter.count(name, item.row, item.records if reason is None else ())
 
-    total = 0
-    left_out: dict[str, dict[str, int]] = defaultdict(dict)
-    for name, count in sorted(offered.items()):
-        outside_queries = 0 if name in read_in_full else max(inventory.counts.get(name, 0) - count, 0)
-        total += count + outside_queries
-        if outside_queries:
-            left_out["the endpoint's query excludes them"][name] = outside_queries
-        if count > selected[name]:
-            reason = reasons.get(name) or _explain_unselected(config, inventory, name)
-            left_out[reason][name] = count - selected[name]
-        if skipped[name]:
-            left_out["of the problems below"][name] = skipped[name]
-
-    unmapped: dict[str, set[str]] = defaultdict(set)
-    for endpoint, name in sorted(names.items()):
-        unmapped[name] |= _find_unmapped_columns(config, inventory, endpoint)
     return MappingReport(
-        total=total,
-        arriving=selected.total() - skipped.total(),
+        objects=objects,
+        delivery=counter.delivery,
         left_out=left_out,
         problems=list_problems(config.name, computed),
         has_invalid_rows=bool(computed.findings),
-        unmapped={name: sorted(columns) for name, columns in unmapped.items() if columns},
         unreadable=inventory.unreadable,
         unmatched=_count_unmatched(computed),
     )
@@ -191,16 +207,42 @@ def _build_context(
     )
 
 
-def _list_row_keys(inventory: Inventory, endpoint: str) -> list[_RowKey]:
-    name = inventory.find_name(endpoint)
-    rows = inventory.read(endpoint)
-    return [(name, format_row_id(row.get("id")) or (endpoint, index)) for index, row in enumerate(rows)]
+def _collect_rows(
+    inventory: Inventory, mapping: CompiledMapping, records: Iterable[SourceRecord]
+) -> dict[str, Collection[_SourceRow]]:
+    """Return all rows of the source, each with its records, by the listed name of their endpoint.
+
+    Several endpoints of a mapping, such as ``dcim.devices?site=ams`` and ``dcim.devices?site=fra``, can have one listed
+    name. A row that two of them select is returned once.
+    """
+    rows: dict[str, dict[Hashable, _SourceRow]] = defaultdict(dict)
+
+    def add(endpoint: str, read: Sequence[Row], *, is_outside_query: bool = False) -> list[_SourceRow]:
+        known = rows[inventory.find_name(endpoint)]
+        added = []
+        for index, row in enumerate(read):
+            key = format_row_id(row.get("id")) or (endpoint, index)
+            added.append(known.setdefault(key, _SourceRow(row, is_outside_query)))
+        return added
+
+    mapped = {entry.endpoint: add(entry.endpoint, inventory.read(entry.endpoint)) for entry in mapping.entries}
+    for record in records:  # Planning may have cleared a record's own id, but not its number.
+        mapped[record.entry.endpoint][record.row_number - 1].records.append(record)
+
+    read_in_full = {inventory.find_name(endpoint) for endpoint in mapped if "?" not in endpoint}
+    for name in inventory.counts.keys() - read_in_full:
+        add(name, inventory.read_if_possible(name), is_outside_query=name in rows)
+    return {name: known.values() for name, known in rows.items()}
 
 
-def _count_rows(records: Iterable[SourceRecord], row_keys: Mapping[str, Sequence[_RowKey]]) -> Counter[str]:
-    """Return the number of rows behind some records, by listed name. Planning may have cleared a record's own id."""
-    rows = {row_keys[record.entry.endpoint][record.row_number - 1] for record in records}
-    return Counter(name for name, _ in rows)
+def _explain_absence(item: _SourceRow, computed: ComputedPlan, unselected: str) -> str | None:
+    """Return why a row does not arrive, or None if it does. To give a placeholder is not to arrive."""
+    if item.is_outside_query:
+        return "the endpoint's query excludes them"
+    if any(map(computed.problems.is_skipped, item.records)):
+        return "of the problems below"
+    is_placeholder_only = all(record.entry.is_constant for record in item.records)
+    return unselected if is_placeholder_only else None
 
 
 def _count_unmatched(computed: ComputedPlan) -> dict[str, int]:
@@ -209,23 +251,3 @@ def _count_unmatched(computed: ComputedPlan) -> dict[str, int]:
     growing = {operation.kind for operation in computed.operations if operation.action == "create"}
     nodes = [node for node in matches.unmatched if node is not matches.destination.default_namespace]
     return Counter(sorted(node.kind for node in nodes if node.kind in growing))
-
-
-def _find_unmapped_columns(config: SyncConfiguration, inventory: Inventory, endpoint: str) -> set[str]:
-    """Return the columns of an endpoint that hold data, and that no field or transform reads. Filters do not count."""
-    entries = [entry.model_copy(update={"filters": []}) for entry in config.schema_mapping]
-    paths = SourceContext(entries=entries).find_paths(endpoint)
-    if paths is None:
-        return set()
-    read = {".".join(path[:2]) if path[0] == "custom_fields" else path[0] for path in paths}
-    filled = {name for row in inventory.read(endpoint) for name in _list_filled_columns(row)}
-    unread = filled - read
-    return {name for name in unread if name.startswith("custom_fields.") or not inventory.catalog.is_ignored(name)}
-
-
-def _list_filled_columns(row: Row) -> Iterator[str]:
-    for name, value in row.items():
-        if name == "custom_fields" and isinstance(value, Mapping):
-            yield from (f"{name}.{key}" for key, item in value.items() if has_data(item))
-        elif has_data(value) and value is not False:
-            yield name

@@ -238,10 +238,9 @@ def _judge_report(report: MappingReport) -> Iterator[CheckResult]:
         yield _warn(sentence, "")
     for problem in report.problems:
         yield _warn(f"{problem.message} {problem.extent}".rstrip(), format_sentence(problem.next_action))
-    if report.unmapped:
-        columns = "; ".join(f"{endpoint}: {', '.join(names)}" for endpoint, names in report.unmapped.items())
+    for heading, lines in report.list_lost_values().items():
         advice = "To see how init would map them, run it with --config-file in another folder, and compare."
-        yield _warn(f"Columns with data that are not mapped: {columns}.", advice)
+        yield _warn(f"{heading}: {'; '.join(lines)}.", advice)
 
 
 async def _check_receiver(receiver: NotificationSettings) -> Results:

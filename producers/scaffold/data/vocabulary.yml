@@ -2,34 +2,54 @@
 
 # The names under which a schema may know the objects of a table, best first. The table's own name always comes first.
 kinds:
-  tenant: [customer]
-  manufacturer: [vendor, make]
+  tenant: [organization customer]
+  manufacturer: [vendor]
   provider: [carrier, circuit provider, service provider]
-  rir: [registry, regional internet registry]
+  rir: [regional internet registry, internet registry]
   asn: [autonomous system, as number]
-  site: [location data center, location data centre, location facility, location campus, location building,
-         data center, data centre, facility, campus, building, office, pop]  # Outside Location, it may be a design.
-  location: [room, row, suite, floor]
+  site: [location data center, location data centre, location facility, location campus, location building]
   rack: [cabinet]
-  platform: [operating system, os]
-  device type: [device model, hardware model, hardware type, equipment model, model]
-  device role: [dcim role, equipment role, role]
-  device: [network device, equipment, network equipment, network element, appliance]
-  physical interface: [ethernet interface, ethernet, physical port, interface, network interface, port]
-  lag interface: [lag, link aggregation, port channel, bundle, bond]
+  platform: [operating system]
+  device type: [device model, hardware model, hardware type, equipment model]
+  device role: [dcim role, equipment role]
+  device: [network device, physical device, network equipment]
+  physical interface: [ethernet interface, physical port, interface, network interface]
+  lag interface: [lag, link aggregation, port channel]
   virtual interface: [logical interface]
-  vm interface: [virtual machine interface, vnic, virtual interface, logical interface, interface]
-  virtual chassis: [stack]
+  vm interface: [virtual machine interface, vnic]
+  console port: [console interface]
   vlan group: [vlan domain, l2 domain, layer 2 domain]
   ipam role: [ip role, prefix role]
   namespace: [ipam namespace]
   vrf: [routing instance]
-  prefix: [ip prefix, subnet, ip network, network, builtin ip prefix]
-  ip address: [ip, builtin ip address]
+  prefix: [ip prefix, ip network, builtin ip prefix]
+  ip address: [builtin ip address]
+  circuit: [physical circuit]
   circuit termination: [circuit endpoint, circuit end]
   cable: [physical link]
   cluster: [hosting cluster, virtualization cluster, compute cluster]
   virtual machine: [vm]
+
+# Names that other things have too. Such a kind is only paired with the table if a relationship confirms it.
+loose_kinds:
+  tenant: [customer]
+  manufacturer: [make]
+  rir: [registry]
+  site: [data center, data centre, facility, campus, building, office, pop]  # Outside Location, it may be a design.
+  location: [room, row, suite, floor]
+  platform: [os]
+  device type: [model]
+  device role: [role]
+  device: [equipment, network element, appliance]
+  physical interface: [ethernet, port]
+  lag interface: [bundle, bond]
+  vm interface: [virtual interface, logical interface, interface]
+  virtual chassis: [stack]
+  prefix: [subnet, network]
+  ip address: [ip]
+
+# The namespaces in which a kind means what its name says, even if no relationship confirms it.
+namespaces: [dcim, ipam, infra, location, organization, interface, circuit, virtualization, routing]
 
 # The fields that the extension makes unique together, by table, if its kind has no key.
 keys: {site: [name], rack: [name], device: [name], virtual machine: [name], vlan: [name], vrf: [name],

@@ -1,0 +1,242 @@
+"""Counting the values and links of a source, and those that a plan delivers.
+
+A *value* is a column of a row that holds data. Ids, counts and the like do not count, nor does a flag that is not set.
+A value that refers to other rows has a *link* for each of them. A mapping may read a value and still lose it:
+
+    {{ rack or site }}                  The site of a device in a rack is read, and not used.
+    {{ {'lc': 'LC'}.get(type) }}        Any other type becomes null, or the attribute's default.
+    {{ site.slug ~ '/' ~ name }}        The site qualifies the name, but no link to it arrives.
+
+So a link is delivered if a planned field refers to its peer or holds its name. Any other value is delivered if a
+planned field has data that would be different without it. Neither is true of a placeholder or a default.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import cache
+from typing import Any
+
+from ledger.core.errors import ApplyLedgerError
+from producers.config.model import EntryTable, SyncConfiguration
+from producers.config.transforms import CompiledTransform, apply_transforms, can_see_whole_row, find_transform_paths
+from producers.planner.extract.mapping import CompiledMapping, EntryMapping, FieldMapping
+from producers.planner.extract.records import SourceRecord
+from producers.planner.extract.references import Reference, RowId, parse_references
+from producers.planner.extract.source import get_path_value
+from producers.planner.model import ComputedPlan
+from producers.scaffold.catalog import Catalog
+from producers.scaffold.draft import Row, has_data
+
+ColumnPath = tuple[str, ...]
+"""A column's name or, for a custom field, ``("custom_fields", name)``."""
+
+_CUSTOM_FIELDS = "custom_fields"
+_ANY_COLUMN: ColumnPath = ()
+_PEER_NAMES = ("name", "slug", "model", "address", "prefix", "cid", "display")
+
+
+@dataclass(slots=True)
+class Share:
+    """How many objects, values or links the source has, and how many of them Infrahub has or would get."""
+
+    total: int = 0
+    arriving: int = 0
+
+    @property
+    def percent(self) -> int:
+        """The share that arrives. It is rounded down, so that 100 means all."""
+        return self.arriving * 100 // self.total if self.total else 100
+
+
+@dataclass(slots=True)
+class Delivery:
+    """The values and links of a source. Of the rows that arrive, the lost values are counted by endpoint and column.
+
+    Attributes:
+        unmapped: The values that no field reads.
+        discarded: The values that a field reads, but does not deliver in full.
+    """
+
+    values: Share = field(default_factory=Share)
+    links: Share = field(default_factory=Share)
+    unmapped: dict[str, Counter[str]] = field(default_factory=lambda: defaultdict(Counter))
+    discarded: dict[str, Counter[str]] = field(default_factory=lambda: defaultdict(Counter))
+
+
+@dataclass(frozen=True, slots=True)
+class _Reader:
+    """A field, and those transforms of its entry that it needs."""
+
+    mapped: FieldMapping
+    transforms: tuple[CompiledTransform, ...]
+
+    def evaluate(self, row: Row) -> Any:
+        return get_path_value(apply_transforms(self.transforms, row), self.mapped.path)
+
+
+class DeliveryCounter:
+    """Compares rows with what a plan makes of their records, and adds the result to ``delivery``."""
+
+    def __init__(
+        self, config: SyncConfiguration, mapping: CompiledMapping, computed: ComputedPlan, catalog: Catalog
+    ) -> None:
+        self.delivery = Delivery()
+        self._is_ignored = cache(catalog.is_ignored)
+        self._problems = computed.problems
+        self._planned = {row.record: row for row in computed.matches.rows}
+        self._arriving_ids = {
+            (record.url_type, record.row_id) for record in self._planned if not self._problems.is_skipped(record)
+        }
+        self._readers = {
+            entry.index: _index_readers(entry, config.schema_mapping[entry.index]) for entry in mapping.entries
+        }
+
+    def count(self, endpoint: str, row: Row, records: Sequence[SourceRecord]) -> None:
+        """Count the values of a row. ``records`` is empty if the row does not arrive."""
+        delivery = self.delivery
+        for column, value in self._list_values(row):
+            peers = _list_peers(value)
+            delivery.values.total += 1
+            delivery.links.total += len(peers)
+            if not records:
+                continue
+
+            readers = [(record, reader) for record in records for reader in self._find_readers(record, column)]
+            filled = [(record, reader) for record, reader in readers if self._is_filled(record, reader.mapped)]
+            if peers:
+                linked = [peer for peer in peers if any(self._holds(*item, peer, row, column) for item in filled)]
+                delivery.links.arriving += len(linked)
+                is_delivered = len(linked) == len(peers)
+            else:
+                is_delivered = any(_depends_on(reader, row, column) for _, reader in filled)
+
+            if is_delivered:
+                delivery.values.arriving += 1
+            else:
+                losses = delivery.discarded if readers else delivery.unmapped
+                losses[endpoint][".".join(column)] += 1
+
+    def _list_values(self, row: Row) -> Iterator[tuple[ColumnPath, Any]]:
+        for name, value in row.items():
+            if name == _CUSTOM_FIELDS and isinstance(value, Mapping):
+                yield from (((name, key), item) for key, item in value.items() if _is_set(item))
+            elif _is_set(value) and not self._is_ignored(name):
+                yield (name,), value
+
+    def _find_readers(self, record: SourceRecord, column: ColumnPath) -> list[_Reader]:
+        readers = self._readers[record.entry.index]
+        paths = dict.fromkeys([column, column[:1], _ANY_COLUMN])
+        return [reader for path in paths for reader in readers.get(path, ())]
+
+    def _is_filled(self, record: SourceRecord, mapped: FieldMapping) -> bool:
+        if mapped.relationship is not None:
+            return bool(self._list_references(record, mapped.name))
+        return has_data(record.values.get(mapped.name)) and mapped.name not in record.defaulted
+
+    def _list_references(self, record: SourceRecord, name: str) -> Sequence[Reference]:
+        """Return the references of a field for which the plan has a peer."""
+        references = record.references.get(name, ())
+        if name not in self._problems.get_incomplete_fields(record):
+            return references
+        # The plan only tells how many peers are left. Those whose rows do not arrive are the first to be missing.
+        planned = self._planned.get(record)
+        remaining = len(planned.peers.get(name, ())) if planned else 0
+        return sorted(references, key=self._is_missing)[:remaining]
+
+    def _is_missing(self, reference: Reference) -> bool:
+        return isinstance(reference, RowId) and (reference.url_type, reference.text) not in self._arriving_ids
+
+    def _holds(self, record: SourceRecord, reader: _Reader, peer: Row, row: Row, column: ColumnPath) -> bool:
+        """Return whether a field refers to one of the peers in a column, or names it."""
+        name, attribute = reader.mapped.name, reader.mapped.attribute
+        if attribute is None:
+            return any(_refers_to(reference, peer) for reference in self._list_references(record, name))
+        if attribute.choices is not None or attribute.enum:  # A choice may be another word for the peer's name.
+            return _depends_on(reader, row, column)
+        value = record.values[name]
+        return any(item == peer or _is_name_of(item, peer) for item in (value if isinstance(value, list) else [value]))
+
+
+# The source's side
+
+
+def _is_set(value: Any) -> bool:
+    return has_data(value) and value is not False
+
+
+def _list_peers(value: Any) -> list[Row]:
+    """Return the rows that a value refers to. A cable's termination wraps its peer."""
+    items = value if isinstance(value, list) else [value]
+    return [item for item in items if isinstance(item, Mapping) and has_data(item.get("id", item.get("object_id")))]
+
+
+def _refers_to(reference: Reference, peer: Row) -> bool:
+    if not isinstance(reference, RowId):
+        return any(_is_name_of(part, peer) for part in (reference.text, *reference.text.split("__")))
+    (own,) = parse_references(peer, many=False, field="") or (None,)
+    return isinstance(own, RowId) and own.text == reference.text and reference.url_type in (None, own.url_type)
+
+
+def _is_name_of(value: Any, peer: Row) -> bool:
+    names = [str(peer[key]) for key in ("id", *_PEER_NAMES) if has_data(peer.get(key))]
+    return str(value).casefold() in map(str.casefold, names)
+
+
+# The mapping's side
+
+
+def _index_readers(entry: EntryMapping, table: EntryTable) -> dict[ColumnPath, list[_Reader]]:
+    """Return the fields that read each column, directly or through transforms."""
+    # For the result of each transform so far: the columns behind it, and the positions of the transforms that it needs.
+    origins: dict[str, tuple[set[ColumnPath], set[int]]] = {}
+
+    def trace(path: ColumnPath) -> tuple[set[ColumnPath], set[int]]:
+        column = path[:2] if path[0] == _CUSTOM_FIELDS else path[:1]
+        return origins.get(path[0], ({column}, set()))
+
+    for position, transform in enumerate(table.transforms):
+        columns, positions = set(), {position}
+        if can_see_whole_row(transform):
+            columns, positions = {_ANY_COLUMN}, set(range(position + 1))
+        paths = find_transform_paths(transform)
+        if any(path[0] == _CUSTOM_FIELDS and len(path) > 1 for path in paths):
+            paths -= {(_CUSTOM_FIELDS,)}  # It is only the start of those paths.
+        for further_columns, further_positions in map(trace, paths):
+            columns |= further_columns
+            positions |= further_positions
+        origins[transform.field] = (columns, positions)
+
+    readers: dict[ColumnPath, list[_Reader]] = defaultdict(list)
+    for mapped in entry.fields:
+        if mapped.is_static:
+            continue
+        columns, positions = trace(mapped.path)
+        transforms = tuple(entry.transforms[position] for position in sorted(positions))
+        for column in columns:
+            readers[column].append(_Reader(mapped, transforms))
+    return readers
+
+
+def _depends_on(reader: _Reader, row: Row, column: ColumnPath) -> bool:
+    """Return whether a field that reads a column would be different without its value."""
+    if not reader.transforms:
+        return True
+    result = reader.evaluate(row)
+    if result == get_path_value(row, column):  # As for most values, which saves a second evaluation.
+        return True
+    try:
+        return bool(result != reader.evaluate(_remove_value(row, column)))
+    except ApplyLedgerError:
+        return True
+
+
+def _remove_value(row: Row, column: ColumnPath) -> Row:
+    """Return a row without a value. A list only loses its last item, to show whether all of them are used."""
+    name, *below = column
+    value = row[name]
+    if below:
+        return {**row, name: _remove_value(value, tuple(below))}
+    return {**row, name: value[:-1] if isinstance(value, list) else None}
