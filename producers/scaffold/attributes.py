@@ -55,7 +55,7 @@ class AttributeMapper:
         return self.can_extend and attribute.traits.has_choices and is_own
 
     def _find_columns(self, entry: DraftEntry, attribute: Attribute) -> list[Column]:
-        """Return the columns that have one of an attribute's names. Its very name comes first, a custom field last."""
+        """Return the columns that have one of an attribute's names. The best comes first."""
         names = self.schema.list_field_names(entry.kind, attribute.name)
         columns = []
         for column in entry.table.columns:
@@ -68,7 +68,7 @@ class AttributeMapper:
             is_other_place = attribute.name in ("location", "parent") and column.name != attribute.name
             if not has_no_peer and not is_other_place:
                 columns.append(column)
-        return sorted(columns, key=lambda column: (bool(column.custom_type), stem(column.name) != stem(attribute.name)))
+        return sorted(columns, key=lambda column: _rank_column(column, attribute))
 
     def fill_mandatory(self, entry: DraftEntry) -> None:
         """Give each mandatory attribute a value in every row, or leave out the rows that have none.
@@ -116,6 +116,11 @@ class AttributeMapper:
         if choices and not self._find_columns(entry, attribute):  # An arbitrary choice must not contradict the source.
             return Constant(next(iter(choices)))
         return None
+
+
+def _rank_column(column: Column, attribute: Attribute) -> tuple[bool, ...]:
+    """Prefer the column that an attribute would be added for, then one of the source's own, then the same name."""
+    return attribute.name not in column.homes, bool(column.custom_type), stem(column.name) != stem(attribute.name)
 
 
 def _copy_name(entry: DraftEntry, attribute: Attribute) -> None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from ledger.core.attribute_kinds import ValueType
@@ -53,6 +53,7 @@ class _Conversion:
     value: Expression
     comments: Sequence[str] = ()
     new_choices: Sequence[str] = ()
+    is_lossy: bool = False
 
 
 def build_field(candidate: Candidate) -> Field:
@@ -74,7 +75,14 @@ def build_field(candidate: Candidate) -> Field:
     comments = list(conversion.comments)
     if column.guess:
         comments.append(f"Guess: {column.guess}.")
-    return Field(attribute.name, conversion.value, column, comments=comments, new_choices=conversion.new_choices)
+    return Field(
+        attribute.name,
+        conversion.value,
+        column,
+        comments=comments,
+        new_choices=conversion.new_choices,
+        is_lossy=conversion.is_lossy,
+    )
 
 
 # Links that the schema stores as text or as a choice, such as a device's role
@@ -137,7 +145,9 @@ def _translate_choices(candidate: Candidate, value: Expression) -> _Conversion:
         comments.append(f"{outcome} for {', '.join(map(str, missing))}, which the schema lacks.")
     # A value that is kept makes its row invalid, and so is at least reported.
     drops_missing = bool(missing) and candidate.can_stay_empty
-    return _Conversion(_build_lookup(value, exact | near, drops_others=drops_missing), comments)
+    return _Conversion(
+        _build_lookup(value, exact | near, drops_others=drops_missing), comments, is_lossy=bool(unmatched)
+    )
 
 
 def _list_source_values(candidate: Candidate, value: Expression) -> list[Any]:
@@ -200,22 +210,28 @@ def _build_lookup(value: Expression, translation: Mapping[Any, Any], *, drops_ot
 def _convert_quantity(candidate: Candidate, value: Expression) -> _Conversion:
     """Convert a measurement to the unit of the attribute, or raise ``UnmappableError`` if that is in doubt."""
     kind, column = candidate.entry.kind, candidate.column
-    if column.unit_column and f"{column.name}_unit" in kind.attributes:  # The schema stores the unit too.
-        return _convert_type(candidate, value, is_fractional=True)
-
     mentioned = candidate.schema.list_units(kind, candidate.attribute.name)
     fitting = mentioned.intersection(load_vocabulary().units[column.quantity])
     if fitting == {column.unit}:
         return _convert_type(candidate, value, is_fractional=column.fractional)
     if len(fitting) == 1:
         return _convert_unit(candidate, value, fitting.pop())
+    if _stores_unit(candidate):
+        return _convert_type(candidate, value, is_fractional=column.fractional)
     if column.is_usual_unit and not mentioned:
         guess = f"Guess: it is the {column.quantity} in {column.unit}. The schema states no unit."
         conversion = _convert_type(candidate, value, is_fractional=column.fractional)
-        return _Conversion(conversion.value, [guess, *conversion.comments])
+        return replace(conversion, comments=[guess, *conversion.comments])
     source_unit = f"{candidate.inventory.catalog.title} uses {column.unit or 'several units'}"
     schema_unit = f"mentions {' and '.join(sorted(mentioned))}" if mentioned else "does not state its own"
     raise UnmappableError(f"{source_unit}, and the schema {schema_unit}")
+
+
+def _stores_unit(candidate: Candidate) -> bool:
+    """Return whether the kind has the unit beside the attribute. If the extension added it, it is for the new one."""
+    column, attributes = candidate.column, candidate.entry.kind.attributes
+    is_for_another = column.homes[-1] in attributes and column.homes[-1] != candidate.attribute.name
+    return column.unit_column.partition(".")[0] in attributes and not is_for_another
 
 
 def _convert_unit(candidate: Candidate, value: Expression, unit: str) -> _Conversion:
@@ -249,9 +265,9 @@ def _convert_type(candidate: Candidate, value: Expression, *, is_fractional: boo
     if traits.type is ValueType.NUMBER and has_fractions and str not in types:  # Jinja cannot round text.
         if candidate.can_stay_empty:
             comment = "Infrahub's numbers are whole, so the field stays empty for a fraction."
-            return _Conversion(Expression(f"{value} if {value} == {value} | int else none"), [comment])
+            return _Conversion(Expression(f"{value} if {value} == {value} | int else none"), [comment], is_lossy=True)
         comment = "Infrahub's numbers are whole, so a fraction is rounded up."
-        return _Conversion(Expression(f"{value} and {value} | round(0, 'ceil')"), [comment])
+        return _Conversion(Expression(f"{value} and {value} | round(0, 'ceil')"), [comment], is_lossy=True)
     return _Conversion(value)
 
 
@@ -270,7 +286,8 @@ def _exclude_invalid(candidate: Candidate, conversion: _Conversion) -> _Conversi
     if not candidate.can_stay_empty:
         return conversion  # The report shows these rows.
     comment = "The field stays empty for the listed values, which the schema refuses."
-    return _Conversion(Expression(f"none if {value} in {invalid!r} else {value}"), [*conversion.comments, comment])
+    valid = Expression(f"none if {value} in {invalid!r} else {value}")
+    return _Conversion(valid, [*conversion.comments, comment], is_lossy=True)
 
 
 def _is_refused(candidate: Candidate, value: Any) -> bool:

@@ -64,7 +64,7 @@ class Deriver:
             return None
 
         identifier = key[0].field
-        entry = DraftEntry(origin.table, kind, origin.rows, list(origin.filters), comments=[comment])
+        entry = DraftEntry(origin.table, kind, origin.rows, list(origin.filters), comments=[comment], is_derived=True)
         entry.identifiers = (identifier,)
         entry.fields[identifier] = Field(identifier, name)
         for attribute in mandatory:

@@ -124,7 +124,7 @@ class Field:
 
 @dataclass(slots=True)
 class DraftEntry:
-    """A mapping entry, with the rows that its filters select."""
+    """A mapping entry, with the rows that its filters select. One that ``is_derived`` has those of another."""
 
     table: Table
     kind: Kind
@@ -133,6 +133,7 @@ class DraftEntry:
     fields: dict[str, Field] = field(default_factory=dict)
     identifiers: tuple[str, ...] = ()
     comments: list[str] = field(default_factory=list)
+    is_derived: bool = False
 
     @property
     def key_fields(self) -> set[str]:

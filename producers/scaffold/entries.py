@@ -32,7 +32,7 @@ def draft_entries(inventory: Inventory, pairs: Sequence[Pair], schema: Schema, *
     """Return the entries of all pairs that can be mapped, each after those of its derived peers."""
     started = [_start_entry(inventory, pair, pairs) for pair in pairs]
     attributes = AttributeMapper(inventory, schema, can_extend)
-    links = LinkMapper(schema, started, by_name=not inventory.catalog.tables)
+    links = LinkMapper(schema, started, by_name=not inventory.catalog.tables, can_extend=can_extend)
 
     entries: list[DraftEntry] = []
     mappable: list[Pair] = []

@@ -1,59 +1,61 @@
-"""The schema extension: a home for tenants and custom fields, and the keys and choices that the schema lacks."""
+"""The schema extension: a home for each table and column that the schema lacks, and the keys and choices it needs.
+
+A NetBox has rear ports, for example, and a schema has devices and cables but no ports:
+
+1. :func:`propose_kinds` adds ``DcimRearPort``, with only its key: a ``name`` and the parent ``device``. The kind
+   inherits ``DcimEndpoint``, because the schema's cables end on that generic and the source's end on rear ports.
+2. The pipeline drafts the entries. No field holds the ports' ``positions``, or the devices' ``airflow``.
+3. :func:`propose_fields` adds a field for each such column, to new and existing kinds alike.
+4. The pipeline drafts again, and :func:`complete_extension` adds the choices that the entries turn out to need.
+
+Once the extension is loaded, every table has a kind and the first draft holds every column, so nothing is proposed.
+"""
 
 from __future__ import annotations
 
-import re
 from collections import defaultdict
-from collections.abc import Container, Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
 from typing import Any
 
 from ledger.core.schema import Kind
-from producers.planner.extract.mapping import NAMESPACE_FIELD
-from producers.scaffold.catalog import MAX_NAME_LENGTH, Column, find_synonyms, load_vocabulary, stem
-from producers.scaffold.draft import DraftEntry, Expression, has_data
+from producers.planner.extract.mapping import NAMESPACE_FIELD, NAMESPACE_KIND
+from producers.scaffold import naming
+from producers.scaffold.catalog import MAX_NAME_LENGTH, Column, ColumnType, Table, find_synonyms, load_vocabulary, stem
+from producers.scaffold.draft import DraftEntry, Expression, Field, has_data
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.pairing import Pair
-from producers.scaffold.schema import Schema, is_built_in
+from producers.scaffold.schema import Schema, get_kind, is_built_in, list_writable_relationships
 
-TENANTS = "tenancy.tenants"
-TENANT_KIND = "OrganizationTenant"
-TENANT_NODE: dict[str, Any] = {
-    "name": "Tenant",
-    "namespace": "Organization",
-    "label": "Tenant",
-    "human_friendly_id": ["name__value"],
-    "display_label": "name__value",
-    "attributes": [
-        {"name": "name", "kind": "Text", "unique": True},
-        {"name": "description", "kind": "Text", "optional": True},
-    ],
-}
+Definition = dict[str, Any]
+"""A kind, a generic or a field, in the format of a schema file."""
 
-_ATTRIBUTE_KINDS = {
+_ATTRIBUTE_KINDS: dict[ColumnType | None, str] = {
+    "longtext": "TextArea",
     "integer": "Number",
     "boolean": "Boolean",
-    "date": "DateTime",
     "datetime": "DateTime",
     "url": "URL",
     "json": "JSON",
-    "longtext": "TextArea",
-    "markdown": "TextArea",
+    "host": "IPHost",
+    "network": "IPNetwork",
 }
-"""By type of custom field. Others become a list, a dropdown or text. So does a decimal, as numbers are whole."""
+"""By type of column. Others become a list, a dropdown or text. So does a decimal, as Infrahub's numbers are whole."""
 
-_RESERVED_NAMES = {"any", "attr", "attrs", "attribute", "attributes", "rel", "rels", "relationship", "relationships"}
-_RESERVED_NAMES |= {"save", "hfid", "ancestors", "descendants", "display_label", "kind"}
-_MIN_NAME_LENGTH = 3
+_SYSTEM_GENERICS = ("Builtin", "Core", "Lineage", "Template")
 
 
 @dataclass(frozen=True, slots=True)
 class Addition:
-    """An attribute or a relationship that the extension states for a kind, in the format of a schema file."""
+    """An attribute or a relationship that the extension states for a kind.
+
+    ``is_home`` says that it is only needed if an entry fills it.
+    """
 
     kind: str
-    definition: dict[str, Any]
-    comment: str
+    definition: Definition
+    comment: str = ""
+    is_home: bool = False
 
     @property
     def section(self) -> str:
@@ -63,10 +65,11 @@ class Addition:
 
 @dataclass(frozen=True, slots=True)
 class Extension:
-    """The kinds that are new or get a key, and the additions to existing ones. It is false if it has neither."""
+    """The kinds that are new or get a key, the fields of any kind, and new generics. It is false if it has none."""
 
-    nodes: Sequence[dict[str, Any]] = ()
+    nodes: Sequence[Definition] = ()
     additions: Sequence[Addition] = ()
+    generics: Sequence[Definition] = ()
 
     def __bool__(self) -> bool:
         return bool(self.nodes or self.additions)
@@ -80,17 +83,295 @@ class Extension:
 
     def to_document(self) -> dict[str, Any]:
         """Return the content of the schema file."""
-        changes = []
+        fields = {}
         for kind, sections in self.group_additions().items():
-            definitions = {name: [item.definition for item in items] for name, items in sections.items()}
-            changes.append({"kind": kind, **definitions})
-        return {"version": "1.0", "nodes": list(self.nodes), "extensions": {"nodes": changes}}
+            fields[kind] = {name: [item.definition for item in items] for name, items in sections.items()}
+        nodes = [node | fields.pop(get_kind(node), {}) for node in self.nodes]
+        changes = [{"kind": kind, **sections} for kind, sections in fields.items()]
+        return {"version": "1.0", "generics": list(self.generics), "nodes": nodes, "extensions": {"nodes": changes}}
 
 
-def propose_nodes(inventory: Inventory, pairs: Sequence[Pair], schema: Schema) -> list[dict[str, Any]]:
-    """Return the kind for tenants, if the source has some and the schema has no kind for them."""
-    has_kind = TENANT_KIND in schema.parsed.kinds or any(pair.table.endpoint == TENANTS for pair in pairs)
-    return [TENANT_NODE] if inventory.counts.get(TENANTS) and not has_kind else []
+# New kinds
+
+
+@dataclass(slots=True)
+class _NewKind:
+    """A kind that the extension adds.
+
+    Attributes:
+        table: The first of its tables.
+        key: The columns, or fields of a generic, that identify an object.
+        owner: The link to its parent, which may be a part of the key.
+    """
+
+    table: Table
+    namespace: str
+    name: str
+    key: tuple[str, ...] = ()
+    owner: Column | None = None
+    generics: tuple[str, ...] = ()
+
+    @property
+    def kind(self) -> str:
+        return self.namespace + self.name
+
+
+def propose_kinds(
+    inventory: Inventory, homeless: Sequence[Table], pairs: Sequence[Pair], schema: Schema
+) -> tuple[Extension, dict[Table, str]]:
+    """Return a kind with a key for some described tables, and the name of each table's kind.
+
+    A table whose rows have neither a name nor an id gets no kind.
+    """
+    new_kinds: dict[str, _NewKind] = {}
+    names = {}
+    for table in homeless:
+        new = _NewKind(table, *naming.split_kind(table))
+        is_for_other_endpoint = new_kinds.get(new.kind, new).table.endpoint != table.endpoint
+        if new.kind in schema.parsed.kinds or is_for_other_endpoint:
+            new = _NewKind(table, *naming.split_fallback_kind(table, inventory.catalog))
+        has_id = _find_column(table, inventory.catalog.id_field) is not None
+        if new.kind not in schema.parsed.kinds and (has_id or _find_name(table)):
+            new_kinds.setdefault(new.kind, new)
+            names[table] = new.kind
+
+    tables = [*((pair.table, pair.kind.kind) for pair in pairs), *names.items()]
+    peers = _PeerKinds(tables, schema)
+    for new in new_kinds.values():
+        new.owner, new.key = _choose_key(inventory, new.table, peers)
+        new.generics = _choose_generics(new, pairs, schema)
+
+    nodes, additions, generics = [], [], []
+    for new in new_kinds.values():
+        if _needs_own_hierarchy(inventory, new, schema):
+            generics.append(
+                _define_generic(new.namespace, [*naming.split_camel_case(new.name), "hierarchy"])
+                | {"hierarchical": True}
+            )
+            new.generics += (get_kind(generics[-1]),)
+        node, fields = _define_kind(inventory, new, peers, new_kinds, schema)
+        nodes.append(node)
+        additions += fields
+    return Extension(nodes, additions, generics), names
+
+
+class _PeerKinds:
+    """The kinds to which the rows of each endpoint are mapped."""
+
+    def __init__(self, tables: Iterable[tuple[Table, str]], schema: Schema) -> None:
+        self._schema = schema
+        self._kinds: dict[str, set[str]] = defaultdict(set)
+        for table, kind in tables:
+            self._kinds[table.endpoint].add(kind)
+        for kinds in self._kinds.values():
+            if len(kinds) > 1:
+                kinds.discard(NAMESPACE_KIND)  # A link to a VRF means the VRF.
+
+    def get_kinds(self, endpoints: Iterable[str]) -> set[str]:
+        return {kind for endpoint in endpoints for kind in self._kinds[endpoint]}
+
+    def find_peer(self, endpoint: str) -> str | None:
+        """Return the kind of an endpoint's rows or, if they have several, the narrowest generic that has them all."""
+        kinds = self._kinds[endpoint]
+        if len(kinds) == 1:
+            return min(kinds)
+        return self.find_generic(kinds, self._schema.parsed.kinds) if kinds else None
+
+    def find_generic(self, kinds: set[str], candidates: Iterable[str]) -> str | None:
+        """Return the narrowest of some generics that has all kinds. One with a key is the more likely to mean them."""
+        parsed = self._schema.parsed
+        ranked = []
+        for name in candidates:
+            is_own_generic = name in parsed.kinds and not parsed.node(name) and not name.startswith(_SYSTEM_GENERICS)
+            if is_own_generic and kinds.issubset(heirs := parsed.concrete_kinds(name)):
+                ranked.append((not parsed.kinds[name].human_friendly_id, len(heirs), name))
+        return min(ranked)[-1] if ranked else None
+
+
+def _find_column(table: Table, name: str) -> Column | None:
+    return next((column for column in table.columns if column.name == name and not column.custom_type), None)
+
+
+def _find_name(table: Table) -> Column | None:
+    """Return the column of text that people call an object by. A module type has only a ``model``."""
+    columns = [column for column in table.columns if column.type == "text" and not column.custom_type]
+    named = [column for column in columns if column.is_name and not column.derived]
+    return next(iter(named or [column for column in columns if column.name == "model"]), None)
+
+
+def _choose_key(inventory: Inventory, table: Table, peers: _PeerKinds) -> tuple[Column | None, tuple[str, ...]]:
+    """Return the link to a table's parent, if it has one, and its key.
+
+    That is the catalog's key, or the name within the parent, or the name alone, or else the row's id.
+    """
+    links = {}
+    for column in table.columns:
+        is_single = len(column.peers) == 1 and not column.many and not column.peer_type.endswith("_type")
+        if is_single and not column.derived and column.peers != (table.endpoint,) and peers.find_peer(column.peers[0]):
+            links[column.name] = column
+    possible_owners = [links[name] for name in inventory.catalog.owners if name in links]
+    owner = next((link for link in possible_owners if link.mandatory), None)
+
+    key_columns = [column for name in table.key if (column := _find_column(table, name))]
+    key_links = [column for column in key_columns if column.peers]
+    is_complete = bool(table.generic) or len(key_columns) == len(table.key)
+    if table.key and is_complete and all(link.name in links and link.mandatory for link in key_links):
+        return next(iter(key_links), None), table.key
+
+    name = _find_name(table)
+    has_id = _find_column(table, inventory.catalog.id_field) is not None
+    if name is not None and (name.mandatory or not has_id):
+        if owner is not None:
+            return owner, (owner.name, name.name)
+        rows = inventory.read(table.endpoint)
+        # A name is not unique if rows can have an owner but need not, as the templates of ports do.
+        if not has_id or (not possible_owners and _is_unique(rows, [name])):
+            return None, (name.name,)
+        for link in links.values():
+            if link.mandatory and not possible_owners and _is_unique(rows, [link, name]):
+                return link, (link.name, name.name)
+    return owner, (inventory.catalog.id_field,)
+
+
+def _is_unique(rows: Sequence[Mapping[str, Any]], columns: Sequence[Column]) -> bool:
+    values = [Expression.from_column(column).evaluate(rows) for column in columns]
+    return len(set(map(repr, zip(*values, strict=True)))) == len(rows)
+
+
+def _choose_generics(new: _NewKind, pairs: Sequence[Pair], schema: Schema) -> tuple[str, ...]:
+    """Return the generics that let the schema's relationships refer to a new kind, where the source's links do."""
+    generics = [new.table.generic] if new.table.generic in schema.parsed.kinds else []
+    for pair in pairs:
+        for column in pair.table.columns:
+            if new.table.endpoint not in column.peers or column.custom_type:
+                continue
+            for relationship in list_writable_relationships(pair.kind):
+                is_named = schema.is_named_after(column, pair.kind, relationship.name)
+                if is_named and _can_inherit(new, relationship.peer, column, generics, schema):
+                    generics.append(relationship.peer)
+    return tuple(generics)
+
+
+def _can_inherit(new: _NewKind, name: str, link: Column, others: Sequence[str], schema: Schema) -> bool:
+    """Return whether a new kind can inherit from the peer of a relationship, besides some other generics."""
+    generic = schema.parsed.kinds.get(name)
+    if generic is None or generic.is_node or name in others or name.startswith(_SYSTEM_GENERICS):
+        return False
+    if not schema.accepts_namespace(name, new.namespace):
+        return False
+    # A generic with attributes says what its objects are. That cannot be true of each type that a link refers to.
+    if generic.attributes and len(link.peers) > 1:
+        return False
+    has_key = bool(generic.human_friendly_id or generic.uniqueness_constraints)
+    if has_key and new.owner is not None:  # Its names are only unique in their parent.
+        return False
+
+    relationships = list_writable_relationships(generic)
+    mandatory = [attribute.name for attribute in generic.attributes.values() if not attribute.optional]
+    texts = [column for column in new.table.columns if column.mandatory and column.type == "text"]
+    is_filled = all(any(schema.is_named_after(column, generic, field) for column in texts) for field in mandatory)
+    taken = {item.name for other in others for item in list_writable_relationships(schema.parsed.kinds[other])}
+    taken.update([new.owner.name] if new.owner else [])
+    return is_filled and all(item.optional and item.name not in taken for item in relationships)
+
+
+def _needs_own_hierarchy(inventory: Inventory, new: _NewKind, schema: Schema) -> bool:
+    """Return whether a table is a tree that inherits no hierarchy. The parent of a device's interface is no level."""
+    parent = _find_column(new.table, "parent")
+    if parent is None or parent.derived or parent.peers != (new.table.endpoint,):
+        return False
+    has_depth = not {"_depth", "tree_depth"}.isdisjoint(inventory.read(new.table.endpoint)[0])
+    return has_depth and not any(map(schema.is_hierarchical, new.generics))
+
+
+def _define_generic(namespace: str, words: list[str]) -> Definition:
+    label = naming.make_label(" ".join(words))
+    return {"name": naming.join_words(words), "namespace": namespace, "label": label, "include_in_menu": False}
+
+
+def _define_kind(
+    inventory: Inventory, new: _NewKind, peers: _PeerKinds, new_kinds: Mapping[str, _NewKind], schema: Schema
+) -> tuple[Definition, list[Addition]]:
+    """Return a new kind, and the fields of its key and its parent."""
+    inherited: set[str] = set()
+    for generic in filter(None, map(schema.parsed.kinds.get, new.generics)):
+        inherited.update(generic.attributes, generic.relationships)
+
+    additions = []
+    constraint = []
+    friendly_id: list[str | None] = []
+    parent = peers.find_peer(new.owner.peers[0]) if new.owner else None
+    if new.owner is not None and parent is not None:
+        additions += _define_parent(new, new.owner, parent, schema)
+    for name in new.key:
+        column = _find_column(new.table, name)
+        if column is None:  # The namespace of an address or a prefix.
+            constraint.append(name)
+            friendly_id.append(f"{name}__name__value")
+        elif column is new.owner and parent is not None:
+            unique = _find_unique_attribute(parent, new_kinds, schema)
+            constraint.append(column.homes[0])
+            friendly_id.append(unique and f"{column.homes[0]}__{unique}__value")
+        else:
+            constraint.append(f"{column.homes[0]}__value")
+            friendly_id.append(constraint[-1])
+            if column.homes[0] not in inherited:
+                definition = _define_attribute(column.homes[0], [column]) | {"optional": False}
+                additions.append(Addition(new.kind, definition | ({"unique": True} if len(new.key) == 1 else {})))
+
+    shown = next(path for path in reversed(constraint) if path.endswith("__value"))
+    name_column = _find_name(new.table)
+    is_keyed_by_id = new.key == (inventory.catalog.id_field,)
+    if is_keyed_by_id and name_column is not None and name_column.mandatory:
+        shown = f"{name_column.homes[0]}__value"
+        if name_column.homes[0] not in inherited:
+            additions.insert(0, Addition(new.kind, _define_attribute(name_column.homes[0], [name_column])))
+
+    node = {
+        "name": new.name,
+        "namespace": new.namespace,
+        "label": naming.make_label(naming.name_noun(new.table)),
+        "inherit_from": list(new.generics),
+        "display_label": shown,
+        "order_by": [shown],
+        # Infrahub allows a friendly id to name a peer only by a unique attribute.
+        "human_friendly_id": friendly_id if all(friendly_id) else [],
+        "uniqueness_constraints": [constraint],
+        "include_in_menu": new.owner is None,
+        "generate_profile": False,
+    }
+    return {name: value for name, value in node.items() if value != []}, additions
+
+
+def _define_parent(new: _NewKind, link: Column, parent: str, schema: Schema) -> Iterator[Addition]:
+    """Yield the relationship from a new kind to its parent and, if its name is free, the one back."""
+    definition = _define_relationship(new.kind, link.homes[0], link, parent, schema)
+    yield Addition(new.kind, definition | {"kind": "Parent", "optional": False})
+
+    name = naming.name_fields(naming.make_plural(naming.name_noun(new.table)), new.namespace.lower())[0]
+    existing = schema.parsed.kinds.get(parent)
+    if existing is None or (existing.is_node and not is_built_in(existing) and not _has_field(existing, name)):
+        reverse = {"name": name, "peer": new.kind, "kind": "Component", "cardinality": "many"}
+        yield Addition(parent, definition | reverse)
+
+
+def _find_unique_attribute(kind: str, new_kinds: Mapping[str, _NewKind], schema: Schema) -> str | None:
+    """Return the attribute that alone identifies the objects of a kind, if there is one."""
+    if kind in new_kinds:
+        new = new_kinds[kind]
+        column = _find_column(new.table, new.key[0])
+        return column.homes[0] if len(new.key) == 1 and column else None
+    definition = schema.parsed.kinds[kind]
+    keys = [key for key in definition.uniqueness_constraints if len(key) == 1 and key[0].relationship is None]
+    keys.sort(key=lambda key: key != definition.human_friendly_id)
+    return keys[0][0].field if keys else None
+
+
+def _has_field(kind: Kind, name: str) -> bool:
+    return name in kind.attributes or name in kind.relationships
+
+
+# Keys for existing kinds
 
 
 def propose_keys(pairs: Sequence[Pair], schema: Schema, kinds: Container[str]) -> list[dict[str, Any]]:
@@ -112,82 +393,192 @@ def _find_key_path(kind: Kind, field: str) -> str | None:
     return next((path for name, path in paths.items() if stem(name) in find_synonyms(field)), None)
 
 
-def propose_fields(inventory: Inventory, pairs: Sequence[Pair], schema: Schema) -> list[Addition]:
-    """Return a field for each custom field, and for each link to tenants that is in use, unless the kind has one."""
-    additions: dict[tuple[str, str], Addition] = {}
-    for pair in pairs:
-        for column in _list_homeless_columns(inventory, pair, schema):
-            name = _choose_name(pair.kind, column)
-            peer = _find_peer(column, pairs)
-            if peer is not None:
-                definition = _define_relationship(pair.kind, name, column, peer)
-            elif column.custom_type:
-                definition = _define_attribute(name, column)
-            else:
-                continue
-            comment = f"Custom field ({column.custom_type})." if column.custom_type else ""
-            additions.setdefault((pair.kind.kind, name), Addition(pair.kind.kind, definition, comment))
-    return list(additions.values())
+# New fields
 
 
-def _list_homeless_columns(inventory: Inventory, pair: Pair, schema: Schema) -> Iterator[Column]:
-    """Yield the custom fields, and the links to tenants that are in use, for which the kind has no field."""
-    if is_built_in(pair.kind):
-        return
-    free_names: set[str] = set()
-    for name in (*pair.kind.attributes, *pair.kind.relationships):
-        free_names |= schema.list_field_names(pair.kind, name)
-    rows = inventory.read(pair.table.endpoint)
-    for column in pair.table.columns:
-        has_home = not free_names.isdisjoint(column.list_names())
-        free_names -= column.list_names()  # A custom field named "status" cannot share the real status's field.
-        if has_home:
+def propose_fields(proposed: Extension, entries: Sequence[DraftEntry], schema: Schema) -> Extension:
+    """Return a proposal with a field for each column that some entries do not hold in full.
+
+    ``schema`` already has the proposal. A mandatory relationship that the source can leave empty becomes optional,
+    where Infrahub allows that. Otherwise its objects would be linked to a placeholder, or left out.
+    """
+    proposal = _FieldProposal(proposed, entries, schema)
+    relaxed: dict[tuple[str, str], Addition] = {}
+    for entry in entries:
+        if is_built_in(entry.kind):
             continue
-        is_tenant = column.peers == (TENANTS,)
-        is_used_tenant = is_tenant and any(map(has_data, Expression.from_column(column).evaluate(rows)))
-        if column.custom_type or is_used_tenant:
-            yield column
+        for column in _list_homeless_columns(entry, proposal.peers):
+            proposal.add_home(entry, column)
+        for field in entry.fields.values():
+            if field.can_be_empty and not entry.kind.relationships[field.name].optional:
+                definer = schema.find_definer(entry.kind, field.name)
+                if not definer.startswith(_SYSTEM_GENERICS) and not schema.must_stay_mandatory(definer, field.name):
+                    definition = schema.restate_relationship(definer, field.name) | {"optional": True, "min_count": 0}
+                    comment = "Becomes optional, because the source can leave it empty."
+                    relaxed[definer, field.name] = Addition(definer, definition, comment)
+    additions = [*proposed.additions, *proposal.list_homes(), *relaxed.values()]
+    return Extension(list(proposal.nodes.values()), additions, proposal.generics)
 
 
-def _choose_name(kind: Kind, column: Column) -> str:
-    """Return a name that Infrahub accepts, and that no other field of the kind has."""
-    name = re.sub(r"[^a-z0-9]+", "_", column.name.lower()).strip("_")
-    is_taken = stem(name) in map(stem, [*kind.attributes, *kind.relationships]) or name in _RESERVED_NAMES
-    if is_taken or len(name) < _MIN_NAME_LENGTH:
-        name = f"cf_{name}"
-    return name[:MAX_NAME_LENGTH]
+def _list_homeless_columns(entry: DraftEntry, peers: _PeerKinds) -> list[Column]:
+    """Return the columns of an entry that no field holds. A link has only the ``peers`` that no relationship takes."""
+    columns = []
+    for column in entry.table.columns:
+        if column.derived:
+            continue
+        if peers.get_kinds(column.peers):
+            held = _list_held_peers(entry, column, peers)
+            missing = tuple(name for name in column.peers if peers.get_kinds([name]) and name not in held)
+            if missing:
+                columns.append(column.model_copy(update={"peers": missing}))
+        elif not _list_holders(entry, column) and _fits_attribute(entry, column):
+            columns.append(column)
+
+    # A unit belongs beside its value. If that was converted, the source's unit would mislead.
+    units = {column.unit_column.partition(".")[0] for column in entry.table.columns}
+    needed_units = {column.unit_column.partition(".")[0] for column in columns}
+    return [column for column in columns if column.name not in units - needed_units]
 
 
-def _find_peer(column: Column, pairs: Sequence[Pair]) -> str | None:
-    """Return the kind of a link's peers, if they all have the same."""
-    kinds = {pair.kind.kind for pair in pairs if pair.table.endpoint in column.peers}
-    if len(kinds) > 1:
-        kinds.discard("IpamNamespace")  # A link to a VRF means the VRF.
-    return kinds.pop() if len(kinds) == 1 else None
+def _list_holders(entry: DraftEntry, column: Column) -> list[Field]:
+    fields = [field for field in entry.fields.values() if not field.is_lossy]
+    return [field for field in fields if field.column and field.column.homes == column.homes]
 
 
-def _define_relationship(kind: Kind, name: str, column: Column, peer: str) -> dict[str, Any]:
+def _list_held_peers(entry: DraftEntry, link: Column, peers: _PeerKinds) -> set[str]:
+    """Return the endpoints of a link whose peers all arrive. The namespace that stands for a VRF is not that VRF."""
+    held: set[str] = set()
+    for field in _list_holders(entry, link):
+        if field.reference != NAMESPACE_KIND or NAMESPACE_KIND in peers.get_kinds(field.peers):
+            held |= field.peers
+    return held
+
+
+def _fits_attribute(entry: DraftEntry, column: Column) -> bool:
+    """Return whether a column is no link, or one whose peers get no kind but serve as values, like statuses."""
+    if not column.peers or column.choices is not None:
+        return True
+    return bool(column.custom_type) and any(map(has_data, Expression.from_column(column).evaluate(entry.rows)))
+
+
+class _FieldProposal:
+    """Collects the new fields. Tables that share a kind also share the field for a column that they all have."""
+
+    def __init__(self, proposed: Extension, entries: Sequence[DraftEntry], schema: Schema) -> None:
+        self.nodes = {get_kind(node): node for node in proposed.nodes}
+        self.generics = list(proposed.generics)
+        self.peers = _PeerKinds(((entry.table, entry.kind.kind) for entry in entries), schema)
+        self._schema = schema
+        self._attributes: dict[tuple[str, str], list[Column]] = defaultdict(list)
+        self._relationships: dict[tuple[str, str], Addition] = {}
+        self._new_generics: dict[tuple[str, frozenset[str]], str] = {}  # By the kind that needs it, and its heirs.
+
+    def add_home(self, entry: DraftEntry, column: Column) -> None:
+        """Add the fields for a column, under the first of its names that is free."""
+        kind = entry.kind.kind
+        if not self.peers.get_kinds(column.peers):
+            for name in column.homes:
+                if not _has_field(entry.kind, name) and (kind, name) not in self._relationships:
+                    self._attributes[kind, name].append(column)
+                    return
+            return
+
+        for names, peer in self._list_relationships(entry, column):
+            for name in names:
+                if _has_field(entry.kind, name) or (kind, name) in self._attributes:
+                    continue
+                definition = _define_relationship(kind, name, column, peer, self._schema)
+                addition = Addition(kind, definition, _explain_home(name, column), is_home=True)
+                if self._relationships.setdefault((kind, name), addition).definition["peer"] == peer:
+                    break
+
+    def list_homes(self) -> list[Addition]:
+        """Return the fields that were added."""
+        homes = []
+        for (kind, name), columns in self._attributes.items():
+            homes.append(Addition(kind, _define_attribute(name, columns), _explain_home(name, columns[0]), True))
+        return [*homes, *self._relationships.values()]
+
+    def _list_relationships(self, entry: DraftEntry, link: Column) -> list[tuple[Sequence[str], str]]:
+        """Return the possible names and the peer of each relationship that a link needs.
+
+        Peers of several kinds get one relationship if a generic has them all, or can be given to them all because they
+        are new. Otherwise each kind gets one, so that the schema's own kinds need not change what they inherit.
+        """
+        is_partly_held = bool(_list_held_peers(entry, link, self.peers))
+        kinds = self.peers.get_kinds(link.peers)
+        if len(link.peers) == 1:
+            peer = self.peers.find_peer(link.peers[0])
+        else:
+            peer = self.peers.find_generic(kinds, [item.peer for item in entry.kind.relationships.values()])
+        if peer is None and all("label" in self.nodes.get(kind, ()) for kind in kinds) and not is_partly_held:
+            peer = self._add_generic(entry.kind, link, kinds)
+        if peer is not None and not is_partly_held:
+            return [(link.homes, peer)]
+
+        peers = []
+        for endpoint in link.peers:
+            peer = self.peers.find_peer(endpoint)
+            peers += [peer] if peer else sorted(self.peers.get_kinds([endpoint]))
+        return [([naming.name_field_for_peer(link.homes[0], peer)], peer) for peer in peers]
+
+    def _add_generic(self, kind: Kind, link: Column, heirs: set[str]) -> str | None:
+        """Return a generic such as ``DcimCableTermination``, which some new kinds then inherit."""
+        key = (kind.kind, frozenset(heirs))
+        if key not in self._new_generics:
+            namespace = self._schema.get_namespace(kind)
+            words = [word for word in naming.split_words(link.name) if len(word) > 1]  # Not the "a" of "a_end".
+            kind_words = naming.split_camel_case(kind.kind.removeprefix(namespace))
+            generic = _define_generic(namespace, [*kind_words, *map(naming.make_singular, words)])
+            if get_kind(generic) in (*self._schema.parsed.kinds, *self._new_generics.values()):
+                return None
+            self.generics.append(generic)
+            self._new_generics[key] = get_kind(generic)
+            for heir in heirs:
+                inherited = [*self.nodes[heir].get("inherit_from", ()), get_kind(generic)]
+                self.nodes[heir] = self.nodes[heir] | {"inherit_from": inherited}
+        return self._new_generics[key]
+
+
+def _explain_home(name: str, column: Column) -> str:
+    if column.custom_type:
+        return f"Custom field ({column.custom_type})."
+    is_renamed = name in column.homes[1:]
+    return f"The kind's own {column.homes[0]} cannot hold all of the source's {column.name}." if is_renamed else ""
+
+
+def _define_relationship(kind: str, name: str, link: Column, peer: str, schema: Schema) -> Definition:
     definition = {
         "name": name,
         "peer": peer,
         "kind": "Attribute",
-        "cardinality": "many" if column.many else "one",
+        "cardinality": "many" if link.many else "one",
         "optional": True,
-        "identifier": f"{kind.kind.lower()}__{name}",
+        "identifier": f"{kind.lower()}__{name}",
     }
-    if peer == kind.kind:  # Otherwise the link would be its own reverse.
+    if kind == peer or kind in schema.parsed.concrete_kinds(peer):  # Otherwise the link would be its own reverse.
         definition["direction"] = "outbound"
     return definition
 
 
-def _define_attribute(name: str, column: Column) -> dict[str, Any]:
-    kind = "List" if column.many else _ATTRIBUTE_KINDS.get(column.custom_type, "Text")
-    definition: dict[str, Any] = {"name": name, "kind": kind, "optional": True}
-    if column.label:
-        definition["label"] = column.label
-    if column.choices:
-        definition |= {"kind": "Dropdown", "choices": [{"name": choice} for choice in column.choices]}
+def _define_attribute(name: str, columns: Sequence[Column]) -> Definition:
+    """Return an optional attribute for a column that one or more tables have."""
+    column = columns[0]
+    kind = _ATTRIBUTE_KINDS.get(None if column.peers else column.type, "Text")
+    if column.many and kind != "JSON":
+        kind = "List"
+    definition: Definition = {"name": name, "kind": kind, "optional": True}
+    if column.label or column.unit:  # The unit in the label is how the mapping knows it.
+        label = column.label or f"{naming.make_label(name)} ({column.unit})"
+        definition["label"] = label[:MAX_NAME_LENGTH]
+    is_closed = all(item.choices and not item.is_open_ended and not item.peers for item in columns)
+    if kind == "Text" and is_closed:
+        choices = dict.fromkeys(choice for item in columns for choice in item.choices or ())
+        definition |= {"kind": "Dropdown", "choices": [{"name": choice} for choice in choices]}
     return definition
+
+
+# Choices
 
 
 def complete_extension(proposed: Extension, entries: Sequence[DraftEntry], schema: Schema) -> Extension:
@@ -205,8 +596,8 @@ def complete_extension(proposed: Extension, entries: Sequence[DraftEntry], schem
         key = (addition.kind, addition.definition["name"])
         if key in choices:
             listed = [*addition.definition["choices"], *_define_choices(choices.pop(key))]
-            additions.append(Addition(addition.kind, addition.definition | {"choices": listed}, addition.comment))
-        elif key in used:
+            additions.append(replace(addition, definition=addition.definition | {"choices": listed}))
+        elif key in used or not addition.is_home:
             additions.append(addition)
     for (kind, name), names in choices.items():
         # Infrahub keeps the other choices and the default, but would make the attribute mandatory.
@@ -214,7 +605,8 @@ def complete_extension(proposed: Extension, entries: Sequence[DraftEntry], schem
         definition = {"name": name, "kind": "Dropdown", "optional": optional, "choices": _define_choices(names)}
         additions.append(Addition(kind, definition, "Adds choices to the existing ones."))
     mapped = {entry.kind.kind for entry in entries}
-    return Extension([node for node in proposed.nodes if node["namespace"] + node["name"] in mapped], additions)
+    nodes = [node for node in proposed.nodes if get_kind(node) in mapped or "label" in node]
+    return Extension(nodes, additions, proposed.generics)
 
 
 def _define_choices(names: Iterable[str]) -> list[dict[str, str]]:

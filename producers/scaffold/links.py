@@ -10,15 +10,18 @@ If the relationship is mandatory, the rows without a peer then get a placeholder
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from typing import Any
 
 from ledger.core.schema import Kind, Relationship
 from ledger.plan.keys import get_candidate_keys, is_unique_by
 from producers.config.model import FilterTable
+from producers.planner.extract.source import ABSENT, get_path_value
 from producers.scaffold.catalog import Column, find_synonyms
 from producers.scaffold.derived import Deriver, link_to_placeholder
 from producers.scaffold.draft import DraftEntry, Expression, Field, UnmappableError, has_data
+from producers.scaffold.naming import name_content_type, name_field_for_peer
 from producers.scaffold.schema import Schema, list_writable_relationships
 
 
@@ -28,27 +31,38 @@ class _Link:
 
     Attributes:
         kinds: The kinds of its peers that the relationship allows.
-        misfits: The types of its other peers, such as ``dcim.region`` for a scope that must be a site.
+        endpoints: The endpoints of which it allows every peer.
+        types: The values of the column's ``peer_type`` that fit, or None if the link needs no such test.
+        guess: Why it was chosen, unless it has the relationship's name.
     """
 
     column: Column
     kinds: set[str]
-    misfits: list[str]
+    endpoints: frozenset[str]
+    types: list[str] | None = None
+    guess: str = ""
 
 
 class LinkMapper:
-    """Maps the relationships between some entries. With ``by_name``, a column of text can name a peer."""
+    """Maps the relationships between some entries.
 
-    def __init__(self, schema: Schema, entries: Sequence[DraftEntry], *, by_name: bool) -> None:
+    With ``by_name``, a column of text can name a peer. With ``can_extend``, a link is left to a new relationship if
+    only some of its peers fit, and nothing in the row tells which.
+    """
+
+    def __init__(self, schema: Schema, entries: Sequence[DraftEntry], *, by_name: bool, can_extend: bool) -> None:
         self._schema = schema
         self._by_name = by_name
+        self._can_extend = can_extend
         self._mapped_kinds = {entry.kind.kind for entry in entries}
-        self._kinds_by_endpoint: dict[str, set[str]] = defaultdict(set)
+        self._entries_by_endpoint: dict[str, list[DraftEntry]] = defaultdict(list)
         self._kinds_by_url: dict[str, set[str]] = defaultdict(set)
+        self._endpoints_by_url: dict[str, str] = {}
         for entry in entries:
-            self._kinds_by_endpoint[entry.table.endpoint].add(entry.kind.kind)
+            self._entries_by_endpoint[entry.table.endpoint].append(entry)
             for row in entry.rows:
                 self._kinds_by_url[str(row.get("url"))].add(entry.kind.kind)
+                self._endpoints_by_url[str(row.get("url"))] = entry.table.endpoint
         self._deriver = Deriver(schema, self._kinds_by_url)
 
     def map_relationships(self, entry: DraftEntry) -> list[DraftEntry]:
@@ -61,7 +75,7 @@ class LinkMapper:
         for relationship in list_writable_relationships(entry.kind):
             links = self._find_links(entry, relationship)
             if links:
-                _map_links(entry, relationship, links)
+                _map_links(entry, relationship, links, self._find_common_parent(entry, relationship))
             elif self._by_name:
                 derived += self._map_by_name(entry, relationship)
             if not relationship.optional:
@@ -75,41 +89,69 @@ class LinkMapper:
 
     def _find_links(self, entry: DraftEntry, relationship: Relationship) -> list[_Link]:
         """Return the links that fit a relationship by kind and name or, for a mandatory one, the only one by kind."""
-        links = self._list_links_to(entry, relationship.peer)
-        named = [link for link in links if self._schema.is_named_after(link.column, entry.kind, relationship.name)]
+        if not self._has_mapped_peers(relationship):
+            return []
+        columns = [column for column in entry.table.columns if column.peers]
+        named = self._keep_fitting(entry, relationship, self._list_named(entry.kind, relationship, columns))
         if named:  # A custom field serves only if no column of the source's own does.
             return [link for link in named if not link.column.custom_type] or named[:1]
-
-        spare = [link for link in links if self._is_spare(entry.kind, link.column)]
-        if relationship.optional or len(spare) != 1:
+        if relationship.optional:
             return []
-        (link,) = spare
-        return [replace(link, column=link.column.model_copy(update={"guess": "the only link to that kind"}))]
+        spare = self._keep_fitting(entry, relationship, [item for item in columns if self._is_spare(entry.kind, item)])
+        return [replace(spare[0], guess="the only link to that kind")] if len(spare) == 1 else []
 
-    def _list_links_to(self, entry: DraftEntry, peer: str) -> list[_Link]:
-        allowed = set(self._schema.parsed.concrete_kinds(peer))
-        links = []
-        for column in entry.table.columns:
-            kinds = allowed & {kind for endpoint in column.peers for kind in self._kinds_by_endpoint[endpoint]}
-            if kinds:
-                links.append(_Link(column, kinds, self._find_misfits(entry, column, allowed)))
-        return links
+    def _list_named(self, kind: Kind, relationship: Relationship, columns: Sequence[Column]) -> list[Column]:
+        named = []
+        for column in columns:
+            is_for_one_type = relationship.name == name_field_for_peer(column.homes[0], relationship.peer)
+            is_reverse_end = relationship.kind == "Component" and not column.many
+            if not is_reverse_end and (is_for_one_type or self._schema.is_named_after(column, kind, relationship.name)):
+                named.append(column)
+        return named
 
-    def _find_misfits(self, entry: DraftEntry, column: Column, allowed: set[str]) -> list[str]:
-        """Return the types of which a link has peers, but none of an allowed kind."""
+    def _keep_fitting(self, entry: DraftEntry, relationship: Relationship, columns: Sequence[Column]) -> list[_Link]:
+        links = [self._fit_link(entry, relationship, column) for column in columns]
+        return [link for link in links if link.kinds]
+
+    def _fit_link(self, entry: DraftEntry, relationship: Relationship, column: Column) -> _Link:
+        """Return how far a link fits a relationship. It has no kinds if it does not fit at all."""
+        allowed = set(self._schema.parsed.concrete_kinds(relationship.peer))
+        candidates = [other for endpoint in column.peers for other in self._entries_by_endpoint[endpoint]]
+        fitting = [other for other in candidates if other.kind.kind in allowed]
+        if not fitting:
+            return _Link(column, set(), frozenset())
+
+        has_fit: set[str | None] = set()
+        has_misfit: set[str | None] = set()
+        content_types: dict[str | None, set[str]] = defaultdict(set)
+        for url, peer_type in _list_peers(entry, column):
+            endpoint = self._endpoints_by_url.get(url)
+            (has_misfit if allowed.isdisjoint(self._kinds_by_url[url]) else has_fit).add(endpoint)
+            if peer_type:
+                content_types[endpoint].add(peer_type)
+        complete = frozenset(other.table.endpoint for other in fitting if other.table.endpoint not in has_misfit)
+
+        if column.peer_type and not column.peer_type.endswith("_type"):  # Such as the id of a location's type.
+            types = _list_row_types(column, fitting) if len(fitting) < len(candidates) or None in has_misfit else None
+            return _Link(column, {other.kind.kind for other in fitting}, complete, types)
+
+        # The rows of one endpoint can have several kinds, which the type of a peer does not tell apart.
+        takes_mixed = not (self._can_extend and relationship.optional)
+        usable = complete.union(has_fit) if takes_mixed else complete
+        fitting = [other for other in fitting if other.table.endpoint in usable]
+        link = _Link(column, {other.kind.kind for other in fitting}, complete)
         if not column.peer_type:
-            return []
-        peer_type = Expression(column.peer_type, is_path=True)
-        peers = Expression.from_column(column).evaluate(entry.rows)
-        if column.many:  # Each peer in a list has its own type. That of a single peer is beside it in the row.
-            peers = [peer for items in peers for peer in items or ()]
-        types = peer_type.evaluate(peers if column.many else entry.rows)
-        fits: dict[str, bool] = defaultdict(bool)
-        for peer, name in zip(peers, types, strict=True):
-            if peer and name:
-                url = (peer.get("object") or peer).get("url")  # A cable's termination wraps its peer.
-                fits[name] |= not allowed.isdisjoint(self._kinds_by_url[url])
-        return sorted(name for name, is_fitting in fits.items() if not is_fitting)
+            return link
+        names = set()
+        for other in fitting:
+            names |= content_types[other.table.endpoint] or {name_content_type(other.table.endpoint)}
+        return replace(link, types=sorted(names))
+
+    def _find_common_parent(self, entry: DraftEntry, relationship: Relationship) -> str | None:
+        """Return the link whose peer both ends of a relationship must share, as a LAG and its members their device."""
+        parent = self._schema.find_common_parent(entry.kind, relationship)
+        has_link = any(column.name == parent and column.peers for column in entry.table.columns)
+        return parent if has_link else None
 
     def _is_spare(self, kind: Kind, column: Column) -> bool:
         """Return whether a link is neither a custom field nor named after any relationship."""
@@ -133,10 +175,10 @@ class LinkMapper:
         if holds_names and peer is not None and relationship.cardinality == "one":
             is_bare_name = isinstance(sample, str) and "__" not in sample
             identity = _complete_identity(entry, peer, column) if is_bare_name else value
-            entry.fields[relationship.name] = Field(relationship.name, identity, reference=relationship.peer)
+            entry.fields[relationship.name] = Field(relationship.name, identity, column, reference=relationship.peer)
             return [] if has_table else self._derive_named_peers(entry, peer, column)
         if holds_names or has_table:
-            entry.fields[relationship.name] = Field(relationship.name, value, reference=relationship.peer)
+            entry.fields[relationship.name] = Field(relationship.name, value, column, reference=relationship.peer)
         return []
 
     def _derive_named_peers(self, entry: DraftEntry, peer: Kind, column: Column) -> list[DraftEntry]:
@@ -187,40 +229,73 @@ class LinkMapper:
         return placeholders.all_entries
 
 
-def _map_links(entry: DraftEntry, relationship: Relationship, links: Sequence[_Link]) -> None:
+def _list_peers(entry: DraftEntry, column: Column) -> Iterator[tuple[str, Any]]:
+    """Yield the URL of each peer of a link, and its value of ``peer_type``."""
+    type_path = tuple(column.peer_type.split("."))
+    for row, value in zip(entry.rows, Expression.from_column(column).evaluate(entry.rows), strict=True):
+        for peer in value if isinstance(value, list) else [value]:
+            if isinstance(peer, Mapping):
+                # Each peer in a list has its own type. That of a single peer is beside it in the row.
+                peer_type = get_path_value(peer if column.many else row, type_path)
+                url = (peer.get("object") or peer).get("url")  # A cable's termination wraps its peer.
+                if url:
+                    yield str(url), None if peer_type is ABSENT else peer_type
+
+
+def _list_row_types(column: Column, entries: Sequence[DraftEntry]) -> list[str]:
+    """Return the values that a link's ``peer_type`` has for the rows of some entries, if it is a path in the peer."""
+    path = Expression(column.peer_type.removeprefix(f"{column.name}."), is_path=True)
+    return sorted({value for entry in entries for value in path.evaluate(entry.rows) if value})
+
+
+def _map_links(entry: DraftEntry, relationship: Relationship, links: Sequence[_Link], parent: str | None) -> None:
     """Add the field that takes the first peer of some links. Peers that do not fit are left out, or else their rows."""
     kinds = {kind for link in links for kind in link.kinds}
     reference = kinds.pop() if len(kinds) == 1 else relationship.peer
-    comments = [f"Guess: {link.column.guess}." for link in links if link.column.guess]
+    comments = [f"Guess: {guess}." for link in links if (guess := link.guess or link.column.guess)]
 
     first = links[0]
     is_only_source_of_peer = len(links) == 1 and not first.column.many
-    if first.misfits and is_only_source_of_peer and not relationship.optional:
-        entry.add_filter(FilterTable(field=first.column.peer_type, operation="not in", value=first.misfits))
+    if first.types is not None and is_only_source_of_peer and not relationship.optional:
+        entry.add_filter(FilterTable(field=first.column.peer_type, operation="in", value=[*first.types, None]))
         entry.comments.append(f"Rows are left out if their {first.column.name} cannot be the {relationship.name}.")
         values = [Expression.from_column(first.column)]
     else:
         values = []
         for link in links:
-            peers, remarks = _select_peers(relationship, link)
+            peers, remarks = _select_peers(relationship, link, parent)
             values.append(peers)
             comments += remarks
 
     value = values[0] if len(values) == 1 else Expression(" or ".join(map(str, values)))
-    entry.fields[relationship.name] = Field(relationship.name, value, reference=reference, comments=comments)
+    is_always_filled = any(link.column.mandatory and link.endpoints.issuperset(link.column.peers) for link in links)
+    entry.fields[relationship.name] = Field(
+        relationship.name,
+        value,
+        first.column,
+        reference=reference,
+        comments=list(dict.fromkeys(comments)),
+        is_lossy=parent is not None or (first.column.many and relationship.cardinality == "one"),
+        peers=first.endpoints,
+        can_be_empty=not is_always_filled and not first.guess,
+    )
 
 
-def _select_peers(relationship: Relationship, link: _Link) -> tuple[Expression, list[str]]:
+def _select_peers(relationship: Relationship, link: _Link, parent: str | None) -> tuple[Expression, list[str]]:
     """Return those peers of a link that the relationship can take, and comments about the others."""
     comments = []
     column = link.column
     value = Expression.from_column(column)
-    if link.misfits:
-        comments.append("Peers of the listed types are left out, because they do not fit.")
+    if link.types is not None:
+        comments.append("Only peers of the listed types fit.")
         if column.many:
-            value = Expression(f"{value} | rejectattr({column.peer_type!r}, 'in', {link.misfits!r}) | list")
+            value = Expression(f"{value} | selectattr({column.peer_type!r}, 'in', {link.types!r}) | list")
         else:
-            value = Expression(f"none if {Expression.parse(column.peer_type)} in {link.misfits!r} else {value}")
+            value = Expression(f"{value} if {Expression.parse(column.peer_type)} in {link.types!r} else none")
+    if parent is not None and not column.many:
+        comments.append(f"The schema takes only a peer with the same {parent}.")
+        peers_parent, own_parent = (Expression.parse(f"{start}{parent}.id") for start in (f"{column.name}.", ""))
+        value = Expression(f"{value} if {peers_parent} == {own_parent} else none")
     if column.many and relationship.cardinality == "one":
         comments.append("The schema takes one peer, so the field stays empty for a row that has several.")
         value = Expression(f"{value} if ({value} or []) | length == 1 else none")

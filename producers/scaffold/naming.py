@@ -37,6 +37,11 @@ def split_words(name: str) -> list[str]:
     return re.findall(r"[a-z0-9]+", name.lower())
 
 
+def split_camel_case(name: str) -> list[str]:
+    """Return the words of a kind's name in lower case: ``IpamVLANGroup`` gives ipam, vlan and group."""
+    return [word.lower() for word in re.findall("[A-Z]+(?![a-z])[0-9]*|[A-Z][a-z0-9]*", name)]
+
+
 def make_singular(noun: str) -> str:
     """Return the singular of a regular English noun. A singular stays as it is."""
     if noun.endswith("ies"):
@@ -136,8 +141,8 @@ def name_fields(name: str, prefix: str, *alternatives: str) -> tuple[str, ...]:
 
 def name_field_for_peer(field: str, peer: str) -> str:
     """Return the relationship for one of the kinds that a link can refer to: ``scope`` gives ``scope_rack``."""
-    _namespace, *words = re.findall("[A-Z]+(?![a-z])[0-9]*|[A-Z][a-z0-9]*", peer)
-    return _shorten("_".join([field, *words]).lower(), MAX_NAME_LENGTH)
+    _namespace, *words = split_camel_case(peer)
+    return _shorten("_".join([field, *words]), MAX_NAME_LENGTH)
 
 
 def _is_valid_field(name: str) -> bool:

@@ -25,8 +25,9 @@ from ledger.infrahub.reader import InfrahubReader
 from ledger.plan.keys import get_candidate_keys
 from producers.config.model import SyncConfiguration
 from producers.planner.extract.mapping import compile_mapping
+from producers.scaffold.catalog import Table
 from producers.scaffold.entries import MappingDraft, draft_entries
-from producers.scaffold.extension import Extension, complete_extension, propose_fields, propose_keys, propose_nodes
+from producers.scaffold.extension import Extension, complete_extension, propose_fields, propose_keys, propose_kinds
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.pairing import Overrides, Pair, pair_tables
 from producers.scaffold.render import render_configuration, render_extension
@@ -114,22 +115,22 @@ def _draft(
 ) -> tuple[MappingDraft, Extension]:
     tables = list_tables(inventory)
     overrides = Overrides(chosen, tables, schema, can_extend=can_extend)
-
-    def pair(schema: Schema) -> list[Pair]:
-        """Pair the tables with kinds. Only those that get one are read."""
-        pairs = pair_tables(tables, schema, inventory, overrides, can_extend=can_extend)
-        return [replace(pair, table=describe_columns(inventory, pair.table)) for pair in pairs]
-
     proposed = Extension()
+    pairs = _pair(inventory, tables, schema, overrides, can_extend=can_extend)
     if can_extend:
-        # A new kind comes first, because it needs fields too, and can be the peer of others.
-        pairs = pair(schema)
-        nodes = propose_nodes(inventory, pairs, schema) + propose_keys(pairs, schema, keyable)
-        with_nodes = _extend(schema, Extension(nodes))
-        proposed = Extension(nodes, propose_fields(inventory, pair(with_nodes), with_nodes))
+        homeless = [describe_columns(inventory, table) for table in _list_homeless(inventory, tables, pairs, overrides)]
+        proposed, kinds = propose_kinds(inventory, homeless, pairs, schema)
+        proposed = replace(proposed, nodes=[*proposed.nodes, *propose_keys(pairs, schema, keyable)])
+        with_kinds = _extend(schema, proposed)
+        pairs += [Pair(table, with_kinds.parsed.kinds[kind]) for table, kind in kinds.items()]
+        positions = {(table.endpoint, table.name): position for position, table in enumerate(tables)}
+        pairs.sort(key=lambda pair: positions[pair.table.endpoint, pair.table.name])
+        first_draft = draft_entries(inventory, _rebind(pairs, with_kinds), with_kinds, can_extend=True)
+        entries = [entry for entry in first_draft.entries if not entry.is_derived]
+        proposed = propose_fields(proposed, entries, with_kinds)
 
     extended = _extend(schema, proposed)
-    draft = draft_entries(inventory, pair(extended), extended, can_extend=can_extend)
+    draft = draft_entries(inventory, _rebind(pairs, extended), extended, can_extend=can_extend)
     if not draft.entries:
         reasons = "".join(f" For {endpoint}, {reason}." for endpoint, reason in _join_reasons(draft).items())
         raise ConfigurationError(
@@ -137,6 +138,33 @@ def _draft(
             next_action="load a schema for this data, or name each file after its kind, as in devices.csv",
         )
     return draft, complete_extension(proposed, draft.entries, extended)
+
+
+def _pair(
+    inventory: Inventory, tables: Sequence[Table], schema: Schema, overrides: Overrides, *, can_extend: bool
+) -> list[Pair]:
+    pairs = pair_tables(tables, schema, inventory, overrides, can_extend=can_extend)
+    return [replace(pair, table=describe_columns(inventory, pair.table)) for pair in pairs]
+
+
+def _list_homeless(
+    inventory: Inventory, tables: Sequence[Table], pairs: Sequence[Pair], overrides: Overrides
+) -> list[Table]:
+    """Return the tables that have rows but no kind. LAGs need none, as they go where the other interfaces go."""
+    paired = {(pair.table.endpoint, pair.table.name) for pair in pairs}
+    has_remainder = {table.endpoint for table in tables if table.is_remainder}
+    homeless = []
+    for table in tables:
+        joins_remainder = table.endpoint in has_remainder and not table.is_remainder and overrides.get(table) is None
+        is_open = (table.endpoint, table.name) not in paired and not overrides.excludes(table) and not joins_remainder
+        if is_open and table.endpoint in inventory.counts and inventory.read_if_possible(table.endpoint):
+            homeless.append(table)
+    return homeless
+
+
+def _rebind(pairs: Sequence[Pair], schema: Schema) -> list[Pair]:
+    """Return the pairs with their kinds as an extended schema defines them."""
+    return [replace(pair, kind=schema.parsed.kinds[pair.kind.kind]) for pair in pairs]
 
 
 def _extend(schema: Schema, extension: Extension) -> Schema:

@@ -12,7 +12,8 @@ import yaml
 
 from ledger.core.text import escape_text
 from producers.scaffold.draft import Constant, DraftEntry, Expression, Field
-from producers.scaffold.extension import Extension
+from producers.scaffold.extension import Addition, Extension
+from producers.scaffold.schema import get_kind
 
 _WIDTH = 120
 
@@ -97,23 +98,36 @@ def render_extension(extension: Extension) -> str:
         "# Load it before the first sync, with `infrahubctl schema load FILE`, and keep it with your schema.",
         'version: "1.0"',
     ]
-    if extension.nodes:
-        lines += ["", "nodes:"]
-    for node in extension.nodes:
-        if "uniqueness_constraints" in node:
-            lines.append("  # Guess: a key, which this kind lacks. Without one, a sync cannot recognise its objects.")
-        lines.append(textwrap.indent(yaml.safe_dump([node], sort_keys=False), "  ").rstrip())
-    if extension.additions:
+    additions = extension.group_additions()
+    for section, definitions in (("generics", extension.generics), ("nodes", extension.nodes)):
+        if definitions:
+            lines += ["", f"{section}:"]
+        for definition in definitions:
+            if "label" not in definition:
+                lines.append(
+                    "  # Guess: a key, which this kind lacks. Without one, a sync cannot recognise its objects."
+                )
+            for position, (name, value) in enumerate(definition.items()):
+                text = _render_inline(value) if isinstance(value, list) else _render_scalar(value)
+                lines.append(f"  {' ' if position else '-'} {name}: {text}")
+            lines += _render_additions(additions.pop(get_kind(definition), {}), indent=4)
+    if additions:
         lines += ["", "extensions:", "  nodes:"]
-    for kind, sections in extension.group_additions().items():
-        lines.append(f"    - kind: {kind}")
-        for section, additions in sections.items():
-            lines.append(f"      {section}:")
-            for addition in additions:
-                text = yaml.safe_dump([addition.definition], sort_keys=False, allow_unicode=True)
-                lines += _render_comments([addition.comment], indent=8)
-                lines.append(textwrap.indent(text, " " * 8).rstrip())
+    for kind, sections in additions.items():
+        lines += [f"    - kind: {kind}", *_render_additions(sections, indent=6)]
     return "\n".join([*lines, ""])
+
+
+def _render_additions(sections: Mapping[str, Sequence[Addition]], *, indent: int) -> Iterator[str]:
+    margin = " " * indent
+    for section, additions in sections.items():
+        yield f"{margin}{section}:"
+        for addition in additions:
+            yield from _render_comments([addition.comment], indent=indent + 2)
+            text = yaml.safe_dump(
+                addition.definition, default_flow_style=True, sort_keys=False, allow_unicode=True, width=_WIDTH - 30
+            )
+            yield f"{margin}  - {textwrap.indent(text, margin + '    ').strip()}"
 
 
 def _render_comments(comments: Iterable[str], *, indent: int) -> Iterator[str]:
@@ -126,5 +140,5 @@ def _render_inline(value: Mapping[str, Any] | list[Any]) -> str:
     return yaml.safe_dump(value, default_flow_style=True, sort_keys=False, allow_unicode=True, width=math.inf).strip()
 
 
-def _render_scalar(text: str) -> str:
-    return _render_inline([text])[1:-1]
+def _render_scalar(value: Any) -> str:
+    return _render_inline([value])[1:-1]

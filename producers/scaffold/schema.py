@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import json
 import re
 from collections.abc import Mapping
 from typing import Any
@@ -15,6 +16,8 @@ Document = Mapping[str, Any]
 SYSTEM_RELATIONSHIPS = ("Group", "Profile", "Template")
 _SYSTEM_NAMESPACES = ("Core", "Internal", "Lineage")
 _RESTATED = ("name", "namespace", "inherit_from", "branch", "generate_profile", "generate_template")
+_RESTATED_OF_RELATIONSHIP = ("name", "peer", "kind", "cardinality", "identifier", "direction", "max_count")
+_PATH_SETTINGS = ("human_friendly_id", "uniqueness_constraints", "display_label", "display_labels", "order_by")
 _BUILT_IN_KINDS = ("BuiltinTag", "IpamNamespace")
 
 
@@ -24,14 +27,9 @@ class Schema:
     def __init__(self, document: Document) -> None:
         self.document = document
         self.parsed = parse_schema(document)
-        self._definitions = {_get_kind(item): item for item in (*document["nodes"], *document["generics"])}
-        names = [_get_kind(item) for item in document["nodes"] if item["namespace"] not in _SYSTEM_NAMESPACES]
+        self._definitions = {get_kind(item): item for item in (*document["nodes"], *document["generics"])}
+        names = [get_kind(item) for item in document["nodes"] if item["namespace"] not in _SYSTEM_NAMESPACES]
         self.kinds = [self.parsed.kinds[name] for name in sorted(names)]
-
-    @property
-    def is_empty(self) -> bool:
-        """Whether it has only the kinds that every Infrahub has."""
-        return all(map(is_built_in, self.kinds))
 
     def get_namespace(self, kind: Kind) -> str:
         """Return a kind's namespace, such as ``Dcim``."""
@@ -73,12 +71,48 @@ class Schema:
         definition = self._definitions[kind.kind]
         return {name: definition[name] for name in _RESTATED if name in definition}
 
-    def find_definer(self, kind: Kind, attribute: str) -> str:
-        """Return the generic from which a kind inherits an attribute, or else the kind."""
-        if not kind.attributes[attribute].inherited:
+    def restate_relationship(self, kind: str, name: str) -> dict[str, Any]:
+        """Return the settings that Infrahub resets if a file defines a relationship without them."""
+        definition = self._get_field(kind, name)
+        return {setting: definition[setting] for setting in _RESTATED_OF_RELATIONSHIP if definition.get(setting)}
+
+    def find_definer(self, kind: Kind, field: str) -> str:
+        """Return the generic from which a kind inherits a field, or else the kind."""
+        if not self._get_field(kind.kind, field).get("inherited"):
             return kind.kind
         generics = [self.parsed.kinds[name] for name in reversed(kind.inherit_from) if name in self.parsed.kinds]
-        return next((generic.kind for generic in generics if attribute in generic.attributes), kind.kind)
+        definers = (generic.kind for generic in generics if field in (*generic.attributes, *generic.relationships))
+        return next(definers, kind.kind)
+
+    def find_common_parent(self, kind: Kind, relationship: Relationship) -> str | None:
+        """Return the relationship in which both ends of another must have the same peer, if either end says so."""
+        ends = [self._get_field(kind.kind, relationship.name)]
+        for peer in self.parsed.concrete_kinds(relationship.peer):
+            reverse = self.parsed.find_reverse(relationship, peer)
+            if reverse is not None and peer in self._definitions:
+                ends.append(self._get_field(peer, reverse.name))
+        return next((end["common_parent"] for end in ends if end.get("common_parent")), None)
+
+    def must_stay_mandatory(self, kind: str, name: str) -> bool:
+        """Return whether Infrahub needs a relationship to be mandatory: for a parent, a key, a label or a template."""
+        if self._get_field(kind, name).get("kind") in ("Parent", "Hierarchy"):
+            return True
+        for user in {kind, *self.parsed.concrete_kinds(kind)}.intersection(self._definitions):
+            definition = self._definitions[user]
+            settings = [definition.get(setting) for setting in _PATH_SETTINGS]
+            settings += [attribute.get("computed_attribute") for attribute in definition["attributes"]]
+            if re.search(rf'\b{name}(__|")', json.dumps(settings)):
+                return True
+        return False
+
+    def is_hierarchical(self, generic: str) -> bool:
+        """Return whether a generic gives its kinds a parent and children."""
+        return bool(self._definitions[generic].get("hierarchical"))
+
+    def accepts_namespace(self, generic: str, namespace: str) -> bool:
+        """Return whether the kinds of a namespace may inherit from a generic."""
+        restricted = self._definitions[generic].get("restricted_namespaces")
+        return restricted is None or namespace in restricted
 
     def _get_field(self, kind: str, name: str) -> Document:
         definition = self._definitions[kind]
@@ -111,36 +145,94 @@ def list_writable_relationships(kind: Kind) -> list[Relationship]:
     return relationships
 
 
-def _get_kind(definition: Document) -> str:
+def get_kind(definition: Document) -> str:
+    """Return the name of the kind or generic that a schema file defines."""
     return f"{definition['namespace']}{definition['name']}"
+
+
+# Loading an extension, as Infrahub would
+
+_INHERITED_SETTINGS = ("human_friendly_id", "uniqueness_constraints", "display_label", "default_filter", "order_by")
 
 
 def apply_extension(document: Document, extension: Document) -> dict[str, Any]:
     """Return a response of ``GET /api/schema`` as it will be after loading an extension of ours."""
-    nodes = {_get_kind(node): node for node in document["nodes"]}
+    generics = {get_kind(generic): generic for generic in document["generics"]}
+    for generic in extension.get("generics", ()):
+        generics.setdefault(get_kind(generic), _complete_definition(generic))
+
+    nodes = {get_kind(node): node for node in document["nodes"]}
     for node in extension.get("nodes", ()):
-        kind = _get_kind(node)
-        nodes[kind] = nodes.get(kind, {"kind": kind, "inherit_from": [], "relationships": []}) | node
-    extended = {**document, "nodes": list(nodes.values()), "generics": list(document["generics"])}
+        kind = get_kind(node)
+        if kind in nodes:  # It gets a key, or the file was loaded before.
+            settings = {name: value for name, value in node.items() if name not in ("attributes", "relationships")}
+            nodes[kind] = _extend_definition({**nodes[kind], **settings}, node, is_heir=False)
+        else:
+            nodes[kind] = _inherit(_complete_definition(node), generics)
+
     for change in extension.get("extensions", {}).get("nodes", ()):
-        for definitions in (extended["nodes"], extended["generics"]):
-            for index, definition in enumerate(definitions):
+        for definitions in (nodes, generics):
+            for kind, definition in definitions.items():
                 is_heir = change["kind"] in (definition.get("inherit_from") or ())
-                if is_heir or _get_kind(definition) == change["kind"]:
-                    definitions[index] = _extend_definition(definition, change, is_heir=is_heir)
-    return extended
+                if is_heir or kind == change["kind"]:
+                    definitions[kind] = _extend_definition(definition, change, is_heir=is_heir)
+    return {**document, "nodes": list(nodes.values()), "generics": list(generics.values())}
+
+
+def _complete_definition(stated: Document) -> dict[str, Any]:
+    definition = {"kind": get_kind(stated), "inherit_from": [], "attributes": [], **copy.deepcopy(dict(stated))}
+    definition["relationships"] = list(map(_complete_relationship, stated.get("relationships", ())))
+    return definition
+
+
+def _complete_relationship(stated: Document) -> dict[str, Any]:
+    return {"on_delete": "cascade", **stated} if stated.get("kind") == "Component" else dict(stated)
+
+
+def _inherit(node: dict[str, Any], generics: Mapping[str, Document]) -> dict[str, Any]:
+    """Add to a new node what it gets from its generics, and return it."""
+    for name in node["inherit_from"]:
+        generic = generics[name]
+        for setting in _INHERITED_SETTINGS:
+            node[setting] = node.get(setting) or generic.get(setting)
+        for section in ("attributes", "relationships"):
+            own = {field["name"] for field in node[section]}
+            for field in generic[section]:
+                if field["name"] not in own and field.get("kind") not in ("Profile", "Hierarchy"):
+                    node[section].append({**field, "id": None, "inherited": True})
+        if generic.get("hierarchical"):
+            node |= {"hierarchy": name, "parent": name, "children": name}
+            node["relationships"] += _define_hierarchy(name)
+    return node
+
+
+def _define_hierarchy(generic: str) -> list[dict[str, Any]]:
+    shared = {"peer": generic, "kind": "Hierarchy", "identifier": "parent__child", "hierarchical": generic}
+    settings = {**shared, "optional": True, "read_only": generic == "BuiltinIPPrefix"}
+    return [
+        {"name": "parent", "cardinality": "one", "direction": "outbound", **settings},
+        {"name": "children", "cardinality": "many", "direction": "inbound", **settings},
+    ]
 
 
 def _extend_definition(definition: Document, change: Document, *, is_heir: bool) -> dict[str, Any]:
-    extended = copy.deepcopy(dict(definition))
-    extended["relationships"] += change.get("relationships", ())
-    attributes = {attribute["name"]: attribute for attribute in extended["attributes"]}
-    for added in change.get("attributes", ()):
-        known = attributes.get(added["name"])
-        if known is None:
-            extended["attributes"].append(added)
-            continue
-        is_overridden = is_heir and not known.get("inherited")
-        if not is_overridden:
-            known["choices"] = [*known["choices"], *added["choices"]]  # Infrahub merges the choices.
+    extended = dict(definition)
+    for section in ("attributes", "relationships"):
+        fields = {field["name"]: field for field in definition[section]}
+        for stated in change.get(section, ()):
+            known = fields.get(stated["name"])
+            if known is None:
+                fields[stated["name"]] = {**_complete_relationship(stated), "inherited": is_heir}
+            elif not is_heir or known.get("inherited"):  # An heir can override the field of its generic.
+                fields[stated["name"]] = {**known, **stated, **_merge_choices(known, stated)}
+        extended[section] = list(fields.values())
     return extended
+
+
+def _merge_choices(known: Document, stated: Document) -> dict[str, Any]:
+    if not stated.get("choices"):
+        return {}
+    choices = {choice["name"]: choice for choice in known.get("choices") or ()}
+    for choice in stated["choices"]:
+        choices.setdefault(choice["name"], choice)
+    return {"choices": list(choices.values())}

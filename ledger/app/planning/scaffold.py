@@ -33,7 +33,6 @@ from producers.sources import Source, close_source, get_location, open_source
 from producers.sources.context import SourceContext
 
 EXTENSION_FILE = "schema-extension.yml"
-SCHEMA_LIBRARY = "https://github.com/opsmill/schema-library"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -72,7 +71,7 @@ async def write_scaffold(settings: Settings, options: InitOptions, report_progre
     """Read the source and the destination, and create the configuration and its schema extension.
 
     Raises:
-        ConfigurationError: A file exists, Infrahub has no schema or refuses the extension, or nothing fits its schema.
+        ConfigurationError: A file exists, Infrahub refuses the extension, or nothing fits its schema.
         UsageError: A setting is a credential, or a pair names a table or a kind that does not exist.
         ApplyLedgerError: The source or the destination cannot be read, or a file cannot be written.
     """
@@ -89,12 +88,6 @@ async def write_scaffold(settings: Settings, options: InitOptions, report_progre
         infrahub = build_infrahub_settings(settings, destination)
         async with open_gateway(infrahub, timeout=infrahub.read_timeout) as gateway:
             schema = Schema(await gateway.fetch_schema_document())
-            if schema.is_empty:
-                raise ConfigurationError(
-                    f"Infrahub at {destination.binding} has no schema yet.",
-                    next_action=f"get OpsMill's schema library from {SCHEMA_LIBRARY}, load its base and the "
-                    "extensions that you need with `infrahubctl schema load`, and run init again",
-                )
             header = _build_header(options, source, destination.binding)
             inventory = await asyncio.to_thread(Inventory, source, load_catalog(options.source), count_row)
             scaffold = await build_scaffold(

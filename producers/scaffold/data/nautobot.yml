@@ -1,16 +1,22 @@
 # What scaffolding knows about Nautobot 2 and 3. See Catalog in catalog.py. Other endpoints and columns are matched by
 # name.
 title: Nautobot
+prefix: nautobot
 
 ignored_endpoints: [users.*, extras.*, ui.*, dcim.connected-device, "*-connections", dcim.location-types,
-                    "*-assignments", ipam.ip-address-to-interface, dcim.cables-to-cable-terminations]
+                    "*-assignments", ipam.ip-address-to-interface, dcim.cables-to-cable-terminations,
+                    apps.*, data-validation.*, "*[-._/]log", "*[-._/]logs", "*[-._/]users"]
 ignored_columns: [id, url, display, object_type, natural_slug, notes_url, created, last_updated, "*_count", tree_depth,
-                  tagged_items, content_types, location_type, cable, cable_peer*, connected_endpoint*, ip_addresses,
-                  termination*, circuit_termination_*, host, mask_length, ip_version, network, broadcast,
-                  prefix_length, nat_outside_list, prefixes, "*_unit"]
+                  tagged_items, content_types, cable, cable_peer*, connected_endpoint*, ip_addresses,
+                  "termination_[ab]*", circuit_termination_*, host, mask_length, ip_version, network, broadcast,
+                  prefix_length, nat_outside_list, prefixes, config_context, local_config_context_*]
+owners: [device, virtual_machine, device_type, power_panel, circuit, provider, location, manufacturer]
 
-# The definition of a column that a table lists without one.
+# The definition of a column that a table lists without one, or does not list.
 columns:
+  description: {type: text}
+  comments: {type: longtext}
+  location_type: {peers: [dcim.location-types], choices: []}
   u_height: {quantity: height, unit: U, is_usual_unit: true}
   outer_width: &outer {quantity: length, unit_column: outer_unit.value}
   outer_depth: *outer
@@ -24,7 +30,9 @@ columns:
   location: {peers: [dcim.locations], peer_type: location.location_type.id, fields: [site, parent, scope]}
   locations: {peers: [dcim.locations], peer_type: location_type.id, many: true, fields: [site, scope]}
   device: {peers: [dcim.devices]}
-  primary_ip: {value: primary_ip4 or primary_ip6, peers: [ipam.ip-addresses]}
+  primary_ip: {value: primary_ip4 or primary_ip6, peers: [ipam.ip-addresses], derived: true}
+  primary_ip4: &address {peers: [ipam.ip-addresses]}
+  primary_ip6: *address
   namespace: {peers: [ipam.namespaces], fields: [ip_namespace]}
   untagged_vlan: {peers: [ipam.vlans]}
   tagged_vlans: {peers: [ipam.vlans], many: true}
@@ -35,9 +43,12 @@ tables:
   - {name: tag, endpoint: extras.tags, columns: {name, description}}
   - name: tenant group
     endpoint: tenancy.tenant-groups
+    namespace: Organization
     columns: {name, description, parent: {peers: [tenancy.tenant-groups], fields: [parent_group]}}
   - name: tenant
     endpoint: tenancy.tenants
+    namespace: Organization
+    key: [name]
     columns: {name, description, tags, tenant_group: {peers: [tenancy.tenant-groups], fields: [group]}}
   - {name: manufacturer, endpoint: dcim.manufacturers, columns: {name, description}}
   - {name: provider, endpoint: circuits.providers, columns: {name, tags}}
@@ -46,6 +57,7 @@ tables:
   - name: location
     endpoint: dcim.locations
     per_location_type: true
+    key: [name]
     guesses: [site, location]
     qualified: ["(parent.name ~ '/' if parent else '') ~ $name"]
     columns:
@@ -59,9 +71,10 @@ tables:
       {name, facility_id, serial, asset_tag, u_height, outer_width, outer_depth, status, role, location, tenant, tags,
        width: {choices: [], quantity: length, unit: in, is_usual_unit: true}}
 
-  - {name: platform, endpoint: dcim.platforms, columns: {name, description, manufacturer}}
+  - {name: platform, endpoint: dcim.platforms, key: [name], columns: {name, description, manufacturer}}
   - name: device type
     endpoint: dcim.device-types
+    key: [model]
     qualified: ["manufacturer.name ~ ' ' ~ $name"]
     columns: {model: {fields: [name]}, part_number, u_height, is_full_depth, manufacturer, tags}
   - name: device role
@@ -71,6 +84,7 @@ tables:
   - {name: virtual chassis, endpoint: dcim.virtual-chassis, columns: {name, domain, tags}}
   - name: device
     endpoint: dcim.devices
+    key: [name]
     unnamed: "'device-' ~ id"
     qualified: ["$name ~ ' (' ~ location.name ~ ')'"]
     columns:
@@ -83,6 +97,7 @@ tables:
   - {name: vlan group, endpoint: ipam.vlan-groups, columns: {name, description, location}}
   - name: vlan
     endpoint: ipam.vlans
+    key: [nautobot_id]
     qualifies_all: true
     qualified:
       - "(vlan_group.name if vlan_group else locations | map(attribute='name') | min | default('global')) ~ '/' ~ $name"
@@ -105,6 +120,7 @@ tables:
         value: "name | select('in', '0123456789') | join | int"
         fields: [lag_id, lag_number]
         guess: the digits of the name
+        derived: true
   - name: virtual interface
     endpoint: dcim.interfaces
     where: {column: type.value, values: [virtual, bridge]}
@@ -117,11 +133,7 @@ tables:
     guesses: [interface l3, interface l2]
     columns:
       <<: *interface
-      # Schemas usually require a LAG's members to be on its own device.
-      lag:
-        value: "lag if lag and lag.device and device and lag.device.id == device.id else none"
-        peers: [dcim.interfaces]
-        fields: [bundle]
+      lag: {peers: [dcim.interfaces], fields: [bundle]}
   - {name: console port, endpoint: dcim.console-ports, columns: &port {name, device, label, description, type, tags}}
   - {name: power port, endpoint: dcim.power-ports, columns: *port}
   - {name: power outlet, endpoint: dcim.power-outlets, columns: *port}
@@ -130,11 +142,13 @@ tables:
 
   - name: cluster
     endpoint: virtualization.clusters
+    key: [name]
     columns:
       {name, location, tenant, tags, cluster_group: {peers: [virtualization.cluster-groups], fields: [group]},
        cluster_type: {peers: [virtualization.cluster-types], choices: [], fields: [type, technology]}}
   - name: virtual machine
     endpoint: virtualization.virtual-machines
+    key: [name]
     qualified: ["$name ~ ' (' ~ cluster.name ~ ')'"]
     columns:
       {name, status, role, platform, primary_ip, tenant, tags, vcpus, memory: {quantity: memory, unit: MB},
@@ -150,19 +164,25 @@ tables:
   - {name: namespace, endpoint: ipam.namespaces, columns: {name, description}}
   - name: vrf
     endpoint: ipam.vrfs
+    key: [name]
     qualified: ["namespace.name ~ '/' ~ $name"]
     columns:
       {name, description, rd, namespace, tenant, tags, import_targets: {peers: [ipam.route-targets], many: true},
        export_targets: {peers: [ipam.route-targets], many: true}}
   - name: prefix
     endpoint: ipam.prefixes
+    generic: BuiltinIPPrefix
+    key: [ip_namespace, prefix]
     columns:
       {prefix: {fields: [network, cidr]}, description, status, role, namespace, locations, tenant, tags,
-       is_pool: {value: "type.value == 'pool'"}, vlan: {peers: [ipam.vlans]}, vrfs: {peers: [ipam.vrfs], many: true}}
+       is_pool: {value: "type.value == 'pool'", derived: true}, parent: {derived: true},
+       vlan: {peers: [ipam.vlans]}, vrfs: {peers: [ipam.vrfs], many: true}}
   - name: ip address
     endpoint: ipam.ip-addresses
+    generic: BuiltinIPAddress
+    key: [ip_namespace, address]
     columns:
-      {address: {fields: [ip]}, description, dns_name, status, role, tenant, tags,
+      {address: {fields: [ip]}, description, dns_name, status, role, tenant, tags, parent: {derived: true},
        namespace: {value: parent.namespace, peers: [ipam.namespaces], fields: [ip_namespace]},
        interfaces: {value: interfaces + vm_interfaces, peers: [dcim.interfaces, virtualization.interfaces],
                     peer_type: object_type, many: true, fields: [port, assigned_to]}}
@@ -170,12 +190,14 @@ tables:
   - {name: circuit type, endpoint: circuits.circuit-types, columns: {name, description}}
   - name: circuit
     endpoint: circuits.circuits
+    key: [cid]
     qualified: ["provider.name ~ '/' ~ $name"]
     columns:
       {cid: {fields: [name]}, description, status, provider, tenant, tags, commit_rate: {quantity: speed, unit: kbps},
        circuit_type: {peers: [circuits.circuit-types], choices: [], fields: [type]}}
   - name: circuit termination
     endpoint: circuits.circuit-terminations
+    key: [circuit, term_side]
     columns:
       {description, xconnect_id, tags, circuit: {peers: [circuits.circuits]}, port_speed: {quantity: speed, unit: kbps},
        upstream_speed: {quantity: speed, unit: kbps},
@@ -186,7 +208,7 @@ tables:
     unnamed: "'#' ~ id"
     columns:
       {label: {fields: [name]}, status, tags,
-       color: {value: color,
+       color: {value: color, is_open_ended: true,
                choices: [aa1409, f44336, e91e63, ffe4e1, ff66ff, 9c27b0, 673ab7, 3f51b5, 2196f3, 03a9f4, 00bcd4, "009688",
                          00ffff, 2f6a31, 4caf50, 8bc34a, cddc39, ffeb3b, ffc107, ff9800, ff5722, "795548", c0c0c0,
                          9e9e9e, 607d8b, "111111", ffffff]},
@@ -197,4 +219,5 @@ tables:
        terminations: {value: "[termination_a, termination_b] | select | list", many: true, peer_type: object_type,
                       fields: [connected_endpoints, endpoints, ends],
                       peers: [dcim.interfaces, dcim.front-ports, dcim.rear-ports, dcim.console-ports, dcim.power-ports,
-                              dcim.power-outlets, circuits.circuit-terminations]}}
+                              dcim.console-server-ports, dcim.power-outlets, dcim.power-feeds,
+                              circuits.circuit-terminations]}}

@@ -1,16 +1,25 @@
 # What scaffolding knows about NetBox 4. See Catalog in catalog.py. Other endpoints and columns are matched by name.
 title: NetBox
+prefix: netbox
 foreign_endpoints: {extras.statuses: Nautobot}
 
 ignored_endpoints: [core.*, users.*, extras.*, dcim.connected-device, dcim.cable-terminations,
-                    dcim.module-type-profiles]
+                    dcim.module-type-profiles, "*[-._/]log", "*[-._/]logs", "*[-._/]users"]
+# Config contexts are free-form, and often hold secrets.
 ignored_columns: [id, url, display, display_url, slug, created, last_updated, _*, "*_count", count_*, family, children,
-                  scope_type, scope_id, assigned_object_*, termination_*, cable, cable_end, link_peers*, members,
-                  connected_endpoints*, config_context, primary_ip4, primary_ip6, primary_mac_address, mac_addresses,
-                  bridge_interfaces, nat_outside, allocated_*, utilization, tagged_items, total_vlan_ids, "*_unit"]
+                  scope_type, scope_id, assigned_object_*, termination_type, termination_id, "termination_[az]", cable,
+                  cable_end, link_peers*, members, connected_endpoints*, config_context, local_context_data,
+                  mac_addresses, bridge_interfaces, nat_outside, allocated_vcpus, allocated_memory, allocated_disk,
+                  utilization, tagged_items, total_vlan_ids, front_ports, rear_ports, installed_module,
+                  is_*_compatible, l2vpn_termination, wireless_link]
+owners: [device, virtual_machine, device_type, power_panel, circuit, virtual_circuit, provider, site, manufacturer]
 
-# The definition of a column that a table lists without one.
+# The definition of a column that a table lists without one, or does not list.
 columns:
+  slug: {derived: true}
+  description: {type: text}
+  comments: {type: longtext}
+  prefix: {type: network}
   tags: {peers: [extras.tags], many: true}
   tenant: {peers: [tenancy.tenants]}
   manufacturer: {peers: [dcim.manufacturers]}
@@ -20,13 +29,16 @@ columns:
   rack: {peers: [dcim.racks], fields: [location]}
   location: {peers: [dcim.locations], fields: [parent, room, row]}
   site: {peers: [dcim.sites], fields: [location, parent]}
-  scope:
-    peers: [dcim.sites, dcim.locations, dcim.regions, dcim.site-groups, dcim.racks]
+  scope: &scope
+    peers: [dcim.sites, dcim.locations, dcim.regions, dcim.site-groups]
     peer_type: scope_type
     fields: [site, location]
   device: {peers: [dcim.devices]}
   device_type: {peers: [dcim.device-types], fields: [model, type]}
-  primary_ip: {peers: [ipam.ip-addresses]}
+  primary_ip: {peers: [ipam.ip-addresses], derived: true}
+  primary_ip4: &address {peers: [ipam.ip-addresses]}
+  primary_ip6: *address
+  oob_ip: *address
   vrf: {peers: [ipam.vrfs], fields: [ip_namespace]}
   vlan: {peers: [ipam.vlans]}
   untagged_vlan: {peers: [ipam.vlans]}
@@ -34,8 +46,10 @@ columns:
   mode: {choices: [access, tagged, tagged-all, q-in-q], fields: [l2_mode, switchport_mode]}
   type: {choices: [], fields: [port_type, interface_type]}
   u_height: {quantity: height, unit: U, is_usual_unit: true, fractional: true}
-  weight: &weight {quantity: weight, unit_column: weight_unit.value}
-  max_weight: *weight
+  weight: {quantity: weight, unit_column: weight_unit.value, fractional: true}
+  max_weight: {quantity: weight, unit_column: weight_unit.value}
+  weight_unit: {choices: [kg, g, lb, oz]}
+  outer_unit: {choices: [mm, in]}
   outer_width: &outer {quantity: length, unit_column: outer_unit.value}
   outer_height: *outer
   outer_depth: *outer
@@ -44,19 +58,28 @@ tables:
   - {name: tag, endpoint: extras.tags, columns: {name, description}}
   - name: tenant group
     endpoint: tenancy.tenant-groups
+    namespace: Organization
     columns: {name, slug, description, parent: {peers: [tenancy.tenant-groups], fields: [parent_group]}}
   - name: tenant
     endpoint: tenancy.tenants
+    namespace: Organization
+    key: [name]
     columns: {name, slug, description, tags, group: {peers: [tenancy.tenant-groups], fields: [tenant_group]}}
   - {name: manufacturer, endpoint: dcim.manufacturers, columns: {name, slug, description, tags}}
   - {name: provider, endpoint: circuits.providers, columns: {name, slug, description, tags}}
   - {name: rir, endpoint: ipam.rirs, columns: {name, slug, description, is_private, tags}}
-  - {name: asn, endpoint: ipam.asns, columns: {asn: {fields: [number]}, description, rir, tenant, tags}}
+  - {name: asn, endpoint: ipam.asns, key: [asn], columns: {asn: {fields: [number]}, description, rir, tenant, tags}}
 
-  - name: region
-    endpoint: dcim.regions
-    columns: {name, slug, description, tags, parent: {peers: [dcim.regions]}}
-  - {name: site group, endpoint: dcim.site-groups, columns: {name, slug, description, tags}}
+  - name: contact assignment
+    endpoint: tenancy.contact-assignments
+    columns:
+      object:
+        peer_type: object_type
+        peers: [dcim.regions, dcim.site-groups, dcim.sites, dcim.locations, dcim.racks, dcim.devices, dcim.manufacturers,
+                dcim.power-panels, tenancy.tenants, circuits.providers, circuits.circuits, virtualization.clusters,
+                virtualization.virtual-machines]
+
+  # Where sites and regions share a key, the earlier table keeps its names.
   - name: site
     endpoint: dcim.sites
     guesses: [location]
@@ -65,6 +88,12 @@ tables:
        status: {choices: [planned, staging, active, decommissioning, retired]},
        region: {peers: [dcim.regions], fields: [parent]}, group: {peers: [dcim.site-groups], fields: [site_group]},
        asns: {peers: [ipam.asns], many: true}}
+  - name: region
+    endpoint: dcim.regions
+    key: [name]
+    qualified: ["(parent.name ~ '/' if parent else '') ~ $name"]
+    columns: {name, slug, description, tags, parent: {peers: [dcim.regions]}}
+  - {name: site group, endpoint: dcim.site-groups, columns: {name, slug, description, tags}}
   - name: location
     endpoint: dcim.locations
     qualified: ["site.slug ~ '/' ~ $name"]
@@ -86,10 +115,12 @@ tables:
 
   - name: platform
     endpoint: dcim.platforms
+    key: [name]
     qualified: ["(manufacturer.name ~ ' ' if manufacturer else '') ~ $name"]
     columns: {name, slug, description, manufacturer, tags}
   - name: device type
     endpoint: dcim.device-types
+    key: [model]
     qualified: ["manufacturer.name ~ ' ' ~ $name"]
     columns:
       {model: {fields: [name]}, slug, description, part_number, u_height, is_full_depth, weight, manufacturer, tags,
@@ -98,22 +129,29 @@ tables:
   - {name: virtual chassis, endpoint: dcim.virtual-chassis, columns: {name, description, domain, tags}}
   - name: device
     endpoint: dcim.devices
+    key: [name]
     unnamed: "'device-' ~ id"
     qualified: ["$name ~ ' (' ~ site.slug ~ ')'"]
     columns:
       {name, description, serial, asset_tag, device_type, platform, rack, location, site, primary_ip, tenant, tags,
-       manufacturer: {value: device_type.manufacturer, peers: [dcim.manufacturers]},
+       manufacturer: {value: device_type.manufacturer, peers: [dcim.manufacturers], derived: true},
        position: {quantity: rack position, unit: U, is_usual_unit: true, fractional: true,
                   fields: [rack_position, rack_unit]},
        face: {choices: [front, rear]},
        status: {choices: [offline, active, planned, staged, failed, inventory, decommissioning]},
        role: {peers: [dcim.device-roles], choices: [], fields: [device_role, function]},
-       virtual_chassis: {peers: [dcim.virtual-chassis]}, parent_device: {peers: [dcim.devices]}}
+       virtual_chassis: {peers: [dcim.virtual-chassis]}, parent_device: {peers: [dcim.devices], derived: true}}
 
-  - {name: vlan group, endpoint: ipam.vlan-groups, columns: {name, slug, description, scope, tenant, tags}}
+  - name: vlan group
+    endpoint: ipam.vlan-groups
+    columns:
+      {name, slug, description, tenant, tags,
+       scope: {<<: *scope, peers: [dcim.sites, dcim.locations, dcim.regions, dcim.site-groups, dcim.racks,
+                                   virtualization.clusters, virtualization.cluster-groups]}}
   - {name: ipam role, endpoint: ipam.roles, columns: {name, slug, description}}
   - name: vlan
     endpoint: ipam.vlans
+    key: [netbox_id]
     qualifies_all: true
     qualified:
       - "(group.slug if group else site.slug if site else 'global') ~ '/' ~ $name"
@@ -134,12 +172,13 @@ tables:
       <<: &interface
         {name, device, label, description, type, enabled, mgmt_only, mtu, mac_address, mode, untagged_vlan,
          tagged_vlans, tags, speed: {quantity: speed, unit: kbps}, vrf: {peers: [ipam.vrfs]},
-         status: &enabled {value: "'active' if enabled else 'disabled'", choices: [active, disabled]},
+         status: &enabled {value: "'active' if enabled else 'disabled'", choices: [active, disabled], derived: true},
          parent: {peers: [dcim.interfaces], fields: [parent_interface]}}
       bundle_number:
         value: "name | select('in', '0123456789') | join | int"
         fields: [lag_id, lag_number]
         guess: the digits of the name
+        derived: true
   - name: virtual interface
     endpoint: dcim.interfaces
     where: {column: type.value, values: [virtual, bridge]}
@@ -152,8 +191,7 @@ tables:
     guesses: [interface l3, interface l2]
     columns:
       <<: *interface
-      # Schemas usually require a LAG's members to be on its own device.
-      lag: {value: "lag if lag and lag.device.id == device.id else none", peers: [dcim.interfaces], fields: [bundle]}
+      lag: {peers: [dcim.interfaces], fields: [bundle]}
   - {name: console port, endpoint: dcim.console-ports, columns: &port {name, device, label, description, type, tags}}
   - {name: power port, endpoint: dcim.power-ports, columns: *port}
   - {name: power outlet, endpoint: dcim.power-outlets, columns: *port}
@@ -163,15 +201,20 @@ tables:
     columns:
       <<: *port
       # NetBox 4.5 replaced rear_port by a list.
-      rear_port:
+      rear_port: &rear_port
         value: "rear_port if rear_port is defined else {'id': rear_ports[0].rear_port} if rear_ports else none"
         peers: [dcim.rear-ports]
-      rear_port_position:
+      rear_port_position: &rear_port_position
+        type: integer
         value: >-
           rear_port_position if rear_port is defined else rear_ports[0].rear_port_position if rear_ports else none
+  - name: front port template
+    endpoint: dcim.front-port-templates
+    columns: {rear_port: {<<: *rear_port, peers: [dcim.rear-port-templates]}, rear_port_position: *rear_port_position}
 
   - name: cluster
     endpoint: virtualization.clusters
+    key: [name]
     columns:
       {name, description, scope, tenant, tags,
        status: {choices: [planned, staging, active, decommissioning, offline]},
@@ -179,6 +222,7 @@ tables:
        group: {peers: [virtualization.cluster-groups], fields: [cluster_group]}}
   - name: virtual machine
     endpoint: virtualization.virtual-machines
+    key: [name]
     guesses: [virtual device]
     qualified: ["$name ~ ' (' ~ (cluster.name if cluster else 'VM') ~ ')'"]
     columns:
@@ -199,26 +243,34 @@ tables:
   - {name: namespace, endpoint: ipam.vrfs, columns: {name}}
   - name: vrf
     endpoint: ipam.vrfs
+    key: [name]
     columns:
       {name, description, rd, enforce_unique, tenant, tags,
-       namespace: {value: "{'id': id, 'url': url}", peers: [ipam.vrfs], fields: [ip_namespace]},
+       namespace: {value: "{'id': id, 'url': url}", peers: [ipam.vrfs], fields: [ip_namespace], derived: true},
        import_targets: {peers: [ipam.route-targets], many: true},
        export_targets: {peers: [ipam.route-targets], many: true}}
-  - {name: aggregate, endpoint: ipam.aggregates, columns: {prefix, description, date_added, rir, tenant, tags}}
+  - name: aggregate
+    endpoint: ipam.aggregates
+    key: [prefix]
+    columns: {prefix, description, date_added, rir, tenant, tags}
   - name: prefix
     endpoint: ipam.prefixes
+    generic: BuiltinIPPrefix
+    key: [ip_namespace, prefix]
     columns:
-      {prefix: {fields: [network, cidr]}, description, is_pool, vrf, scope, vlan, tenant, tags, role: *ipam_role,
+      {prefix: {type: network, fields: [network, cidr]}, description, is_pool, vrf, scope, vlan, tenant, tags, role: *ipam_role,
        status: {choices: [container, active, reserved, deprecated]}}
   - name: ip range
     endpoint: ipam.ip-ranges
     columns:
-      {start_address, end_address, description, vrf, tenant, tags, role: *ipam_role,
+      {start_address: {type: host}, end_address: {type: host}, description, vrf, tenant, tags, role: *ipam_role,
        status: {choices: [active, reserved, deprecated]}}
   - name: ip address
     endpoint: ipam.ip-addresses
+    generic: BuiltinIPAddress
+    key: [ip_namespace, address]
     columns:
-      {address: {fields: [ip]}, description, dns_name, vrf, tenant, tags,
+      {address: {type: host, fields: [ip]}, description, dns_name, vrf, tenant, tags,
        status: {choices: [active, reserved, deprecated, dhcp, slaac]},
        role: {choices: [loopback, secondary, anycast, vip, vrrp, hsrp, glbp, carp]},
        assigned_object: {peers: [dcim.interfaces, virtualization.interfaces], peer_type: assigned_object_type,
@@ -227,26 +279,28 @@ tables:
   - {name: circuit type, endpoint: circuits.circuit-types, columns: {name, slug, description}}
   - name: circuit
     endpoint: circuits.circuits
+    key: [cid]
     qualified: ["provider.slug ~ '/' ~ $name"]
     columns:
       {cid: {fields: [name]}, description, provider, tenant, tags, commit_rate: {quantity: speed, unit: kbps},
-       distance: {quantity: length, unit_column: distance_unit.value},
+       distance: {quantity: length, unit_column: distance_unit.value, fractional: true},
        status: {choices: [planned, provisioning, active, offline, deprovisioning, decommissioned]},
        type: {peers: [circuits.circuit-types], choices: [], fields: [circuit_type]}}
   - name: circuit termination
     endpoint: circuits.circuit-terminations
+    key: [circuit, term_side]
     columns:
       {description, xconnect_id, tags, circuit: {peers: [circuits.circuits]},
        term_side: {value: term_side, choices: [A, Z], fields: [side, name]},
        port_speed: {quantity: speed, unit: kbps}, upstream_speed: {quantity: speed, unit: kbps},
-       termination: {peers: [dcim.sites, dcim.locations, circuits.provider-networks], peer_type: termination_type,
-                     fields: [location, site]}}
+       termination: {peers: [dcim.sites, dcim.locations, dcim.regions, dcim.site-groups, circuits.provider-networks],
+                     peer_type: termination_type, fields: [location, site]}}
   - name: cable
     endpoint: dcim.cables
     unnamed: "'#' ~ id"
     columns:
       {label: {fields: [name]}, description, tenant, tags,
-       color: {value: color,
+       color: {value: color, is_open_ended: true,
                choices: [aa1409, f44336, e91e63, ffe4e1, ff66ff, 9c27b0, 673ab7, 3f51b5, 2196f3, 03a9f4, 00bcd4, "009688",
                          00ffff, 2f6a31, 4caf50, 8bc34a, cddc39, ffeb3b, ffc107, ff9800, ff5722, "795548", c0c0c0,
                          9e9e9e, 607d8b, "111111", ffffff]},
@@ -254,10 +308,12 @@ tables:
               choices: [cat3, cat5, cat5e, cat6, cat6a, cat7, cat7a, cat8, mrj21-trunk, dac-active, dac-passive, coaxial,
                         mmf, mmf-om1, mmf-om2, mmf-om3, mmf-om4, mmf-om5, smf, smf-os1, smf-os2, aoc, power, usb]},
        status: {choices: [connected, planned, decommissioning]},
-       length: {quantity: length, unit_column: length_unit.value}, length_unit: {choices: [km, m, cm, mi, ft, in]},
-       terminations: {value: a_terminations + b_terminations, fields: [connected_endpoints, endpoints, ends],
+       length: {quantity: length, unit_column: length_unit.value, fractional: true},
+       length_unit: {choices: [km, m, cm, mi, ft, in]},
+       terminations: {value: a_terminations + b_terminations, fields: [connected_endpoints, endpoints, ends], derived: true,
                       <<: &ends {many: true, peer_type: object_type,
                                  peers: [dcim.interfaces, dcim.front-ports, dcim.rear-ports, dcim.console-ports,
-                                         dcim.power-ports, dcim.power-outlets, circuits.circuit-terminations]}},
+                                         dcim.console-server-ports, dcim.power-ports, dcim.power-outlets,
+                                         dcim.power-feeds, circuits.circuit-terminations]}},
        a_terminations: {<<: *ends, fields: [a_end, side_a, endpoint_a, interface_a]},
        b_terminations: {<<: *ends, fields: [b_end, side_b, endpoint_b, interface_b, z_end, side_z]}}
