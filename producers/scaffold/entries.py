@@ -8,7 +8,7 @@ Such a draft is also the test of a pair: ``pair_tables`` takes the first of a ta
 
 from __future__ import annotations
 
-from collections.abc import Container, Hashable, Sequence
+from collections.abc import Callable, Hashable, Sequence
 from dataclasses import dataclass, replace
 
 from ledger.core.text import format_count
@@ -18,12 +18,10 @@ from producers.planner.extract.mapping import NAMESPACE_FIELD, has_namespace
 from producers.scaffold.attributes import AttributeMapper
 from producers.scaffold.catalog import Table
 from producers.scaffold.draft import DraftEntry, UnmappableError, has_data
-from producers.scaffold.extension import propose_keys
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.links import LinkMapper
 from producers.scaffold.pairing import Overrides, Pair, choose_pairs, list_candidates
 from producers.scaffold.schema import Schema
-from producers.scaffold.tables import describe_columns
 
 _MAX_LOST_SHARE = 0.1
 """The share of a table's rows that a kind may lose before a new kind is preferred."""
@@ -65,24 +63,11 @@ class Pairing:
         return replace(draft, reasons=reasons, rejected=self.rejected)
 
 
-def pair_tables(
-    tables: Sequence[Table],
-    schema: Schema,
-    inventory: Inventory,
-    overrides: Overrides,
-    *,
-    can_extend: bool,
-    keyable: Container[str] = (),
-) -> Pairing:
-    """Give each table the best kind that it can fill, and describe its columns. A table without one is left out.
-
-    With ``can_extend``, a kind is also rejected if it would lose many rows or need a placeholder for most, because a
-    new kind does neither. ``keyable`` has the kinds that lack a key, and to which the extension can give one.
-    """
-    described = [describe_columns(inventory, table) for table in overrides.exclude(tables)]
+def pair_tables(tables: Sequence[Table], schema: Schema, overrides: Overrides, trial: Trial) -> Pairing:
+    """Give each described table the best of the schema's kinds that passes the trial. One without any is left out."""
     settled, open_tables = [], []
-    for table in described:
-        if kind := overrides.find_settled_kind(table, schema, inventory.catalog):
+    for table in tables:
+        if kind := overrides.find_settled_kind(table):
             settled.append(Pair(table, kind, is_exclusive=not table.shares_kind, is_settled=True))
         elif overrides.get(table) is None:
             open_tables.append(table)
@@ -90,32 +75,31 @@ def pair_tables(
     ranked = list_candidates(open_tables, schema, settled)
     candidates = [pair for pair in ranked if not pair.doubt]
     rejected: list[Pair] = []
-    trial = _Trial(inventory, schema, keyable, can_extend=can_extend)
     while True:
         # The user may give one kind to several tables, so settled pairs never displace each other.
         guessed = [pair for pair in choose_pairs([*settled, *candidates]) if not pair.is_settled]
-        pairs = sorted([*settled, *guessed], key=lambda pair: described.index(pair.table))
+        pairs = sorted([*settled, *guessed], key=lambda pair: tables.index(pair.table))
         faults = trial.find_faults(pairs)
         if not faults:
             break
-        for pair, reason in _select_root_causes(faults):
-            candidates = [candidate for candidate in candidates if candidate is not pair]
-            rejected.append(replace(pair, doubt=reason))
+        rejected += _select_root_causes(faults)
+        failed = {(pair.table, pair.kind.kind) for pair in rejected}
+        candidates = [pair for pair in candidates if (pair.table, pair.kind.kind) not in failed]
 
     rejected += [pair for pair in ranked if pair.doubt]
-    best_rejected = {pair.table.name: pair for pair in reversed(rejected)}
+    best_rejected = {pair.table: pair for pair in reversed(rejected)}
     for pair in pairs:
-        best_rejected.pop(pair.table.name, None)
-    return Pairing(pairs, list(best_rejected.values()), list(filter(overrides.excludes, tables)))
+        best_rejected.pop(pair.table, None)
+    return Pairing(pairs, list(best_rejected.values()), overrides.excluded)
 
 
-def _select_root_causes(faults: Sequence[tuple[Pair, str]]) -> Sequence[tuple[Pair, str]]:
+def _select_root_causes(faults: Sequence[Pair]) -> Sequence[Pair]:
     """Return the faults of the tables that refer to no other faulty one. Ports may fit once devices have moved."""
-    endpoints = {pair.table.endpoint for pair, _ in faults}
+    endpoints = {pair.table.endpoint for pair in faults}
     roots = []
-    for pair, reason in faults:
+    for pair in faults:
         if endpoints.isdisjoint(_list_peer_endpoints(pair.table) - {pair.table.endpoint}):
-            roots.append((pair, reason))
+            roots.append(pair)
     return roots or faults[:1]  # In a cycle, the catalog lists the table first that the others need.
 
 
@@ -123,20 +107,33 @@ def _list_peer_endpoints(table: Table) -> set[str]:
     return {endpoint for column in table.columns for endpoint in column.peers}
 
 
-class _Trial:
-    """Drafts entries to see whether their kinds fit. A pair is only tried again if the kinds of its peers change."""
+class Trial:
+    """Drafts entries to see whether their kinds fit. A pair is only tried again if the kinds of its peers change.
 
-    def __init__(self, inventory: Inventory, schema: Schema, keyable: Container[str], *, can_extend: bool) -> None:
+    A kind fits if its mandatory fields and its key can be filled. With ``can_extend``, it must also neither lose many
+    rows nor need a placeholder for most, because a new kind does neither.
+
+    ``complete`` returns the schema and the pairs as they would be with the new kinds and keys that go with some pairs.
+    """
+
+    def __init__(
+        self,
+        inventory: Inventory,
+        complete: Callable[[Sequence[Pair]], tuple[Schema, Sequence[Pair]]],
+        *,
+        can_extend: bool,
+    ) -> None:
         self._inventory = inventory
-        self._schema = schema
-        self._keyable = keyable
+        self._complete = complete
         self._can_extend = can_extend
         self._faults: dict[Hashable, str] = {}
 
-    def find_faults(self, pairs: Sequence[Pair]) -> list[tuple[Pair, str]]:
-        """Return the pairs that do not fit, each with a clause that says why."""
+    def find_faults(self, proposed: Sequence[Pair]) -> list[Pair]:
+        """Return the pairs that do not fit, each with a ``doubt`` that says why."""
+        schema, pairs = self._complete(proposed)
         started = [_start_entry(self._inventory, pair, pairs) for pair in pairs]
-        links = LinkMapper(self._schema, started, by_name=not self._inventory.catalog.tables)
+        attributes = AttributeMapper(self._inventory, schema, self._can_extend)
+        links = LinkMapper(schema, started, by_name=not self._inventory.catalog.tables, can_extend=self._can_extend)
         faults = []
         for pair, entry in zip(pairs, started, strict=True):
             if pair.is_settled:
@@ -145,17 +142,16 @@ class _Trial:
             peer_kinds = [(other.table.name, other.kind.kind) for other in pairs if other.table.endpoint in peers]
             key = (pair.table.endpoint, pair.table.name, pair.kind.kind, len(entry.rows), *peer_kinds)
             if key not in self._faults:
-                self._faults[key] = self._find_fault(pair, entry, links)
+                self._faults[key] = self._find_fault(entry, attributes, links)
             if self._faults[key]:
-                faults.append((pair, self._faults[key]))
+                faults.append(replace(pair, doubt=self._faults[key]))
         return faults
 
-    def _find_fault(self, pair: Pair, entry: DraftEntry, links: LinkMapper) -> str:
+    def _find_fault(self, entry: DraftEntry, attributes: AttributeMapper, links: LinkMapper) -> str:
         offered = len(entry.rows)
         try:
-            derived = _fill_entry(entry, AttributeMapper(self._inventory, self._schema, self._can_extend), links)
-            if not propose_keys([pair], self._schema, self._keyable):
-                _choose_identifiers(entry)
+            derived = _fill_entry(entry, attributes, links)
+            _choose_identifiers(entry)
         except UnmappableError as reason:
             return str(reason)
         if not self._can_extend:  # Any kind is better than none.
@@ -201,7 +197,7 @@ def draft_entries(inventory: Inventory, pairs: Sequence[Pair], schema: Schema, *
     """Return the entries of all pairs that can be mapped, each after those of its derived peers."""
     started = [_start_entry(inventory, pair, pairs) for pair in pairs]
     attributes = AttributeMapper(inventory, schema, can_extend)
-    links = LinkMapper(schema, started, by_name=not inventory.catalog.tables)
+    links = LinkMapper(schema, started, by_name=not inventory.catalog.tables, can_extend=can_extend)
 
     entries: list[DraftEntry] = []
     mappable: list[Pair] = []

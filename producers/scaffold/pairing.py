@@ -58,7 +58,9 @@ class Overrides:
         UsageError: A table or a kind does not exist, or a new kind is asked for although there is to be no extension.
     """
 
-    def __init__(self, pairs: Mapping[str, str], tables: Sequence[Table], schema: Schema, *, can_extend: bool) -> None:
+    def __init__(
+        self, pairs: Mapping[str, str], tables: Sequence[Table], schema: Schema, catalog: Catalog, *, can_extend: bool
+    ) -> None:
         table_names = sorted({name for table in tables for name in (table.name, table.endpoint)})
         kind_names = [*(kind.kind for kind in schema.kinds), NEW_KIND, NO_KIND]
         for table_name, kind_name in pairs.items():
@@ -78,22 +80,20 @@ class Overrides:
                 )
         self._pairs = pairs
         self._schema = schema
+        self._catalog = catalog
+        self.excluded = [table for table in tables if self.get(table) == NO_KIND]
 
     def get(self, table: Table) -> str | None:
         """Return what the user has chosen for a table, if anything."""
         return self._pairs.get(table.name) or self._pairs.get(table.endpoint)
 
-    def excludes(self, table: Table) -> bool:
-        """Return whether a table must get no kind, not even a new one."""
-        return self.get(table) == NO_KIND
-
     def exclude(self, tables: Sequence[Table]) -> Iterator[Table]:
         """Yield the tables that are not excluded. One that takes the rest of an endpoint leaves the excluded rows."""
         without: dict[str, tuple[str, ...]] = defaultdict(tuple)
-        for table in filter(self.excludes, tables):
+        for table in self.excluded:
             without[table.endpoint] += table.where.values if table.where else ()
         for table in tables:
-            if self.excludes(table):
+            if self.get(table) == NO_KIND:
                 continue
             if table.where is not None and table.is_remainder:
                 where = table.where.model_copy(update={"without": without[table.endpoint]})
@@ -101,17 +101,14 @@ class Overrides:
             else:
                 yield table
 
-    def find_settled_kind(self, table: Table, schema: Schema, catalog: Catalog) -> Kind | None:
-        """Return the kind that the user has chosen for a table, or that was made for it. ``schema`` may be extended."""
+    def find_settled_kind(self, table: Table) -> Kind | None:
+        """Return the kind that the user has chosen, or that an earlier extension added because its name was taken."""
         choice = self.get(table)
-        if choice not in (None, NEW_KIND):
-            return schema.parsed.node(choice or "")
+        if choice is not None and choice != NEW_KIND:
+            return self._schema.parsed.node(choice)
         if choice is None and table.per_location_type:  # A new kind only takes the types that get no other.
             return None
-        names = ["".join(split_fallback_kind(table, catalog))]
-        if name_kind(table) not in self._schema.parsed.kinds:  # Otherwise, it may be the schema's own.
-            names.append(name_kind(table))
-        return next(filter(None, map(schema.parsed.node, names)), None)
+        return self._schema.parsed.node("".join(split_fallback_kind(table, self._catalog)))
 
 
 class _Naming(IntEnum):
@@ -122,6 +119,7 @@ class _Naming(IntEnum):
     LOOSE = 2
     SUBSTITUTE = 3  # It is among the table's ``guesses``.
     OTHER = 4
+    LEFTOVER = 5
 
 
 @dataclass(slots=True, eq=False)
@@ -142,6 +140,11 @@ class _Candidate:
     is_connected: bool = False
 
     @property
+    def is_named_as_new(self) -> bool:
+        """Whether the kind has the name that an extension would give the table's."""
+        return self.naming in (_Naming.AS_NEW_KIND, _Naming.LEFTOVER)
+
+    @property
     def is_credible(self) -> bool:
         """Whether its relationships count as evidence for others."""
         return self.naming <= _Naming.SAME or self.is_connected
@@ -155,6 +158,7 @@ class _Rank(NamedTuple):
     """
 
     is_doubtful: bool
+    is_leftover: bool
     is_room: bool
     lacks_name_of_new_kind: bool
     is_substitute: bool
@@ -214,8 +218,8 @@ def _match_names(table: Table, schema: Schema) -> Iterator[_Candidate]:
     for kind in schema.kinds:
         kind_names = schema.list_kind_names(kind)
         matches = [(naming, position) for position, (name, naming) in enumerate(namings.items()) if name in kind_names]
-        if kind.kind == name_kind(table) and not table.per_location_type:
-            yield _Candidate(table, kind, _Naming.AS_NEW_KIND)
+        if kind.kind == name_kind(table):  # The new kind for locations only takes the types that get no other.
+            yield _Candidate(table, kind, _Naming.LEFTOVER if table.per_location_type else _Naming.AS_NEW_KIND)
         elif matches:
             yield _Candidate(table, kind, *min(matches))
 
@@ -305,6 +309,7 @@ def _rank(candidate: _Candidate, schema: Schema, *, is_doubtful: bool) -> _Rank:
     fields = set(map(stem, [*kind.attributes, *kind.relationships]))
     return _Rank(
         is_doubtful=is_doubtful,
+        is_leftover=candidate.naming is _Naming.LEFTOVER,
         is_room=stem(table.name) == stem("location"),
         lacks_name_of_new_kind=candidate.naming is not _Naming.AS_NEW_KIND,
         is_substitute=candidate.naming is _Naming.SUBSTITUTE,
@@ -325,7 +330,7 @@ def _is_in_namespace_of_endpoint(candidate: _Candidate, schema: Schema) -> bool:
 def _explain_doubt(candidate: _Candidate, schema: Schema, subjects: Counter[str]) -> str:
     """Return why a kind is doubtful, if it is. ``subjects`` counts the connected candidates in each namespace."""
     kind = candidate.kind
-    if candidate.is_connected or candidate.naming is _Naming.AS_NEW_KIND:
+    if candidate.is_connected or candidate.is_named_as_new:
         return ""
     if candidate.naming is _Naming.LOOSE:
         return f"{kind.kind} only has a similar name"
@@ -336,7 +341,7 @@ def _is_foreign(candidate: _Candidate, schema: Schema, subjects: Counter[str]) -
     """Return whether a kind is apart from the others, in a namespace like that of a firewall's ``SecurityIPRange``."""
     namespace = schema.get_namespace(candidate.kind)
     is_usual = stem(namespace) in map(stem, load_vocabulary().namespaces) or is_built_in(candidate.kind)
-    if is_usual or _is_in_namespace_of_endpoint(candidate, schema) or candidate.naming is _Naming.AS_NEW_KIND:
+    if is_usual or _is_in_namespace_of_endpoint(candidate, schema) or candidate.is_named_as_new:
         return False
     neighbours = subjects[namespace] - (1 if candidate.is_connected else 0)
     return not neighbours and max(subjects.values(), default=0) > 1
@@ -345,6 +350,9 @@ def _is_foreign(candidate: _Candidate, schema: Schema, subjects: Counter[str]) -
 def _explain_guess(candidate: _Candidate, schema: Schema, subjects: Counter[str]) -> str:
     if candidate.naming is _Naming.SUBSTITUTE:
         return f"the schema has no kind for a {candidate.table.name}"
-    if candidate.naming <= _Naming.SAME and not _is_foreign(candidate, schema, subjects):
+    has_same_name = candidate.naming is _Naming.SAME or candidate.is_named_as_new
+    if has_same_name and not _is_foreign(candidate, schema, subjects):
         return ""
-    return f"it is {min(candidate.referrers)}" if candidate.referrers else "its name is similar, and its links fit"
+    if candidate.naming is _Naming.LOOSE or not candidate.referrers:
+        return "its name is similar, and its links fit"
+    return f"it is {min(candidate.referrers)}"

@@ -49,7 +49,7 @@ loose_kinds:
   ip address: [ip]
 
 # The namespaces in which a kind means what its name says, even if no relationship confirms it.
-namespaces: [dcim, ipam, infra, location, organization, interface, circuit, virtualization, routing]
+namespaces: [dcim, ipam, infra, location, organization, interface, circuit, virtualization, cluster, routing]
 
 # The fields that the extension makes unique together, by table, if its kind has no key.
 keys: {site: [name], rack: [name], device: [name], virtual machine: [name], vlan: [name], vrf: [name],
