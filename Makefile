@@ -96,8 +96,8 @@ bench: $(TOOLS) ## run the benchmarks (BENCH_ARGS="--only NAME")
 	@$(RUN) -m benchmarks --state $(STATE) $(BENCH_ARGS)
 
 LOCK := uv pip compile --quiet --universal --python-version 3.11 --no-emit-index-url --no-header --generate-hashes
-lock: ## update the lock files (needs uv)
-	$(LOCK) pyproject.toml --all-extras --group build --group sandbox --group dev --output-file requirements-dev.lock
+lock: ## update the lock files (needs uv); they leave out the extra ctl, which would hold rich back
+	$(LOCK) pyproject.toml --extra notifications --extra otlp --group build --group sandbox --group dev --output-file requirements-dev.lock
 	cp requirements-dev.lock requirements.lock # uv keeps the versions that it finds, so both files agree.
 	$(LOCK) pyproject.toml --extra notifications --group build --group sandbox --output-file requirements.lock
 	$(LOCK) benchmarks/live/requirements.in --output-file benchmarks/live/requirements.txt
