@@ -205,9 +205,9 @@ MUTANTS = (
     ),
     Mutant(
         "init does not rename what Infrahub already has",
-        "producers/scaffold/twins.py",
-        "entry.table.qualifies_all and existing.keys().isdisjoint(names)",
-        "entry.table.qualifies_all",
+        "producers/planner/match/qualified_names.py",
+        "self._adopt_existing_names([record for record in records if record not in self._chosen])",
+        "pass",
         "tests/scaffold/test_mapping.py::test_qualifying_never_creates_an_object_again",
     ),
     Mutant(

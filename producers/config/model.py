@@ -77,6 +77,7 @@ class FieldTable(ConfigTable):
     reference: FieldName | None = None
     on_drift: DriftPolicy | None = None
     create_only: bool = False
+    qualify: bool | FieldName = False
 
     @property
     def has_static(self) -> bool:
@@ -90,6 +91,7 @@ class EntryTable(ConfigTable):
     name: FieldName
     mapping: FieldName | None = None
     identifiers: list[FieldName] | None = None
+    merge_duplicates: bool = False
     filters: list[FilterTable] = Field(default_factory=list)
     transforms: list[TransformTable] = Field(default_factory=list)
     fields: list[FieldTable] = Field(default_factory=list)

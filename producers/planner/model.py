@@ -226,7 +226,8 @@ class Matches:
         displaced: The ids of those unmatched nodes whose key a renamed row takes. They must be deleted first.
         referenced: The nodes that rows refer to without describing them, each with a referring ``Kind.field``.
         holds: Those of the new keys that look accidental.
-        warnings: One for each former name by which the source still refers to a node.
+        warnings: One for each former name by which the source still refers to a node, and those about what merged
+            duplicates lose.
         needs_second_pass: Whether a row refers to an object that Infrahub has yet to copy from a template.
     """
 

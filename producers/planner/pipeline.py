@@ -26,9 +26,10 @@ from producers.planner.declared import Declaration, match_declared_objects
 from producers.planner.diff import Diff, compute_diff
 from producers.planner.extract.records import SourceRecord
 from producers.planner.lineage import mark_branch_agnostic, mark_protected
-from producers.planner.match.duplicates import merge_identical_rows, skip_rows_with_several_nodes
+from producers.planner.match.duplicates import merge_duplicates, merge_identical_rows, skip_rows_with_several_nodes
 from producers.planner.match.matcher import match_rows
 from producers.planner.match.missing_nodes import block_default_only_rows, block_renames_to_taken_keys
+from producers.planner.match.qualified_names import qualify_names
 from producers.planner.match.references import resolve_references
 from producers.planner.match.renames import list_doubted_ancestor_needs
 from producers.planner.match.row_ids import update_ids_of_skipped_rows
@@ -249,7 +250,9 @@ def _find_differences(context: PlanningContext, matches: Matches, problems: Prob
 def _match(context: PlanningContext, extracted: Extracted, problems: Problems) -> Matches:
     if isinstance(extracted, Declaration):
         return match_declared_objects(context, extracted)
+    qualify_names(context, extracted)
     source = resolve_references(context, extracted, problems)
-    source = replace(source, rows=merge_identical_rows(source.rows, problems))
+    rows, losses = merge_duplicates(context, source.rows, problems)
+    source = replace(source, rows=merge_identical_rows(rows, problems), warnings=[*source.warnings, *losses])
     skip_rows_with_several_nodes(context, source.rows, problems)
     return match_rows(context, source, problems)

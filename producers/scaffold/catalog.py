@@ -105,7 +105,6 @@ class Table(_Data):
         shares_kind: Whether its kind may also be that of another table.
         unnamed: An expression for the name of a row that has none.
         qualified: Expressions that make ``$name`` unique, best first.
-        qualifies_all: Whether twins are so usual that all names are qualified as soon as there are some.
     """
 
     name: str
@@ -117,7 +116,6 @@ class Table(_Data):
     shares_kind: bool = False
     unnamed: str = ""
     qualified: tuple[str, ...] = ()
-    qualifies_all: bool = False
 
 
 class Catalog(_Data):

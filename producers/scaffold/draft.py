@@ -102,6 +102,7 @@ class Field:
         reference: The kind of a relationship's peers.
         comments: What the reader of the file should know, such as a guess.
         new_choices: The choices that the extension must add to the attribute.
+        qualify: Whether twins get qualified names, or the expression for such a name.
     """
 
     name: str
@@ -110,6 +111,7 @@ class Field:
     reference: str | None = None
     comments: list[str] = field(default_factory=list)
     new_choices: Sequence[str] = ()
+    qualify: Expression | bool = False
 
     def add_fallback(self, fallback: Expression | Constant) -> None:
         """Use another value in the rows that have none."""
@@ -126,6 +128,7 @@ class DraftEntry:
     filters: list[FilterTable] = field(default_factory=list)
     fields: dict[str, Field] = field(default_factory=dict)
     identifiers: tuple[str, ...] = ()
+    merges_duplicates: bool = False
     comments: list[str] = field(default_factory=list)
 
     @property

@@ -4,7 +4,7 @@
 2. ``pairing``: Which kind does each table describe?
 3. ``extension``: Which kinds, keys and fields does the schema lack?
 4. ``entries``: Which column fills each field? It asks ``attributes`` and ``links``.
-5. ``twins``: Which names must change to satisfy the schema's keys?
+5. ``twins``: What happens to rows that have the same key?
 6. ``render`` writes the files, and ``report`` tries them.
 """
 
@@ -33,7 +33,7 @@ from producers.scaffold.render import render_configuration, render_extension
 from producers.scaffold.report import MappingReport, build_report, read_objects
 from producers.scaffold.schema import Schema, apply_extension
 from producers.scaffold.tables import describe_columns, list_tables
-from producers.scaffold.twins import qualify_twins
+from producers.scaffold.twins import prepare_for_twins
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,7 +84,7 @@ async def build_scaffold(
     mapping = compile_mapping(_parse(render_configuration(header, draft.entries)), extended)
     destination = await read_objects(_ExtendedReader(gateway, schema.parsed), mapping)
     if inventory.catalog.tables:  # Twins in a file are more likely a mistake, so the report shows them instead.
-        await asyncio.to_thread(qualify_twins, draft.entries, extended, destination)
+        await asyncio.to_thread(prepare_for_twins, draft.entries, mapping, destination)
 
     text = render_configuration(header, draft.entries)
     config = _parse(text)

@@ -38,6 +38,8 @@ def _render_entry(entry: DraftEntry) -> Iterator[str]:
     yield f"  - name: {entry.kind.kind}"
     yield f"    mapping: {_render_scalar(entry.table.endpoint)}"
     yield f"    identifiers: {_render_inline(list(entry.identifiers))}"
+    if entry.merges_duplicates:
+        yield "    merge_duplicates: true  # An address that several rows have arrives once."
     if entry.filters:
         yield "    filters:"
     for condition in entry.filters:
@@ -50,8 +52,13 @@ def _render_entry(entry: DraftEntry) -> Iterator[str]:
     for field in fields:
         if isinstance(field.value, Expression) and not field.value.is_path:
             transformed[field.name] = field.value.text
-    if transformed:
+    qualifiers = {field.name: field.qualify.text for field in fields if isinstance(field.qualify, Expression)}
+    if transformed or qualifiers:
         yield "    transforms:"
+    for name, text in qualifiers.items():
+        yield from _render_comments([f"Qualified, for a row that shares its {name} with another object."], indent=6)
+        yield f"      - field: qualified_{name}"
+        yield _render_expression(f"{{{{ {text} }}}}")
     for name, text in transformed.items():
         yield from _render_comments(entry.fields[name].comments, indent=6)
         yield f"      - field: {_get_result_column(name)}"
@@ -83,6 +90,8 @@ def _describe_field(field: Field, entry: DraftEntry) -> dict[str, Any]:
         description["static"] = field.value.value
     else:
         description["mapping"] = field.value.text if field.value.is_path else _get_result_column(field.name)
+    if field.qualify:
+        description["qualify"] = field.qualify is True or f"qualified_{field.name}"
     if field.reference is not None:
         description["reference"] = field.reference
     if isinstance(field.value, Constant) and field.name not in entry.identifiers:

@@ -48,6 +48,7 @@ class MappingReport:
         arriving: The number of those that Infrahub has or would get.
         left_out: The number of the others, by reason and endpoint. A reason is a clause.
         problems: What the plan would report.
+        losses: What the plan would warn about, such as the links that merged duplicates lose.
         has_invalid_rows: Whether the plan would be refused without ``--continue-on-error``.
         unmapped: The columns that hold data and are not mapped, by endpoint.
         unreadable: The error for each endpoint that could not be read. Their objects are not counted.
@@ -58,6 +59,7 @@ class MappingReport:
     arriving: int
     left_out: Mapping[str, Mapping[str, int]]
     problems: Sequence[Problem]
+    losses: Sequence[str]
     has_invalid_rows: bool
     unmapped: Mapping[str, Sequence[str]]
     unreadable: Mapping[str, SourceUnreadableError]
@@ -81,7 +83,7 @@ class MappingReport:
             groups[error.next_action].append(endpoint)
         for group in groups.values():
             sentences.append(f"Not counted: {', '.join(group)}. {self.unreadable[group[0]]}")
-        return sentences
+        return [*sentences, *self.losses]
 
 
 class _InventorySource:
@@ -162,6 +164,7 @@ def build_report(
         arriving=selected.total() - skipped.total(),
         left_out=left_out,
         problems=list_problems(config.name, computed),
+        losses=computed.matches.warnings,
         has_invalid_rows=bool(computed.findings),
         unmapped={name: sorted(columns) for name, columns in unmapped.items() if columns},
         unreadable=inventory.unreadable,

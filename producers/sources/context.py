@@ -118,6 +118,7 @@ class SourceContext:
         for entry in self.entries:
             if entry.mapping == endpoint:
                 texts += [mapped.mapping for mapped in entry.fields if mapped.mapping]
+                texts += [mapped.qualify for mapped in entry.fields if isinstance(mapped.qualify, str)]
                 texts += [condition.field for condition in entry.filters]
                 texts += [f"{transform.field} {transform.expression}" for transform in entry.transforms]
         return set(_FIELD_NAME.findall(" ".join(texts)))
@@ -126,6 +127,7 @@ class SourceContext:
 def find_entry_paths(entry: EntryTable) -> set[tuple[str, ...]]:
     """Return the paths that the fields, filters and transforms of an entry name."""
     paths = {tuple(mapped.mapping.split(".")) for mapped in entry.fields if mapped.mapping}
+    paths.update(tuple(mapped.qualify.split(".")) for mapped in entry.fields if isinstance(mapped.qualify, str))
     paths.update(tuple(condition.field.split(".")) for condition in entry.filters)
     return paths.union(*map(find_transform_paths, entry.transforms))
 

@@ -155,3 +155,87 @@ async def test_child_behind_an_outgoing_key_does_not_give_its_id_to_a_node(lab: 
     newcomer: Inventory = {"Host": {"sw1": {"id": 2, "note": "south"}}, "Port": port(2, "eth0", 2)}
     await lab.sync("a", newcomer, outgoing_keys={lab.find("sw1").id: request}, **TRACKED)
     assert (await lab.get_state("eth0")).claims["a"].rows == {}
+
+
+# Qualified names
+
+QUALIFIED: dict[str, Any] = {"config": {"track_renames": True}, "settings": {"name": {"qualify": "note"}}}
+
+
+async def test_later_twin_is_qualified_and_both_keep_their_names(lab: Lab) -> None:
+    await lab.sync("a", build_north(), **QUALIFIED)
+    first = lab.find("sw1").id
+    inventory = build_twins()
+    run = await lab.sync("a", inventory, **QUALIFIED)
+    assert list_changes(run) == ["create south", "create south / eth0", "create south / eth9"]
+    assert (lab.find("sw1").id, lab.find("sw1").values["note"]) == (first, "north")
+
+    del inventory["Host"]["sw1"], inventory["Port"]["port1"]
+    run = await lab.plan("a", inventory, **QUALIFIED)
+    assert not [change for change in list_changes(run) if not change.startswith("delete")]
+
+
+async def test_row_renamed_to_the_name_of_another_is_qualified_in_its_node(lab: Lab) -> None:
+    await lab.sync("a", build_twins(name="sw2"), **QUALIFIED)
+    nodes = [lab.find("sw1").id, lab.find("sw2").id]
+    await lab.sync("a", build_twins(), **QUALIFIED)
+    assert [lab.find("sw1").id, lab.find("south").id] == nodes
+
+
+async def test_twin_gets_its_plain_name_back_after_a_manual_rename(lab: Lab) -> None:
+    await lab.sync("a", build_north(), **QUALIFIED)
+    await lab.sync("a", build_twins(), **QUALIFIED)
+    first = lab.find("sw1").id
+    lab.edit("sw1", name="typo")
+    await lab.sync("a", build_twins(), **QUALIFIED)
+    assert lab.find("sw1").id == first
+
+
+async def test_id_qualifies_a_twin_whose_qualified_name_is_that_of_another_row(lab: Lab) -> None:
+    await lab.sync("a", build_north(), **QUALIFIED)
+    inventory = build_twins()
+    inventory["Host"]["other"] = {"id": 3, "name": "south"}
+    await lab.sync("a", inventory, **QUALIFIED)
+    assert (await lab.get_state("sw1 #2")).claims["a"].rows == {"Host": "2"}
+    assert (await lab.get_state("south")).claims["a"].rows == {"Host": "3"}
+
+
+# Duplicates that are one object
+
+MERGED: dict[str, Any] = {"config": {"track_renames": True}, "entries": {"Host": {"merge_duplicates": True}}}
+
+
+def build_duplicates(*ids: int) -> Inventory:
+    """Return rows of one host, each with its own place, tag and port."""
+    inventory: Inventory = {"Campus": {"c1": {}, "c2": {}}, "Tag": {"t1": {}, "t2": {}}, "Host": {}, "Port": {}}
+    for number in ids:
+        inventory["Host"][str(number)] = {"id": number, "name": "gw", "place": f"c{number}", "tags": [f"t{number}"]}
+        inventory["Port"] |= port(number, f"eth{number}", number)
+    return inventory
+
+
+@pytest.mark.parametrize("remaining", [1, 2])
+async def test_duplicates_share_one_node_whichever_of_them_remains(lab: Lab, remaining: int) -> None:
+    await lab.sync("a", build_duplicates(1), **MERGED)
+    node_id = lab.find("gw").id
+    run = await lab.sync("a", build_duplicates(2, 1), **MERGED)
+    assert (lab.get_peers("gw", "place"), lab.get_peers("gw", "tags")) == ({"c1"}, {"t1", "t2"})
+    assert lab.get_peers("eth1", "host") == lab.get_peers("eth2", "host") == {"gw"}
+    (warning,) = (warning for warning in run.warnings if "duplicate" in warning)
+    assert warning.startswith("LabHost.place cannot be kept for 1 row merged with a duplicate: LabCampus 'c2' of")
+
+    await lab.sync("a", build_duplicates(remaining), **MERGED)
+    assert (lab.find("gw").id, lab.get_peers("gw", "place")) == (node_id, {f"c{remaining}"})
+    assert (await lab.get_state("gw")).claims["a"].rows == {"Host": str(remaining)}
+
+
+async def test_value_that_a_duplicate_loses_is_named(lab: Lab) -> None:
+    run = await lab.plan("a", build_twins(), **MERGED)
+    assert any("LabHost.note cannot be kept" in warning and "north" in warning for warning in run.warnings)
+
+
+async def test_children_of_different_twins_are_not_merged(lab: Lab) -> None:
+    options = {**TRACKED, "entries": {"Port": {"merge_duplicates": True}}}
+    await lab.sync("a", build_north(), **options)
+    run = await lab.plan("a", build_twins(), **options)
+    assert (list_changes(run), run.counts["skip"]) == ([], 3)

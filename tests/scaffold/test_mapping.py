@@ -419,7 +419,7 @@ def test_custom_field_with_predefined_choices_takes_values_that_are_not_in_use_y
 
 
 @pytest.mark.slow
-def test_only_twins_and_unnamed_devices_are_qualified_and_a_later_twin_is_a_problem(trial: Trial) -> None:
+def test_only_twins_and_unnamed_devices_are_qualified_including_later_twins(trial: Trial) -> None:
     rows = [device(1, "con"), device(2, "con", FRA), device(3, None), device(4, "sw1")]
     trial.serve_source(SITES | {"dcim.devices": rows})
     trial.serve_kinds(kind("Site"), kind("Device", SITE))
@@ -427,19 +427,45 @@ def test_only_twins_and_unnamed_devices_are_qualified_and_a_later_twin_is_a_prob
     assert trial.list_creates("AcmeDevice").keys() == {"con (ams)", "con (fra)", "device-3", "sw1"}
 
     rows.append(device(5, "sw1", FRA))
-    output = trial.run("doctor", "--config-file", "config.yml")
-    assert "5 of 7 objects will arrive" in output
-    assert "AcmeDevice 'sw1'" in output
+    assert trial.list_creates("AcmeDevice").keys() == {"con (ams)", "con (fra)", "device-3", "sw1 (ams)", "sw1 (fra)"}
+
+
+def test_later_twin_in_an_unknown_endpoint_is_qualified_by_its_id(trial: Trial) -> None:
+    endpoint = "plugins.contracts.contracts"
+    contracts = [row(endpoint, 1, "C1", term=12)]
+    trial.serve_source({endpoint: contracts})
+    store = trial.serve_kinds(kind("Contract", attribute("term", "Number"))).store
+    trial.run("init")
+    store.create("AcmeContract", {"name": "C1", "term": 12})
+    contracts.insert(0, row(endpoint, 0, "C1", term=36))
+
+    assert trial.list_creates("AcmeContract") == {"C1 #0": {"term": 36}}
+
+
+@pytest.mark.slow
+def test_shared_address_arrives_once_and_the_report_names_the_lost_link(trial: Trial) -> None:
+    ports = [row("dcim.interfaces", number, f"eth{number}", enabled=True) for number in (1, 2)]
+    columns = {"address": "192.0.2.1/24", "assigned_object_type": "dcim.interface"}
+    addresses = [row("ipam.ip-addresses", port["id"], None, assigned_object=port, **columns) for port in ports]
+    trial.serve_source({"dcim.interfaces": ports, "ipam.ip-addresses": addresses})
+    fields = [attribute("address", "IPHost", unique=True)]
+    link = relationship("interface", "AcmeInterface")
+    address = node("Acme", "IPAddress", attributes=fields, relationships=[link], hfid=["address__value"])
+    trial.serve_kinds(kind("Interface"), address)
+    output = " ".join(trial.run("init", "--no-extension").split())
+
+    assert [operation.kind for operation in trial.plan()].count("AcmeIPAddress") == 1
+    assert "AcmeIPAddress.interface cannot be kept for 1 row merged with a duplicate: AcmeInterface 'eth2'" in output
 
 
 @pytest.mark.parametrize(
     ("existing", "created"),
     [
-        ({}, {"ams/R1", "fra/R1", "fra/R2"}),
+        ({}, {"ams/R1", "fra/R1", "R2"}),
         ({"R1": "FRA", "R2": "FRA"}, {"ams/R1"}),
         ({"ams/R1": "AMS", "fra/R2": "FRA"}, {"fra/R1"}),
         ({"ams/R1": "AMS", "R1": "FRA", "fra/R2": "FRA"}, set()),
-        ({"R1 #1": "AMS", "R2 #3": "FRA"}, {"R1 #2"}),
+        ({"R1 #1": "AMS", "R2 #3": "FRA"}, {"fra/R1"}),
     ],
     ids=["empty", "plain", "qualified", "mixed", "later qualifier"],
 )

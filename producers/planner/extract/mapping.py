@@ -47,6 +47,7 @@ class FieldMapping:
         reference: The kind or generic that the configuration gives for the peers of a relationship.
         on_drift: The field's own policy for manual edits, if it has one.
         create_only: Whether only a create sets the field.
+        qualify: Whether twins get qualified values in this field, or the dotted path of such a value.
         attribute, relationship: The field in the schema. Exactly one of them is set.
     """
 
@@ -58,6 +59,7 @@ class FieldMapping:
     reference: str | None = None
     on_drift: DriftPolicy | None = None
     create_only: bool = False
+    qualify: bool | str = False
     attribute: Attribute | None = None
     relationship: Relationship | None = None
 
@@ -77,6 +79,7 @@ class EntryMapping:
     filters: tuple[CompiledFilter, ...]
     transforms: tuple[CompiledTransform, ...]
     fields: tuple[FieldMapping, ...]
+    merges_duplicates: bool = False
 
     @property
     def label(self) -> str:
@@ -388,6 +391,7 @@ class _Compiler:
             filters=tuple(compile_filter(item) for item in table.filters),
             transforms=tuple(compile_transform(item) for item in table.transforms),
             fields=tuple(field for field in fields if field is not None),
+            merges_duplicates=table.merge_duplicates,
         )
 
     def _compile_field(self, index: int, table: FieldTable, kind: Kind, transformed: set[str]) -> FieldMapping | None:
@@ -411,6 +415,13 @@ class _Compiler:
                 expected="no reference, because the field is an attribute",
                 found=f"reference {table.reference}",
             )
+        if table.qualify and (attribute is None or not attribute.traits.can_hold_name):
+            self._add_error(
+                f"{kind.kind}.{table.name} does not hold a name, so it cannot be qualified.",
+                checked=location,
+                expected="qualify only on an attribute of free text",
+                found="another field",
+            )
         if relationship is not None and not self._check_reference(location, table, relationship):
             return None
         path = tuple(table.mapping.split(".")) if table.mapping is not None else ()
@@ -423,6 +434,7 @@ class _Compiler:
             reference=table.reference,
             on_drift=table.on_drift,
             create_only=table.create_only,
+            qualify=table.qualify,
             attribute=attribute,
             relationship=relationship,
         )

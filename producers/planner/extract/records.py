@@ -1,7 +1,7 @@
 """What extraction gives to the planner: a record for each source row, and a node for each destination object.
 
-Extraction fills them in. The planner only reads them, except that merging identical rows clears row ids.
-To save memory, they share equal texts and equal dictionaries of links with each other.
+Extraction fills them in. The planner only reads them, except that it qualifies names and that merging identical rows
+clears row ids. To save memory, they share equal texts and equal dictionaries of links with each other.
 """
 
 from __future__ import annotations
@@ -75,6 +75,7 @@ class SourceRecord:
         values: Attributes in normal form. Fields that the row lacks are omitted.
         defaulted: Optional attributes that are null in the row, and have their default in ``values``.
         original_values: Descriptions of the values that normalisation changed, for error messages.
+        qualified_names: Each field whose ``qualify`` gives a column, with the name in that column.
         references: Relationships. Null ones are in ``null_references`` instead.
         errors: What extraction found wrong with the row.
         invalid_fields: The fields that those errors are about. They are not also reported as missing.
@@ -89,6 +90,7 @@ class SourceRecord:
     values: dict[str, Any] = field(default_factory=dict)
     defaulted: tuple[str, ...] = ()
     original_values: dict[str, str] = field(default_factory=dict)
+    qualified_names: tuple[tuple[str, str], ...] = ()
     references: dict[str, tuple[Reference, ...]] = field(default_factory=dict)
     null_references: frozenset[str] = frozenset()
     errors: tuple[ApplyLedgerError, ...] = ()

@@ -312,6 +312,8 @@ def _extract_field(mapped: FieldMapping, row: Mapping[str, Any], record: SourceR
     value = convert_value(value, mapped, is_cell=is_text and not mapped.is_static)
     if mapped.attribute is not None:
         _set_attribute(record, mapped.attribute, value)
+        if isinstance(mapped.qualify, str):
+            _set_qualified_name(record, mapped.name, get_path_value(row, tuple(mapped.qualify.split("."))))
     elif mapped.relationship is not None:
         is_many = mapped.relationship.cardinality == "many"
         if mapped.is_static:
@@ -332,6 +334,12 @@ def _set_attribute(record: SourceRecord, attribute: Attribute, value: Any) -> No
     is_scalar = not isinstance(value, list | tuple | Mapping)
     if is_scalar and not same_bytes(value, normal):
         record.original_values[attribute.name] = describe_typed_value(value)
+
+
+def _set_qualified_name(record: SourceRecord, field_name: str, name: Any) -> None:
+    if name and isinstance(name, str):
+        canonical_value(name, kind=record.kind, field=field_name)  # Raises if a plan cannot store the text.
+        record.qualified_names += ((field_name, name),)
 
 
 def _set_references(record: SourceRecord, name: str, references: tuple[Reference, ...] | None) -> None:

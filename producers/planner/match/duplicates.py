@@ -1,29 +1,117 @@
-"""Rows that share an identity: merge those that are identical, and report the others.
+"""Rows that share an identity: merge those that describe one object, and report the others.
 
 A mapping can derive a parent from a column. A thousand hosts in three zones then give a thousand zone rows, which merge
 into three. Two devices that are both called sw1 but differ in another field are an error, and ``twins``
 decides which of them wait.
+
+An entry with ``merge_duplicates`` states that its rows are one object even if they differ. NetBox has a VRRP address
+once for each router, for example. The object then gets the interface of one row, and a warning names the other.
 """
 
 from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Sequence
+from dataclasses import replace
 from itertools import islice
 
+from ledger.core.text import format_count
 from ledger.plan.canonical import canonical_json_text
+from ledger.plan.describe import format_object, format_value
 from ledger.plan.errors import DestinationIdentityCollisionError
 from producers.errors import InvalidRowError
-from producers.planner.extract.records import ExcludedRow, describe_typed_value
+from producers.planner.extract.records import ExcludedRow, ObjectRef, describe_typed_value
 from producers.planner.model import PlanningContext, Row
 from producers.planner.problems import Problems
 
 MAX_LISTED_ROWS = 2
 """The number of duplicates that one error lists."""
 
+MAX_LISTED_LOSSES = 10
+"""The number of lost values or links that one warning lists."""
+
 OUTGOING_KEY = "outgoing key"
 """The subject of the problem of a row whose twin is in another source."""
 _SAME_IDENTITY = "same identity"
+
+
+def can_merge(namesakes: Sequence[Row], problems: Problems) -> bool:
+    """Return whether rows that share an identity are one object by the word of their entries, and all are valid."""
+    return all(row.record.entry.merges_duplicates and not problems.is_skipped(row.record) for row in namesakes)
+
+
+def merge_duplicates(
+    context: PlanningContext, rows: Sequence[Row], problems: Problems
+) -> tuple[Sequence[Row], list[str]]:
+    """Return one row for each object of the entries with ``merge_duplicates``, and warnings about what is lost.
+
+    The object has the values and single links of its main row, and the peers that any of its rows has in a list.
+    """
+    groups: dict[ObjectRef, list[Row]] = defaultdict(list)
+    for row in rows:
+        if row.record.entry.merges_duplicates:
+            groups[row.ref].append(row)
+
+    merged: dict[Row, Row | None] = {}
+    losses: dict[str, list[str]] = defaultdict(list)  # By ``Kind.field``.
+    for group in groups.values():
+        if len(group) < 2 or not can_merge(group, problems):
+            continue
+        main = max(group, key=lambda row: _rank_as_main_row(context, row))
+        others = [row for row in group if row is not main]
+        result = main
+        for other in others:
+            result = _add_links(context, result, other, problems)
+            for name, lost in _find_lost_fields(result, other).items():
+                losses[f"{main.kind}.{name}"].append(f"{lost} of {other.label}")
+        merged[main] = result
+        merged.update(dict.fromkeys(others))
+    if not merged:
+        return rows, []
+    remaining = [merged.get(row, row) for row in rows]
+    return [row for row in remaining if row], [_warn_about_losses(name, lost) for name, lost in losses.items()]
+
+
+def _rank_as_main_row(context: PlanningContext, row: Row) -> tuple[bool, bool]:
+    """Prefer the row that the node was synced from, so that a new duplicate changes nothing."""
+    tracked = context.get_tracked_nodes(row.record)
+    return any(node.id in tracked for node in context.destination.find(row.ref)), bool(tracked)
+
+
+def _add_links(context: PlanningContext, main: Row, other: Row, problems: Problems) -> Row:
+    """Return the main row with those links of another one for which it has room."""
+    relationships = context.schema.kinds[main.kind].relationships
+    mapped = {field.name for field in main.record.entry.fields}
+    peers = dict(main.peers)
+    for name in sorted(mapped.intersection(other.peers) - main.invalid_fields):
+        if relationships[name].cardinality == "many":
+            peers[name] = tuple(sorted({*peers.get(name, ()), *other.peers[name]}))
+        elif not peers.get(name):
+            peers[name] = other.peers[name]
+    for name in problems.get_incomplete_fields(other.record):
+        # The node may have the link that the other row cannot give for now, and must not lose it.
+        if name in mapped and (relationships[name].cardinality == "many" or not peers.get(name)):
+            problems.skip_link(main.record, name, f"{name} of {other.label} cannot be planned", because=None)
+    return replace(main, peers=peers)
+
+
+def _find_lost_fields(merged: Row, other: Row) -> dict[str, str]:
+    """Return the values and links of a row that the merged one lacks, as text by field."""
+    lost = {}
+    for name, value in other.record.values.items():
+        is_set = value not in (None, "", []) and name not in other.record.defaulted
+        if is_set and canonical_json_text(value) != canonical_json_text(merged.record.values.get(name)):
+            lost[name] = format_value(value)
+    for name, refs in other.peers.items():
+        if missing := [ref for ref in refs if ref not in merged.peers.get(name, ())]:
+            lost[name] = " and ".join(format_object(ref.kind, ref.identity) for ref in missing)
+    return lost
+
+
+def _warn_about_losses(field: str, losses: Sequence[str]) -> str:
+    unlisted = len(losses) - MAX_LISTED_LOSSES
+    listed = "; ".join(losses[:MAX_LISTED_LOSSES]) + (f"; and {unlisted:,} more" if unlisted > 0 else "")
+    return f"{field} cannot be kept for {format_count(len(losses), 'row')} merged with a duplicate: {listed}."
 
 
 def merge_identical_rows(rows: Sequence[Row], problems: Problems) -> Sequence[Row]:

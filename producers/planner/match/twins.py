@@ -28,14 +28,20 @@ from functools import cached_property
 from producers.errors import PlanningError
 from producers.planner.extract.records import ExcludedRow, ObjectRef, SourceRecord
 from producers.planner.extract.references import Reference, RowId
-from producers.planner.match.duplicates import OUTGOING_KEY, encode_content, report_filtered_twin, report_twins
+from producers.planner.match.duplicates import (
+    OUTGOING_KEY,
+    can_merge,
+    encode_content,
+    report_filtered_twin,
+    report_twins,
+)
 from producers.planner.match.peers import PeerIndex
 from producers.planner.match.row_ids import find_nodes_with_distrusted_ids
 from producers.planner.model import PlanningContext, Row
 from producers.planner.problems import Problems
 
 _Twin = list[Row]
-"""The identical rows that describe one object. The first one stands for all."""
+"""The rows that describe one object. The first one stands for all."""
 
 
 def separate_twins(
@@ -62,7 +68,7 @@ def _find_filtered_twins(context: PlanningContext, index: PeerIndex, rows: Seque
     exempt.update(find_nodes_with_distrusted_ids(context))
     twins = {}
     for row in rows:
-        if row.record.row_id is None or context.get_tracked_nodes(row.record):
+        if row.record.row_id is None or row.record.entry.merges_duplicates or context.get_tracked_nodes(row.record):
             continue
         for node in context.destination.find(row.ref):
             claim = context.claims.get_last_claim(node.id)
@@ -205,6 +211,8 @@ class _Separator:
     # Which rows are one object
 
     def _group_by_object(self, namesakes: Sequence[Row]) -> list[_Twin]:
+        if can_merge(namesakes, self._problems):
+            return [list(namesakes)]
         by_content: dict[Hashable, list[Row]] = defaultdict(list)
         for row in namesakes:
             by_content[encode_content(row), self._problems.is_skipped(row.record)].append(row)

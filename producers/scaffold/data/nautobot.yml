@@ -53,7 +53,6 @@ tables:
        parent: {peers: [dcim.locations], peer_type: parent.location_type.id, fields: [region, site]}}
   - name: rack
     endpoint: dcim.racks
-    qualifies_all: true
     qualified: ["location.name ~ '/' ~ $name"]
     columns:
       {name, facility_id, serial, asset_tag, u_height, outer_width, outer_depth, status, role, location, tenant, tags,
@@ -83,7 +82,6 @@ tables:
   - {name: vlan group, endpoint: ipam.vlan-groups, columns: {name, description, location}}
   - name: vlan
     endpoint: ipam.vlans
-    qualifies_all: true
     qualified:
       - "(vlan_group.name if vlan_group else locations | map(attribute='name') | min | default('global')) ~ '/' ~ $name"
     columns:

@@ -74,7 +74,6 @@ tables:
   - {name: rack role, endpoint: dcim.rack-roles, columns: {name, slug, description, color}}
   - name: rack
     endpoint: dcim.racks
-    qualifies_all: true
     qualified: ["site.slug ~ '/' ~ $name", "site.slug ~ '/' ~ (location.slug ~ '/' if location else '') ~ $name"]
     columns:
       {name, description, facility_id, serial, asset_tag, weight, max_weight, location, site, tenant, tags,
@@ -114,7 +113,6 @@ tables:
   - {name: ipam role, endpoint: ipam.roles, columns: {name, slug, description}}
   - name: vlan
     endpoint: ipam.vlans
-    qualifies_all: true
     qualified:
       - "(group.slug if group else site.slug if site else 'global') ~ '/' ~ $name"
       - "(group.slug if group else site.slug if site else 'global') ~ '/' ~ vid ~ ' ' ~ $name"

@@ -73,8 +73,11 @@ class ExpectedObjects:
             if self._is_netbox or row["location_type"]["name"] == "Site":
                 fields = {"status": _get_choice(row["status"]), "timezone": row["time_zone"], **_get_custom(row)}
                 self._add("LocationSite", row, "name facility physical_address tags tenant", **fields)
-        for row in self._read("dcim.racks"):
-            fields = {"name": f"{row[self._site][self._slug]}/{row['name']}", "site": row[self._site]}
+        racks = self._read("dcim.racks")
+        uses = Counter(row["name"] for row in racks)
+        for row in racks:
+            name = f"{row[self._site][self._slug]}/{row['name']}" if uses[row["name"]] > 1 else row["name"]
+            fields = {"name": name, "site": row[self._site]}
             fields |= {"height": row["u_height"], "status": _get_choice(row["status"]), "facility": row["facility_id"]}
             self._add("LocationRack", row, "tags asset_tag", serial_number=row["serial"], **fields)
 
@@ -113,9 +116,11 @@ class ExpectedObjects:
     def _add_vlans(self) -> None:
         for row in self._read("ipam.vlan-groups"):
             self._add("IpamVLANGroup", row, "name", scope=row.get("scope") or row.get("location"))
-        for row in self._read("ipam.vlans"):
+        vlans = self._read("ipam.vlans")
+        uses = Counter(row["name"] for row in vlans)
+        for row in vlans:
             group, site = row.get("group") or row.get("vlan_group"), _get_peer(row, "site", "locations")
-            name = f"{(group or site)[self._slug]}/{row['name']}"
+            name = f"{(group or site)[self._slug]}/{row['name']}" if uses[row["name"]] > 1 else row["name"]
             if group is None:
                 group = ("IpamVLANGroup", f"site-{site[self._slug]}")
                 self.objects[group] = {"name": group[1]}

@@ -71,8 +71,11 @@ class Lab:
         config: dict[str, Any] | None = None,
         **options: Any,
     ) -> Plan:
-        """Plan an inventory. ``config`` has keys for the top of the file, and the option ``settings`` by field."""
-        settings = options.pop("settings", {})
+        """Plan an inventory. ``config`` has keys for the top of the file, and the option ``settings`` by field.
+
+        The option ``entries`` has further keys for the entry of each kind.
+        """
+        settings, entries = options.pop("settings", {}), options.pop("entries", {})
         rows = {name: [{"name": key} | row for key, row in items.items()] for name, items in inventory.items()}
         identifiers = {"Port": ["host", "name"], "Host": ["place", "name"] if by_place else ["name"]}
         mapping = []
@@ -81,7 +84,8 @@ class Lab:
                 mapped(field, reference=REFERENCES.get(field)) for field in sorted({"name"}.union(*items) - {"id"})
             ]
             fields = [field | settings.get(field["name"], {}) for field in fields]
-            mapping.append(entry(f"Lab{name}", name, identifiers.get(name, ["name"]), *fields))
+            keys = entries.get(name, {})
+            mapping.append(entry(f"Lab{name}", name, identifiers.get(name, ["name"]), *fields, **keys))
         loaded = write_config(self.pipeline.folder, rows, mapping, name=source, **(config or {}))
         return await self.pipeline.plan_loaded(loaded, **{"ownership": await self.read_ownership(), **options})
 

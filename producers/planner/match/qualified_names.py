@@ -1,0 +1,235 @@
+"""Qualifying the names of twins, for the fields that have ``qualify`` (ADR 0058).
+
+A row has up to three names: its plain one, the one in the column that ``qualify`` gives, and the plain one with its id.
+Device row 1 is synced as "sw1". Somebody adds row 2, another sw1, which can be "sw1", "sw1 (fra)" or "sw1 #2". Each
+row takes a name that no other object has, by the first of these rules that applies:
+
+1. The name under which the ledger knows the row. So row 1 stays "sw1", and row 2 stays "sw1 (fra)" if row 1 goes.
+2. A name that a node has, so that the node is not created again. Of several rows, the most similar one takes it.
+3. The plain name, unless another row or an object of another kind has it too.
+4. The first qualified name that is free. So row 2 becomes "sw1 (fra)".
+
+A row that finds no name keeps the plain one, and ``twins`` reports it.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Hashable, Iterator, Sequence
+from functools import cached_property
+from typing import Any, NamedTuple
+
+from ledger.plan.canonical import canonical_json_text
+from producers.planner.extract.mapping import CompiledMapping
+from producers.planner.extract.records import NodeRecord, SourceRecord
+from producers.planner.extract.references import RowId
+from producers.planner.match.peers import PeerIndex
+from producers.planner.match.row_ids import find_nodes_with_distrusted_ids
+from producers.planner.model import PlanningContext
+
+_EVIDENCE_DEPTH = 2
+"""A device's site can be two links away, by way of its rack."""
+
+
+class NameKey(NamedTuple):
+    """A key with a name, which is unique among the objects of a kind or generic that agree in the ``scope`` fields."""
+
+    owner: str
+    scope: tuple[str, ...]
+
+
+class _Slot(NamedTuple):
+    """What only one object can have, such as the name "R1" in the site with the id 7."""
+
+    key: NameKey
+    scope_values: tuple[Hashable, ...]
+    name: str
+
+
+def list_name_keys(mapping: CompiledMapping, kind: str, field: str) -> list[NameKey]:
+    """Return the keys of a mapped kind and its generics that include a field, and that the mapping fills."""
+    mapped, kinds = mapping.kinds[kind], mapping.schema.kinds
+    keys = [(kind, set(mapped.identifiers))]
+    for owner in (kinds[name] for name in (kind, *mapped.kind.inherit_from) if name in kinds):
+        for paths in (owner.human_friendly_id, *owner.uniqueness_constraints):
+            keys.append((owner.kind, {path.field for path in paths}))
+    filled = [(owner, fields) for owner, fields in keys if field in fields and fields.issubset(mapped.fields)]
+    return sorted({NameKey(owner, tuple(sorted(fields - {field}))) for owner, fields in filled})
+
+
+def qualify_names(context: PlanningContext, records: Sequence[SourceRecord]) -> None:
+    """Give twins their qualified names. The records are changed in place, before anything else has read them."""
+    fields = {field.name for entry in context.mapping.entries for field in entry.fields if field.qualify}
+    for field in sorted(fields):
+        for record, name in _NameChooser(context, records, field).choose().items():
+            record.values[field] = name
+
+
+class _NameChooser:
+    """Chooses the values of one field in all kinds, because kinds can share the key of a generic."""
+
+    def __init__(self, context: PlanningContext, records: Sequence[SourceRecord], field: str) -> None:
+        self._context = context
+        self._records = records
+        self._field = field
+        self._keys = {kind: list_name_keys(context.mapping, kind, field) for kind in context.mapping.kinds}
+        self._distrusted_nodes = find_nodes_with_distrusted_ids(context)
+        self._chosen: dict[SourceRecord, str] = {}
+        self._taken: set[_Slot] = set()
+        self._namesakes: dict[_Slot, list[SourceRecord]] = defaultdict(list)  # By the slots of their plain names.
+        self._nodes: dict[tuple[str, Any], list[NodeRecord]] = defaultdict(list)  # By kind and name.
+        self._node_texts: dict[tuple[str, str], set[str]] = {}
+
+    def choose(self) -> dict[SourceRecord, str]:
+        """Return the name of each record that finds one."""
+        qualifying = set()
+        for entry in self._context.mapping.entries:
+            if any(field.name == self._field and field.qualify for field in entry.fields):
+                qualifying.add(entry.index)
+        records = []
+        for record in self._records:
+            plain = record.values.get(self._field)
+            if not plain or not isinstance(plain, str):
+                continue
+            slots = self._list_slots(record, plain)
+            for slot in slots:
+                self._namesakes[slot].append(record)
+            if record.entry.index in qualifying:
+                records.append(record)
+            else:
+                self._taken.update(slots)
+        self._index_nodes()
+
+        for record in records:
+            self._keep_known_name(record)
+        self._adopt_existing_names([record for record in records if record not in self._chosen])
+        for record in records:
+            if record not in self._chosen:
+                self._choose_new_name(record)
+        return self._chosen
+
+    def _index_nodes(self) -> None:
+        owners = {key.owner for keys in self._keys.values() for key in keys}
+        for kind in {kind for owner in owners for kind in self._context.schema.concrete_kinds(owner)}:
+            for node in self._context.destination.get_nodes(kind):
+                name = node.values.get(self._field)
+                if isinstance(name, str):
+                    self._nodes[kind, name].append(node)
+
+    # The rules
+
+    def _keep_known_name(self, record: SourceRecord) -> None:
+        names = self._list_names(record)
+        for node_id in self._context.get_tracked_nodes(record):
+            if node_id in self._distrusted_nodes:
+                continue
+            name = self._context.destination.nodes[node_id].values.get(self._field)
+            if name not in names:  # The row or the node has been renamed. The claim shows which.
+                claim = self._context.claims.get_last_claim(node_id)
+                name = claim.identity.get(self._field) if claim and claim.identity else None
+            if name in names and self._take(record, name):
+                return
+
+    def _adopt_existing_names(self, records: Sequence[SourceRecord]) -> None:
+        """Give rows the names of nodes. A qualified name says more about its row, so those come first."""
+        offers = []
+        for record in records:
+            plain, *qualified = self._list_names(record)
+            is_twin = bool(self._list_twins(record))
+            for rank, name in enumerate([*reversed(qualified), plain]):
+                if (record.kind, name) in self._nodes:
+                    similarity = self._measure_similarity(record, name) if is_twin else 0
+                    offers.append((rank, -similarity, record, name))
+        for _, _, record, name in sorted(offers, key=lambda offer: offer[:2]):
+            is_plain_name_of_other = name != record.values[self._field] and self._is_plain_name(record, name)
+            if record not in self._chosen and not is_plain_name_of_other:
+                self._take(record, name)
+
+    def _choose_new_name(self, record: SourceRecord) -> None:
+        plain, *qualified = self._list_names(record)
+        # Among twins of different kinds, such as a manufacturer and a provider, the earlier entry keeps the name.
+        has_rival = any(twin.kind == record.kind for twin in self._list_twins(record))
+        if not has_rival and not self._belongs_to_other_kind(record, plain) and self._take(record, plain):
+            return
+        for name in qualified:
+            is_used = self._is_plain_name(record, name) or self._belongs_to_other_kind(record, name)
+            if not is_used and self._take(record, name):
+                return
+
+    # Names and who has them
+
+    def _list_names(self, record: SourceRecord) -> list[str]:
+        """Return the plain name of a record, and then its qualified ones."""
+        plain = record.values[self._field]
+        names = [plain, *(name for field, name in record.qualified_names if field == self._field and name != plain)]
+        return names if record.row_id is None else [*names, f"{plain} #{record.row_id}"]
+
+    def _list_slots(self, record: SourceRecord, name: str) -> list[_Slot]:
+        slots = []
+        for key in self._keys[record.kind]:
+            scope_values = tuple(_encode_field(record, field) for field in key.scope)
+            slots.append(_Slot(key, scope_values, name))
+        return slots
+
+    def _take(self, record: SourceRecord, name: str) -> bool:
+        """Give a record a name if no other one has taken it, and return whether that was so."""
+        slots = self._list_slots(record, name)
+        if not self._taken.isdisjoint(slots):
+            return False
+        self._taken.update(slots)
+        self._chosen[record] = name
+        return True
+
+    def _list_twins(self, record: SourceRecord) -> list[SourceRecord]:
+        """Return some other records with the same plain name. With wrong identifiers, there are thousands."""
+        slots = self._list_slots(record, record.values[self._field])
+        return [twin for slot in slots for twin in self._namesakes[slot][:2] if twin is not record]
+
+    def _is_plain_name(self, record: SourceRecord, name: str) -> bool:
+        return any(slot in self._namesakes for slot in self._list_slots(record, name))
+
+    def _belongs_to_other_kind(self, record: SourceRecord, name: str) -> bool:
+        """Return whether a node of another kind has a name. The scope of a node cannot be compared with a row's."""
+        for key in self._keys[record.kind]:
+            if key.owner != record.kind and not key.scope:
+                kinds = self._context.schema.concrete_kinds(key.owner)
+                if any((kind, name) in self._nodes for kind in kinds if kind != record.kind):
+                    return True
+        return False
+
+    # Which of several rows a node is, if the ledger does not know
+
+    def _measure_similarity(self, record: SourceRecord, name: str) -> int:
+        """Count the texts that a row and its peers share with the nodes of a name, such as a serial or a site."""
+        key = (record.kind, name)
+        if key not in self._node_texts:
+            texts = (text for node in self._nodes[key] for text in self._iter_node_texts(node, _EVIDENCE_DEPTH))
+            self._node_texts[key] = set(texts)
+        return len(self._node_texts[key].intersection(self._iter_record_texts(record, _EVIDENCE_DEPTH)))
+
+    def _iter_node_texts(self, node: NodeRecord, depth: int) -> Iterator[str]:
+        yield from (str(value) for value in node.values.values() if value)
+        for pointer in node.one.values():
+            peer = self._context.destination.nodes.get(pointer.id) if pointer and depth else None
+            if peer is not None:
+                yield from self._iter_node_texts(peer, depth - 1)
+
+    def _iter_record_texts(self, record: SourceRecord, depth: int) -> Iterator[str]:
+        yield from (str(value) for value in record.values.values() if value)
+        for field, references in record.references.items():
+            for reference in references if depth else ():
+                if not isinstance(reference, RowId):
+                    yield reference.text
+                    continue
+                for peer in self._peers.find_by_row_id(record.entry.get_field(field), reference):
+                    yield from self._iter_record_texts(peer, depth - 1)
+
+    @cached_property
+    def _peers(self) -> PeerIndex:
+        return PeerIndex(self._context, self._records)
+
+
+def _encode_field(record: SourceRecord, field: str) -> Hashable:
+    if field in record.values:
+        return canonical_json_text(record.values[field])
+    return record.references.get(field, ())
