@@ -16,6 +16,7 @@ from ledger.app.admin.doctor import CheckResult, check_installation
 from ledger.app.context import Context
 from ledger.app.planning.inputs import Source, get_scheduled_source
 from ledger.app.planning.scaffold import InitOptions, InitResult, write_scaffold
+from ledger.app.planning.update import update_scaffold
 from ledger.cli.invocation import call_app, get_settings
 from ledger.cli.options import OutputOption, with_option_groups
 from ledger.cli.output import (
@@ -29,25 +30,31 @@ from ledger.cli.output import (
     write_rows,
 )
 from ledger.cli.plan import SourceOptions, SourceSelection, parse_source_settings
-from ledger.core.binding import DEFAULT_BRANCH
+from ledger.core.binding import DEFAULT_BRANCH, DestinationBinding
 from ledger.core.errors import UsageError
 from ledger.core.exit_codes import ExitCode
 from ledger.core.text import format_count
+from producers.config.generated import get_lock_path
 from producers.scaffold.report import MappingReport
 
+_DIFF_STYLES = {"+": "green", "-": "red", "@": "cyan"}
+_NOT_CHECKED = "Infrahub did not check the extension, because it has no schema check for this account."
 _LABELS = {"ok": ("ok    ", "green"), "warning": ("warn  ", "yellow"), "failed": ("FAIL  ", "bold red")}
 
 
 def init(
     context: typer.Context,
     source: Annotated[
-        Literal["netbox", "nautobot", "csv", "jsonl"], typer.Option("--source", help="The system or the files to read.")
-    ] = "netbox",
+        Literal["netbox", "nautobot", "csv", "jsonl"] | None,
+        typer.Option("--source", help="The system or the files to read. Default: netbox."),
+    ] = None,
     source_setting: Annotated[
         list[str] | None,
         typer.Option("--source-setting", metavar="NAME=VALUE", help="A setting of the source, such as its directory."),
     ] = None,
-    config_file: Annotated[Path, typer.Option("--config-file", help="The file to create.")] = Path("config.yml"),
+    config_file: Annotated[Path, typer.Option("--config-file", help="The file to create or update.")] = Path(
+        "config.yml"
+    ),
     url: Annotated[
         str | None, typer.Option("--url", help="The destination. Default: INFRAHUB_ADDRESS, then the settings.")
     ] = None,
@@ -61,14 +68,17 @@ def init(
             "--pair", metavar="TABLE=KIND", help="The kind for a table or an endpoint. KIND can also be new or none."
         ),
     ] = None,
+    update: Annotated[
+        bool, typer.Option("--update", help="Add what is new to the existing files, keep your edits, and show a diff.")
+    ] = False,
 ) -> None:
     """Read a source and Infrahub, and write the configuration of a sync and a schema extension for you to review.
 
     Read-only tokens are enough: set NETBOX_URL and NETBOX_TOKEN (or NAUTOBOT_URL and NAUTOBOT_TOKEN), INFRAHUB_ADDRESS
-    and INFRAHUB_API_TOKEN. An existing file is never overwritten.
+    and INFRAHUB_API_TOKEN. An existing file is changed only by --update.
     """
     options = InitOptions(
-        source=source,
+        source=source or "netbox",
         settings=parse_source_settings(source_setting or []),
         config_file=config_file,
         url=url,
@@ -76,11 +86,44 @@ def init(
         can_extend=not no_extension,
         pairs=_parse_pairs(pair or []),
     )
+    if update:
+        if source or url:
+            raise UsageError(
+                "An update takes the source and the destination from the file.", next_action="omit --source and --url"
+            )
+        _update(context, options)
+        return
     with TerminalReporter().progress("rows") as report_progress:
         result = asyncio.run(write_scaffold(get_settings(context), options, report_progress))
     _print_report(result.scaffold.report)
     _print_made_up(result.scaffold.made_up)
     _print_next_steps(result, options)
+
+
+def _update(context: typer.Context, options: InitOptions) -> None:
+    with TerminalReporter().progress("rows") as report_progress:
+        result = asyncio.run(update_scaffold(get_settings(context), options, report_progress))
+    for line in result.diff.splitlines():
+        print_line(line, _DIFF_STYLES.get(line[0], ""))
+    if result.conflicts and not result.had_lock:
+        print_warning(f"{get_lock_path(options.config_file)} was missing, so all that the files had counts as yours.")
+    for conflict in result.conflicts:
+        print_warning(conflict)
+    if not result.is_checked:
+        print_warning(_NOT_CHECKED)
+    print_line("Updated. Review the changes above." if result.diff else "Nothing is new.", "bold")
+
+    branch = _list_branch_options(result.binding, options)
+    if result.extension_file is not None:
+        print_next(shlex.join(["infrahubctl", "schema", "load", str(result.extension_file), *branch]))
+    if result.diff or result.extension_file is not None:
+        print_next(shlex.join(["apply-ledger", "sync", "--config-file", str(options.config_file), *branch]))
+
+
+def _list_branch_options(binding: DestinationBinding, options: InitOptions) -> list[str]:
+    # An explicit `--branch main` is repeated, because it may have overridden INFRAHUB_DEFAULT_BRANCH.
+    is_default_branch = options.branch is None and binding.branch == DEFAULT_BRANCH
+    return [] if is_default_branch else ["--branch", binding.branch]
 
 
 def _parse_pairs(arguments: list[str]) -> dict[str, str]:
@@ -123,9 +166,7 @@ def _print_made_up(values: Mapping[str, object]) -> None:
 
 def _print_next_steps(result: InitResult, options: InitOptions) -> None:
     config_file = options.config_file
-    # An explicit `--branch main` is repeated, because it may have overridden INFRAHUB_DEFAULT_BRANCH.
-    is_default_branch = options.branch is None and result.binding.branch == DEFAULT_BRANCH
-    branch = [] if is_default_branch else ["--branch", result.binding.branch]
+    branch = _list_branch_options(result.binding, options)
     # Both commands prefer INFRAHUB_ADDRESS to the address in the file, and `--url` may have overridden it.
     address = ["env", f"INFRAHUB_ADDRESS={result.binding.url}"] if options.url else []
     if result.extension_file is None:
@@ -133,7 +174,7 @@ def _print_next_steps(result: InitResult, options: InitOptions) -> None:
     else:
         print_line(f"Created {config_file} and {result.extension_file}. Review both.", "bold")
         if not result.is_checked:
-            print_warning("Infrahub did not check the extension, because it has no schema check for this account.")
+            print_warning(_NOT_CHECKED)
         print_next(shlex.join([*address, "infrahubctl", "schema", "load", str(result.extension_file), *branch]))
     flags = ["--continue-on-error"] if result.scaffold.report.has_invalid_rows else []
     print_next(shlex.join([*address, "apply-ledger", "sync", "--config-file", str(config_file), *branch, *flags]))

@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Container, Iterable, Mapping, Sequence
 from typing import Any
 
+from ledger.core.errors import RefusalError
 from ledger.plan.canonical import identity_bytes
 from ledger.plan.collisions import CollisionIndex, Origin
 from ledger.plan.model import NODE_ID
@@ -25,7 +26,16 @@ def check_drafts(context: PlanningContext, drafts: Sequence[Draft], problems: Pr
     for draft in drafts:
         reported = draft.row.invalid_fields
         for error in validate_operation(draft.operation, context.schema, planning=True, ignored_fields=reported):
-            problems.add_error(draft.record, error)
+            attribute = draft.desired.kind.attributes.get(error.field)
+            value = draft.desired.values.get(error.field)
+            is_new_choice = attribute is not None and attribute.choices is not None and value is not None
+            advice = context.sync.schema_advice if is_new_choice else None
+            problems.add_error(draft.record, _with_advice(error, advice) if advice else error)
+
+
+def _with_advice(error: RefusalError, advice: str) -> RefusalError:
+    details = {"checked": error.checked, "expected": error.expected, "found": error.found}
+    return type(error)(error.message, next_action=advice, remedy=error.remedy, **details).about(error.field)
 
 
 def check_collisions(

@@ -66,6 +66,7 @@ class SyncContext:
         issuer: A hash of the source's address, which is recorded with the row ids.
         incomplete_read: Why rows may be missing although the source was read without an error.
         excluded_rows: The rows that filters have excluded.
+        schema_advice: The next step for a value that is not among the schema's choices, if there is a special one.
         read_cascades: Needed to plan deletes. Documents and reverts plan theirs outside the pipeline.
     """
 
@@ -77,6 +78,7 @@ class SyncContext:
     issuer: str = ""
     incomplete_read: str | None = None
     excluded_rows: ExcludedRows = field(default_factory=dict)
+    schema_advice: str | None = None
     read_cascades: ReadCascades | None = None
 
 

@@ -14,11 +14,12 @@ from functools import partial
 from diffsync.enum import DiffSyncFlags
 from pydantic import SecretStr
 
+from ledger.core.schema import DestinationSchema
 from ledger.infrahub.cascades import read_graph_for_review
 from ledger.plan.coverage import Providers
 from producers.config.model import IncrementalTable, LoadedConfiguration, SyncConfiguration
 from producers.config.settings import expand_variables
-from producers.errors import PlanningError
+from producers.errors import PlanningError, PlanRefusedError
 from producers.planner.extract.destination import DestinationSide
 from producers.planner.extract.loading import load_sides
 from producers.planner.extract.mapping import CompiledMapping, compile_mapping
@@ -27,6 +28,7 @@ from producers.planner.extract.source import SourceSide
 from producers.planner.lineage import resolve_lineage
 from producers.planner.match.missing_nodes import add_default_branch
 from producers.planner.model import PlanningContext, SyncContext
+from producers.planner.outdated import advise_loading, advise_updating, warn_about_new_custom_fields
 from producers.planner.ownership.drift import collect_drift_policies, collect_mapped_fields
 from producers.planner.pipeline import decide_plan
 from producers.planner.request import LedgerState, PlanRequest, make_blocking
@@ -89,7 +91,9 @@ async def _plan(run: PlanningRun, loaded: LoadedConfiguration, source: Source, e
     settings = getattr(source, "effective_settings", None) or expand_variables(config.source.settings, environ)
     if options.prune_mode:
         _require_prunable(request.ledger, config)
-    mapping = compile_mapping(config, await request.reader.schema())
+    schema = await request.reader.schema()
+    loading_advice = advise_loading(loaded, schema, request.reader.binding.branch)
+    mapping = _compile(config, schema, loading_advice)
     lineage = await resolve_lineage(config, request.reader, environ, run.warnings.append)
     fingerprints = compute_fingerprints(loaded, settings, mapping)
     if isinstance(source, LoggedSource) and run.cache_policy is not None:
@@ -111,11 +115,13 @@ async def _plan(run: PlanningRun, loaded: LoadedConfiguration, source: Source, e
         run.details.filtered_rows = {entry.label: extracted.filtered[entry.index] for entry in mapping.entries}
         run.details.source_rows = extracted.rows
 
-        context = await _build_context(run, config, mapping, extracted, destination, fingerprints)
+        advice = loading_advice or advise_updating(loaded)
+        context = await _build_context(run, config, mapping, extracted, destination, fingerprints, advice)
         decided = await decide_plan(context, extracted.records, request, run.reporter, lineage=lineage)
         source_snapshot = await run.reporter.run_in_thread(snapshots.close)
 
     run.warnings += extracted.collect_warnings(mapping)
+    run.warnings += await run.reporter.run_in_thread(warn_about_new_custom_fields, loaded, source)
     return await run.save(
         context,
         decided,
@@ -126,6 +132,17 @@ async def _plan(run: PlanningRun, loaded: LoadedConfiguration, source: Source, e
         on_drift=collect_drift_policies(context) or None,
         mapped_fields=collect_mapped_fields(context) or None,
     )
+
+
+def _compile(config: SyncConfiguration, schema: DestinationSchema, advice: str | None) -> CompiledMapping:
+    """Compile the mapping. ``advice`` replaces the next step if it does not fit the schema."""
+    try:
+        return compile_mapping(config, schema)
+    except PlanRefusedError as error:
+        if advice is None:
+            raise
+        findings = [finding.model_copy(update={"next_action": advice}) for finding in error.findings]
+        raise PlanRefusedError(error.message, findings=findings, next_action=advice) from error
 
 
 def _require_prunable(ledger: LedgerState, config: SyncConfiguration) -> None:
@@ -146,6 +163,7 @@ async def _build_context(
     extracted: SourceSide,
     destination: DestinationSide,
     fingerprints: Mapping[str, str],
+    schema_advice: str | None,
 ) -> PlanningContext:
     providers = Providers(source=config.source.name, destination=config.destination.name)
     await run.check_server(destination)
@@ -160,6 +178,7 @@ async def _build_context(
         issuer=compute_issuer(run.details.source_location or fingerprints["address"]),
         incomplete_read=extracted.incomplete_read,
         excluded_rows=extracted.excluded,
+        schema_advice=schema_advice,
         read_cascades=make_blocking(partial(read_graph_for_review, run.request.reader, mapping.schema)),
     )
     return replace(context, is_sync=True, sync=sync)

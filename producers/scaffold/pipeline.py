@@ -41,12 +41,14 @@ class Scaffold:
     """The text of the two files, and what a sync with them would do.
 
     ``extension`` is None if none is needed. ``made_up`` has the constants that mandatory fields get, by ``Kind.field``.
+    ``kinds`` has the kind of each table that is mapped, by endpoint and table.
     """
 
     configuration: str
     extension: str | None
     report: MappingReport
     made_up: Mapping[str, Any]
+    kinds: dict[str, dict[str, str]]
 
 
 async def build_scaffold(
@@ -94,7 +96,15 @@ async def build_scaffold(
     report = await asyncio.to_thread(
         build_report, config, compile_mapping(config, extended), inventory, destination, reasons
     )
-    return Scaffold(text, render_extension(extension) if extension else None, report, _list_made_up(config))
+    extension_text = render_extension(extension) if extension else None
+    return Scaffold(text, extension_text, report, _list_made_up(config), _list_kinds(draft))
+
+
+def _list_kinds(draft: MappingDraft) -> dict[str, dict[str, str]]:
+    kinds: dict[str, dict[str, str]] = {}
+    for entry in draft.entries:  # A table's own entry comes after those of the peers that are derived from it.
+        kinds.setdefault(entry.table.endpoint, {})[entry.table.name] = entry.kind.kind
+    return kinds
 
 
 def _join_reasons(draft: MappingDraft) -> dict[str, str]:

@@ -12,6 +12,7 @@ import yaml
 
 from ledger.core.text import escape_text
 from producers.scaffold.draft import Constant, DraftEntry, Expression, Field
+from producers.scaffold.editing import YamlFile
 from producers.scaffold.extension import Extension
 
 _WIDTH = 120
@@ -48,26 +49,29 @@ def _render_entry(entry: DraftEntry) -> Iterator[str]:
     fields = sorted(
         entry.fields.values(), key=lambda field: (field.name not in entry.identifiers, bool(field.reference))
     )
-    transformed = {}
-    for field in fields:
-        if isinstance(field.value, Expression) and not field.value.is_path:
-            transformed[field.name] = field.value.text
-    qualifiers = {field.name: field.qualify.text for field in fields if isinstance(field.qualify, Expression)}
-    if transformed or qualifiers:
+    if transforms := [line for field in fields for line in _render_transforms(field)]:
         yield "    transforms:"
-    for name, text in qualifiers.items():
-        yield from _render_comments([f"Qualified, for a row that shares its {name} with another object."], indent=6)
-        yield f"      - field: qualified_{name}"
-        yield _render_expression(f"{{{{ {text} }}}}")
-    for name, text in transformed.items():
-        yield from _render_comments(entry.fields[name].comments, indent=6)
-        yield f"      - field: {_get_result_column(name)}"
-        yield _render_expression(f"{{{{ {text} }}}}")
+        yield from transforms
     yield "    fields:"
     for field in fields:
-        if field.name not in transformed:
+        if not _needs_transform(field):
             yield from _render_comments(field.comments, indent=6)
         yield f"      - {_render_inline(_describe_field(field, entry))}"
+
+
+def _needs_transform(field: Field) -> bool:
+    return isinstance(field.value, Expression) and not field.value.is_path
+
+
+def _render_transforms(field: Field) -> Iterator[str]:
+    if isinstance(field.value, Expression) and _needs_transform(field):
+        yield from _render_comments(field.comments, indent=6)
+        yield f"      - field: {_get_result_column(field.name)}"
+        yield _render_expression(f"{{{{ {field.value.text} }}}}")
+    if isinstance(field.qualify, Expression):
+        yield from _render_comments([f"Qualified, for a row that shares its {field.name} with another one."], indent=6)
+        yield f"      - field: qualified_{field.name}"
+        yield _render_expression(f"{{{{ {field.qualify.text} }}}}")
 
 
 def _render_expression(expression: str) -> str:
@@ -122,7 +126,7 @@ def render_extension(extension: Extension) -> str:
                 text = yaml.safe_dump([addition.definition], sort_keys=False, allow_unicode=True)
                 lines += _render_comments([addition.comment], indent=8)
                 lines.append(textwrap.indent(text, " " * 8).rstrip())
-    return "\n".join([*lines, ""])
+    return YamlFile("\n".join([*lines, ""])).render()  # Indented as an update would leave it.
 
 
 def _render_comments(comments: Iterable[str], *, indent: int) -> Iterator[str]:

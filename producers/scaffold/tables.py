@@ -172,7 +172,9 @@ def _observe_column(
         settings["value"] = f"{name}.value" if is_wrapped and not is_list else ""
         settings["choices"] = tuple(map(str, choices)) if len(choices) <= _MAX_CHOICES and not is_list else ()
     stated_type = description.type if description is not None else None
-    column_type = _choose_type(_infer_type([item["value"] if _is_choice(item) else item for item in items]), stated_type)
+    column_type = _choose_type(
+        _infer_type([item["value"] if _is_choice(item) else item for item in items]), stated_type
+    )
     if column_type == "integer":  # Such as the widths of racks, which are numbers rather than names.
         settings["choices"] = None if settings.get("choices") is None else ()
     return Column(**settings, type=column_type, fractional=column_type == "decimal")

@@ -21,9 +21,11 @@ from ledger.infrahub.gateway import open_gateway
 from ledger.infrahub.reader import InfrahubReader
 from ledger.infrahub.server import check_schema_file
 from ledger.plan.files import translate_write_errors
+from producers.config.generated import CUSTOM_FIELDS, EXTENSION_FILE, InitLock, get_lock_path
 from producers.config.model import SyncConfiguration
 from producers.config.settings import find_secret_settings
 from producers.planner.extract.mapping import CompiledMapping
+from producers.planner.outdated import list_custom_fields
 from producers.scaffold.catalog import KNOWN_SOURCES, load_catalog
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.pipeline import Scaffold, build_scaffold
@@ -32,7 +34,6 @@ from producers.scaffold.schema import Schema
 from producers.sources import Source, close_source, get_location, open_source
 from producers.sources.context import SourceContext
 
-EXTENSION_FILE = "schema-extension.yml"
 SCHEMA_LIBRARY = "https://github.com/opsmill/schema-library"
 
 
@@ -69,7 +70,7 @@ class InitResult:
 
 
 async def write_scaffold(settings: Settings, options: InitOptions, report_progress: ProgressCallback) -> InitResult:
-    """Read the source and the destination, and create the configuration and its schema extension.
+    """Read the source and the destination, and create the configuration, its schema extension and its lock.
 
     Raises:
         ConfigurationError: A file exists, Infrahub has no schema or refuses the extension, or nothing fits its schema.
@@ -100,6 +101,7 @@ async def write_scaffold(settings: Settings, options: InitOptions, report_progre
             scaffold = await build_scaffold(
                 header, inventory, schema, gateway, can_extend=options.can_extend, pairs=options.pairs
             )
+            custom_fields = await asyncio.to_thread(list_source_custom_fields, inventory)
             is_checked = False
             if scaffold.extension is not None:
                 if not _has_text(extension_file, scaffold.extension):  # An identical file may be overwritten.
@@ -111,8 +113,22 @@ async def write_scaffold(settings: Settings, options: InitOptions, report_progre
     # The configuration comes last, because it would block the next attempt if the extension could not be written.
     if scaffold.extension is not None:
         _write_file(extension_file, scaffold.extension)
+    lock = InitLock(
+        can_extend=options.can_extend,
+        pairs=dict(options.pairs),
+        kinds=scaffold.kinds,
+        custom_fields=custom_fields,
+        configuration=scaffold.configuration,
+        extension=scaffold.extension or "",
+    )
+    _write_file(get_lock_path(options.config_file), lock.render())
     _write_file(options.config_file, scaffold.configuration)
     return InitResult(destination.binding, extension_file if scaffold.extension else None, is_checked, scaffold)
+
+
+def list_source_custom_fields(inventory: Inventory) -> dict[str, list[str]]:
+    """Return the object types of each custom field of a source, for the lock. This blocks."""
+    return list_custom_fields(inventory.read_if_possible(CUSTOM_FIELDS))
 
 
 def _write_file(path: Path, text: str) -> None:
@@ -128,7 +144,8 @@ def _has_text(path: Path, text: str) -> bool:
 def _require_new(path: Path) -> None:
     if os.path.lexists(path):
         raise ConfigurationError(
-            f"{path} already exists.", next_action="remove it, or choose another folder with --config-file"
+            f"{path} already exists.",
+            next_action="add what is new to a configuration with --update, or choose another folder with --config-file",
         )
 
 

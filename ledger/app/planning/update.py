@@ -1,0 +1,226 @@
+"""Adding what is new in the source to the files that ``init`` has written: ``init --update`` (ADR 0058)."""
+
+from __future__ import annotations
+
+import asyncio
+import difflib
+import itertools
+import os
+import stat
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+import yaml
+
+from ledger.app.context import ProgressCallback
+from ledger.app.destinations import build_infrahub_settings, resolve_sync_destination
+from ledger.app.planning.scaffold import InitOptions, list_source_custom_fields
+from ledger.app.settings import Settings
+from ledger.core.binding import DestinationBinding
+from ledger.core.errors import ConfigurationError, UsageError
+from ledger.infrahub.gateway import open_gateway
+from ledger.infrahub.server import check_schema_file
+from ledger.plan.files import DurableFile, translate_write_errors
+from producers.config.generated import EXTENSION_FILE, INIT_SOURCES, InitLock, get_lock_path, read_lock
+from producers.config.model import LoadedConfiguration, SyncConfiguration
+from producers.config.settings import list_secrets, redact_secrets, resolve_file_token
+from producers.config_loader import load_configuration, read_yaml_document
+from producers.planner.outdated import is_extension_loaded
+from producers.scaffold.catalog import load_catalog
+from producers.scaffold.inventory import Inventory
+from producers.scaffold.pairing import NEW_KIND, NO_KIND
+from producers.scaffold.pipeline import Scaffold, build_scaffold
+from producers.scaffold.schema import Schema
+from producers.scaffold.tables import list_tables
+from producers.scaffold.update import merge_configuration, merge_extension, normalize_endpoint
+from producers.sources import close_source, open_configured_source
+from producers.sources.context import SourceContext
+
+
+@dataclass(frozen=True, slots=True)
+class UpdateResult:
+    """What an update has changed.
+
+    Attributes:
+        diff: The changes to the configuration and the extension as a unified diff, without credentials.
+        conflicts: A sentence for each edit that has kept a change out.
+        extension_file: The extension, if Infrahub has yet to load it.
+        is_checked: False if Infrahub could not check the changes to the extension.
+        had_lock: Whether the user's edits could be told from what ``init`` wrote.
+    """
+
+    binding: DestinationBinding
+    diff: str
+    conflicts: Sequence[str]
+    extension_file: Path | None
+    is_checked: bool
+    had_lock: bool
+
+
+async def update_scaffold(settings: Settings, options: InitOptions, report_progress: ProgressCallback) -> UpdateResult:
+    """Scaffold again, and merge the result into an existing configuration and its extension.
+
+    The source and the destination are those of the file, so ``options.source`` and ``options.url`` are not used.
+
+    Raises:
+        ConfigurationError: A file is invalid, ``init`` cannot read that source, or Infrahub refuses the extension.
+        UsageError: A pair names a table that has an entry, or a table or kind that does not exist.
+        ApplyLedgerError: The source or the destination cannot be read, or a file cannot be written.
+    """
+    config_file, extension_file = options.config_file, options.config_file.with_name(EXTENSION_FILE)
+    loaded = load_configuration(config_file, source_settings=options.settings)
+    _require_known_source(loaded.config)
+    if extension_file.exists():
+        read_yaml_document(extension_file)  # Fails early, and with the line.
+    earlier = read_lock(config_file)
+    lock = earlier or InitLock(can_extend=options.can_extend)
+    lock = lock.model_copy(update={"pairs": {**lock.pairs, **options.pairs}})
+
+    destination = resolve_sync_destination(settings, loaded.config, options.branch)
+    token = resolve_file_token(loaded.config, environ=os.environ)
+    infrahub = build_infrahub_settings(settings, destination, fallback=token)
+    row_numbers = itertools.count(1)
+
+    def count_row() -> None:
+        report_progress("reading the source", next(row_numbers), None)
+
+    async with open_gateway(infrahub, timeout=infrahub.read_timeout) as gateway:
+        schema = Schema(await gateway.fetch_schema_document())
+        source = open_configured_source(loaded, SourceContext(os.environ), schema.parsed)
+        try:
+            name = loaded.config.source.name
+            inventory = await asyncio.to_thread(Inventory, source, load_catalog(name), count_row)
+            can_extend = options.can_extend and lock.can_extend
+            pairs = await asyncio.to_thread(_choose_pairs, inventory, loaded.config, lock, options.pairs)
+            pairs = {table: _fit_to_schema(kind, schema, can_extend=can_extend) for table, kind in pairs.items()}
+            pairs = {**pairs, **options.pairs}  # As they are, so that a misspelt one is reported.
+            header = {"name": loaded.config.name, "source": {"name": name}, "destination": {"name": "infrahub"}}
+            scaffold = await build_scaffold(header, inventory, schema, gateway, can_extend=can_extend, pairs=pairs)
+            custom_fields = await asyncio.to_thread(list_source_custom_fields, inventory)
+        finally:
+            close_source(source)
+
+        # The files are read only now, because somebody may have edited them while the source was read.
+        old = {path: _read_text(path) for path in (extension_file, config_file)}
+        extension = merge_extension(old[extension_file], lock.extension, scaffold.extension or "")
+        configuration = merge_configuration(old[config_file], lock.configuration, scaffold.configuration)
+        new = {extension_file: extension.text, config_file: configuration.text}
+        changed = {path: text for path, text in new.items() if text != old[path]}
+        is_checked = extension_file not in changed or await check_schema_file(gateway, yaml.safe_load(extension.text))
+
+    # The lock comes last. If it stays behind, the next update finds the same changes, and that the files have them.
+    new_lock = _advance_lock(lock, scaffold, custom_fields)
+    _replace_files(changed if new_lock == earlier else {**changed, get_lock_path(config_file): new_lock.render()})
+    return UpdateResult(
+        binding=destination.binding,
+        diff="".join(_build_diff(path, old[path], text, loaded) for path, text in reversed(changed.items())),
+        conflicts=[*configuration.conflicts, *extension.conflicts],
+        extension_file=None if is_extension_loaded(extension_file, schema.parsed) else extension_file,
+        is_checked=is_checked,
+        had_lock=earlier is not None,
+    )
+
+
+def _require_known_source(config: SyncConfiguration) -> None:
+    if config.source.name not in INIT_SOURCES or config.uses_adapter:
+        raise ConfigurationError(
+            f"init reads only the built-in sources {', '.join(INIT_SOURCES)}, so it cannot update {config.name}.",
+            next_action="edit the file by hand",
+        )
+
+
+# The existing entries as pairs
+
+
+def _choose_pairs(
+    inventory: Inventory, config: SyncConfiguration, lock: InitLock, requested: Mapping[str, str]
+) -> dict[str, str]:
+    """Return the kind of each table that has an entry, and ``NO_KIND`` for each one whose entry was removed."""
+    entries = {(normalize_endpoint(entry.mapping or ""), entry.name) for entry in config.schema_mapping}
+    generated = yaml.safe_load(lock.configuration)["schema_mapping"] if lock.configuration else ()
+    own_entries = entries - {(normalize_endpoint(entry["mapping"]), entry["name"]) for entry in generated}
+    tables = list_tables(inventory)
+    tables_per_endpoint = Counter(table.endpoint for table in tables)
+
+    pairs = {}
+    for table in tables:
+        endpoint, is_only_table = normalize_endpoint(table.endpoint), tables_per_endpoint[table.endpoint] == 1
+        recorded = lock.kinds.get(table.endpoint, {}).get(table.name)
+        own_kinds = [kind for name, kind in own_entries if name == endpoint]
+        kind: str | None
+        if (endpoint, recorded) in entries:
+            kind = recorded
+        elif len(own_kinds) == 1 and (recorded or is_only_table):
+            kind = own_kinds[0]
+        else:
+            kind = NO_KIND if recorded else None
+
+        wanted = requested.get(table.name) or requested.get(table.endpoint)
+        if kind and wanted and wanted != kind:
+            raise UsageError(
+                f"The table {table.name!r} has been mapped before, so --pair cannot change its kind.",
+                next_action="edit, add or remove its entry in the file, and update again without that pair",
+            )
+        if kind := kind or lock.pairs.get(table.name) or lock.pairs.get(table.endpoint):
+            pairs[table.endpoint if is_only_table else table.name] = kind
+    return pairs
+
+
+def _fit_to_schema(kind: str, schema: Schema, *, can_extend: bool) -> str:
+    """Have a kind proposed again if the schema lacks it, because the extension that adds it is not loaded yet."""
+    if kind == NO_KIND or schema.parsed.node(kind):
+        return kind
+    return NEW_KIND if can_extend else NO_KIND
+
+
+# The files
+
+
+def _advance_lock(lock: InitLock, scaffold: Scaffold, custom_fields: Mapping[str, list[str]]) -> InitLock:
+    """Return the lock with what has been generated. It forgets nothing, so that what was removed stays away."""
+    configuration = scaffold.configuration
+    if lock.configuration:
+        configuration = merge_configuration(lock.configuration, lock.configuration, configuration).text
+    kinds = {endpoint: dict(tables) for endpoint, tables in lock.kinds.items()}
+    for endpoint, tables in scaffold.kinds.items():
+        kinds.setdefault(endpoint, {}).update(tables)
+    changes = {
+        "kinds": kinds,
+        "custom_fields": {**lock.custom_fields, **custom_fields},
+        "configuration": configuration,
+        "extension": merge_extension(lock.extension, lock.extension, scaffold.extension or "").text,
+    }
+    return lock.model_copy(update=changes)
+
+
+def _read_text(path: Path) -> str:
+    try:
+        return path.read_text(encoding="utf-8")
+    except FileNotFoundError:
+        return ""
+
+
+def _replace_files(texts: Mapping[Path, str]) -> None:
+    """Replace some files in order, and none of them unless all could be written."""
+    with ExitStack() as stack:
+        written = []
+        for path, text in texts.items():
+            durable = stack.enter_context(DurableFile(path.resolve()))
+            with translate_write_errors(path):
+                with suppress(FileNotFoundError):  # A configuration that holds a token may be private.
+                    os.fchmod(durable.file.fileno(), stat.S_IMODE(path.stat().st_mode))
+                has_windows_lines = path.exists() and b"\r\n" in path.read_bytes()
+                durable.file.write((text.replace("\n", "\r\n") if has_windows_lines else text).encode())
+                durable.file.flush()
+            written.append(durable)
+        for durable in written:
+            durable.commit()
+
+
+def _build_diff(path: Path, old: str, new: str, loaded: LoadedConfiguration) -> str:
+    lines = difflib.unified_diff(old.splitlines(), new.splitlines(), str(path), str(path), lineterm="")
+    secrets = list_secrets(loaded.config.source.settings) | list_secrets(loaded.config.destination.settings)
+    return redact_secrets("".join(f"{line}\n" for line in lines), secrets)

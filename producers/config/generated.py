@@ -1,0 +1,75 @@
+"""The two files that ``init`` writes beside a configuration: the schema extension, and the lock (ADR 0058)."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import yaml
+from pydantic import BaseModel, ConfigDict, ValidationError
+
+from ledger.core.errors import ConfigurationError
+
+EXTENSION_FILE = "schema-extension.yml"
+INIT_SOURCES = ("netbox", "nautobot", "csv", "jsonl")
+SIGNATURE = "# Written by `apply-ledger init`."
+"""How each file of ``init`` starts."""
+
+CUSTOM_FIELDS = "extras.custom-fields"
+"""The endpoint of NetBox and Nautobot that defines their custom fields."""
+
+
+class InitLock(BaseModel):
+    """What ``init`` has seen and written so far. Whatever differs from it in the other files is the user's edit.
+
+    Attributes:
+        can_extend, pairs: The options of ``init``.
+        kinds: The kind that each table got, by endpoint and table.
+        custom_fields: The object types of each custom field that the source had, whether it is mapped or not.
+        configuration, extension: The two files as they would be without edits. They are empty if that is unknown.
+    """
+
+    model_config = ConfigDict(frozen=True)
+
+    can_extend: bool = True
+    pairs: dict[str, str] = {}
+    kinds: dict[str, dict[str, str]] = {}
+    custom_fields: dict[str, list[str]] = {}
+    configuration: str = ""
+    extension: str = ""
+
+    def render(self) -> str:
+        """Return the text of the file."""
+        comment = f"{SIGNATURE} Keep it with the configuration, and do not edit it.\n"
+        comment += "# `apply-ledger init --update` compares the files with it to find your edits.\n"
+        return comment + yaml.dump(self.model_dump(), Dumper=_BlockDumper, sort_keys=False, allow_unicode=True)
+
+
+class _BlockDumper(yaml.SafeDumper):
+    """Writes a text of several lines line by line, so that version control shows what has changed in it."""
+
+
+_BlockDumper.add_representer(
+    str, lambda dumper, text: dumper.represent_scalar("tag:yaml.org,2002:str", text, "|" if "\n" in text else None)
+)
+
+
+def get_lock_path(config_file: Path) -> Path:
+    """Return the path of a configuration's lock, such as ``config.init.lock``."""
+    return config_file.with_suffix(".init.lock")
+
+
+def read_lock(config_file: Path) -> InitLock | None:
+    """Return the lock of a configuration, if it has one.
+
+    Raises:
+        ConfigurationError: The lock cannot be read.
+    """
+    path = get_lock_path(config_file)
+    try:
+        return InitLock.model_validate(yaml.safe_load(path.read_text(encoding="utf-8")))
+    except FileNotFoundError:
+        return None
+    except (OSError, UnicodeDecodeError, yaml.YAMLError, ValidationError):
+        raise ConfigurationError(
+            f"Cannot read {path}.", next_action="restore it from version control, or remove it"
+        ) from None

@@ -1,0 +1,131 @@
+"""The three-way merge of generated files into edited ones."""
+
+from __future__ import annotations
+
+import yaml
+
+from producers.scaffold.update import merge_configuration, merge_extension
+
+BASE = """\
+schema_mapping:
+  - name: Site
+    mapping: dcim.sites
+    identifiers: [name]
+    filters:
+      - {field: type, operation: in, value: [a]}
+    transforms:
+      - field: infrahub_tier
+        expression: "{{ {'A': 'a'}.get(tier) }}"
+    fields:
+      - {name: name, mapping: name}
+      - {name: tier, mapping: infrahub_tier}
+
+  # Racks
+  - name: Rack
+    mapping: dcim.racks
+    identifiers: [name]
+    fields:
+      - {name: name, mapping: name}
+      - {name: role, mapping: role}
+"""
+GROWN = BASE.replace("{'A': 'a'}", "{'A': 'a', 'B': 'b'}").replace("[a]", "[a, b]")
+TRANSFORM = "      # Guess.\n      - field: infrahub_role\n        expression: x\n"
+TRANSFORMED = BASE.replace("role, mapping: role", "role, mapping: infrahub_role").replace(
+    "racks\n    identifiers: [name]\n", f"racks\n    identifiers: [name]\n    transforms:\n{TRANSFORM}"
+)
+TENANTS = "\n  # Guess: this kind.\n  - name: Tenant\n    mapping: tenants\n    identifiers: [name]\n    fields:\n"
+TENANTS += "      - {name: name, mapping: name}\n"
+
+
+def test_file_without_edits_becomes_the_generated_one() -> None:
+    with_field = BASE.replace("infrahub_tier}\n", "infrahub_tier}\n      # New.\n      - {name: asn, mapping: asn}\n")
+    for generated in (GROWN, TRANSFORMED, with_field, BASE + TENANTS):
+        assert merge_configuration(BASE, BASE, generated).text == generated
+    assert merge_configuration(TRANSFORMED, TRANSFORMED, BASE).text == BASE
+
+
+def test_edited_expression_stays_and_is_reported_while_the_filter_grows() -> None:
+    merged = merge_configuration(BASE.replace("'a'}", "'mine'}"), BASE, GROWN)
+    assert merged.text == BASE.replace("'a'}", "'mine'}").replace("[a]", "[a, b]")
+    (conflict,) = merged.conflicts
+    assert conflict.startswith("The transform infrahub_tier of Site (dcim.sites) stays as it is.")
+    assert "'B': 'b'" in conflict
+
+
+def test_removed_field_gets_no_transform() -> None:
+    current = BASE.replace("      - {name: role, mapping: role}\n", "")
+    assert merge_configuration(current, BASE, TRANSFORMED).text == current
+
+
+def test_entry_with_a_query_and_a_policy_still_grows() -> None:
+    def edit(text: str) -> str:
+        return text.replace("dcim.racks", "dcim/racks?site=ams").replace("role}", "role, on_drift: keep}")
+
+    assert merge_configuration(edit(BASE), BASE, TRANSFORMED).text == edit(TRANSFORMED)
+
+
+def test_edited_constant_is_not_mixed_with_a_new_column() -> None:
+    base = BASE.replace("mapping: role}", "static: unknown, create_only: true}")
+    current = base.replace("unknown", "storage")
+    assert merge_configuration(current, base, BASE).text == current
+    assert merge_configuration(base, base, BASE).text == BASE
+
+
+def test_entry_of_an_endpoint_that_is_empty_today_stays() -> None:
+    assert merge_configuration(BASE + TENANTS, BASE + TENANTS, BASE).text == BASE + TENANTS
+
+
+def test_entries_of_one_kind_and_endpoint_are_told_apart_by_their_filters() -> None:
+    header, site = BASE.partition("\n  # Racks")[0].split("\n", 1)
+    other = site.replace("[a]", "[z]")
+    base = f"{header}\n{site}{other}"
+    generated = base.replace("{'A': 'a'}", "{'A': 'a', 'B': 'b'}")
+    merged = merge_configuration(f"{header}\n{other}", base, generated)
+    assert merged.text == f"{header}\n{other}".replace("{'A': 'a'}", "{'A': 'a', 'B': 'b'}")
+
+
+def test_new_kind_joins_the_order_after_those_that_precede_it() -> None:
+    generated = BASE.replace("\n  # Racks", f"{TENANTS}\n  # Racks")
+    merged = merge_configuration(f"order: [Site, Rack]\n{BASE}", BASE, generated)
+    assert yaml.safe_load(merged.text)["order"] == ["Site", "Tenant", "Rack"]
+
+
+def test_without_a_base_a_mapped_endpoint_gets_no_second_kind() -> None:
+    current = BASE.replace("name: Rack", "name: Cabinet")
+    assert merge_configuration(current, "", BASE + TENANTS).text == current + TENANTS
+
+
+EXTENSION = """\
+version: "1.0"
+nodes:
+  - name: Contract
+    namespace: Acme
+    attributes:
+      - name: status  # Mine.
+        kind: Dropdown
+        choices:
+          - name: open
+
+extensions:
+  nodes:
+    - kind: AcmeSite
+      attributes:
+        - name: owner
+          kind: Text
+"""
+
+
+def test_new_choice_of_a_loaded_kind_joins_its_definition() -> None:
+    attribute = {"name": "status", "kind": "Dropdown", "choices": [{"name": "closed"}]}
+    generated = yaml.safe_dump({"extensions": {"nodes": [{"kind": "AcmeContract", "attributes": [attribute]}]}})
+    merged = merge_extension(EXTENSION, EXTENSION, generated)
+    assert merged.text == EXTENSION.replace("open\n", "open\n          - name: closed\n")
+
+
+def test_removed_part_of_an_extension_returns_only_with_what_is_new() -> None:
+    current = EXTENSION.partition("\nextensions")[0]
+    assert merge_extension(current, EXTENSION, EXTENSION).text == current
+
+    merged = merge_extension(current, EXTENSION, f"{EXTENSION}        - name: budget\n          kind: Number\n")
+    changes = yaml.safe_load(merged.text)["extensions"]["nodes"]
+    assert changes == [{"kind": "AcmeSite", "attributes": [{"name": "budget", "kind": "Number"}]}]

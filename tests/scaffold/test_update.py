@@ -1,0 +1,200 @@
+"""``init --update`` on the next day, and the messages of a sync that lead to it."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+import yaml
+
+from ledger.plan.files import DurableFile
+from tests.scaffold.conftest import Row, Trial, choice, dropdown, kind, row
+from tests.support.plans.lab_schema import relationship
+
+pytestmark = pytest.mark.slow
+
+FILES = ("config.yml", "schema-extension.yml", "config.init.lock")
+UPDATE = ("init", "--update")
+PLAN = ("plan", "--config-file", "config.yml")
+AMS = row("dcim.sites", 1, "AMS")
+RETAIL = row("tenancy.tenants", 1, "Retail")
+
+
+def start(trial: Trial, *options: str) -> dict[str, list[Row]]:
+    """Run ``init`` on the first day, and return the rows of the source."""
+    role = row("dcim.device-roles", 1, "ToR-Switch")
+    rows = {
+        "dcim.sites": [AMS],
+        "dcim.device-roles": [role],
+        "dcim.devices": [row("dcim.devices", 1, "sw1", site=AMS, role=role, description="", custom_fields={})],
+        "tenancy.tenants": [],
+        "extras.custom-fields": [],
+    }
+    add_custom_field(rows, "rank")
+    server = trial.serve_source(rows)
+    device = kind("Device", dropdown("role", "tor_switch", "spine_switch"), relationship("site", "AcmeSite"))
+    trial.serve_kinds(kind("Site", dropdown("status", "active")), device)
+    trial.run("init", *options)
+    return server.rows
+
+
+def add_device(rows: dict[str, list[Row]], role_name: str, **columns: object) -> None:
+    number = len(rows["dcim.devices"]) + 1
+    role = row("dcim.device-roles", number, role_name)
+    rows["dcim.device-roles"].append(role)
+    rows["dcim.devices"].append(
+        rows["dcim.devices"][0] | row("dcim.devices", number, f"sw{number}", role=role, **columns)
+    )
+
+
+def add_custom_field(rows: dict[str, list[Row]], name: str) -> None:
+    number = len(rows["extras.custom-fields"]) + 1
+    definition = row("extras.custom-fields", number, name, type=choice("text"), object_types=["dcim.device"])
+    rows["extras.custom-fields"].append(definition)
+    for device in rows["dcim.devices"]:
+        device["custom_fields"] = device["custom_fields"] | {name: "x"}
+
+
+def add_tenant(rows: dict[str, list[Row]]) -> None:
+    rows["tenancy.tenants"].append(RETAIL)
+    for device in rows["dcim.devices"]:
+        device["tenant"] = RETAIL
+
+
+def edit(trial: Trial, old: str, new: str, name: str = "config.yml") -> None:
+    assert old in trial.read(name)
+    (trial.folder / name).write_text(trial.read(name).replace(old, new))
+
+
+def read_files(trial: Trial) -> dict[str, str]:
+    return {name: trial.read(name) for name in FILES if (trial.folder / name).exists()}
+
+
+def require_no_change(trial: Trial) -> None:
+    before = read_files(trial)
+    assert "Nothing is new." in trial.run(*UPDATE)
+    assert read_files(trial) == before
+
+
+@pytest.mark.parametrize("is_loaded", [True, False], ids=["loaded", "not loaded"])
+def test_update_adds_what_is_new_once_and_keeps_edits(trial: Trial, is_loaded: bool) -> None:
+    rows = start(trial)
+    if is_loaded:
+        trial.load_extension()
+    require_no_change(trial)
+    edit(trial, "  - name: AcmeDevice\n", "  # Ask Kim first.\n  - name: AcmeDevice\n")
+    edit(trial, "mapping: site, reference: AcmeSite}", "mapping: site.name, reference: AcmeSite}  # By name.")
+    add_device(rows, "Spine-Switch")
+    add_device(rows, "Firewall")
+    add_custom_field(rows, "owner")
+    add_tenant(rows)
+    output = trial.run(*UPDATE)
+
+    assert "+      - {name: owner, mapping: custom_fields.owner}" in output
+    assert "--- schema-extension.yml" in output
+    assert "next: infrahubctl schema load schema-extension.yml" in output
+    assert "  # Ask Kim first.\n  - name: AcmeDevice\n" in trial.read()
+    assert "mapping: site.name, reference: AcmeSite}  # By name.\n" in trial.read()
+    require_no_change(trial)
+    trial.load_extension()
+    require_no_change(trial)
+    devices = trial.list_creates("AcmeDevice")
+    assert [devices[name]["role"] for name in ("sw1", "sw2", "sw3")] == ["tor_switch", "spine_switch", "firewall"]
+    assert (devices["sw1"]["owner"], devices["sw1"]["tenant"]) == ("x", "Retail")
+
+
+def test_removed_entry_and_field_stay_away_and_nothing_new_refers_to_them(trial: Trial, cli_database: Path) -> None:
+    trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
+    rows = start(trial)
+    rows["tenancy.tenants"].append(RETAIL)
+    add_custom_field(rows, "owner")
+    trial.run(*UPDATE)
+    config = yaml.safe_load(trial.read())
+    config["schema_mapping"] = [entry for entry in config["schema_mapping"] if entry["mapping"] != "tenancy.tenants"]
+    for entry in config["schema_mapping"]:
+        entry["fields"] = [field for field in entry["fields"] if field["name"] != "owner"]
+    (trial.folder / "config.yml").write_text(yaml.safe_dump(config))
+    rows["dcim.devices"][0]["tenant"] = RETAIL
+    trial.run(*UPDATE)
+    trial.load_extension()
+    require_no_change(trial)
+
+    assert "tenancy.tenants" not in trial.read()
+    assert "owner" not in trial.list_creates("AcmeDevice")["sw1"]
+    assert "init --update" not in trial.run(*PLAN, code=2)
+
+
+def test_update_remembers_the_options_and_needs_no_address_in_the_environment(trial: Trial) -> None:
+    rows = start(trial, "--no-extension", "--pair", "dcim.sites=none")
+    del trial.environment["NETBOX_URL"], trial.environment["INFRAHUB_ADDRESS"]
+    add_device(rows, "Spine-Switch")
+    add_custom_field(rows, "owner")
+    trial.run(*UPDATE)
+
+    assert "spine_switch" in trial.read()
+    assert "dcim.sites" not in trial.read()
+    assert not (trial.folder / "schema-extension.yml").exists()
+
+
+def test_without_the_lock_an_expression_stays_and_the_new_one_is_shown(trial: Trial) -> None:
+    rows = start(trial)
+    (trial.folder / "config.init.lock").unlink()
+    add_device(rows, "Spine-Switch")
+    add_custom_field(rows, "owner")
+    output = " ".join(trial.run(*UPDATE).split())
+
+    assert "custom_fields.owner" in trial.read()
+    assert "'spine-switch': 'spine_switch'" in output
+    assert "spine_switch" not in trial.read()
+
+
+def test_no_file_changes_unless_all_can_be_written(trial: Trial, monkeypatch: pytest.MonkeyPatch) -> None:
+    rows = start(trial)
+    add_custom_field(rows, "owner")
+    before = read_files(trial)
+
+    def fail_for_lock(path: Path) -> DurableFile:
+        return DurableFile(path / "missing" if path.suffix == ".lock" else path)
+
+    monkeypatch.setattr("ledger.app.planning.update.DurableFile", fail_for_lock)
+    assert "Cannot write" in trial.run(*UPDATE, code=1)
+    assert read_files(trial) == before
+    assert not list(trial.folder.glob("*.tmp"))
+
+
+def test_private_file_stays_private_and_its_token_is_not_shown(trial: Trial) -> None:
+    rows = start(trial)
+    config = yaml.safe_load(trial.read())
+    config["destination"] = config.pop("destination")
+    config["destination"]["settings"] = {"token": "hunter2"}
+    (trial.folder / "config.yml").write_text(yaml.safe_dump(config, sort_keys=False, default_flow_style=None))
+    (trial.folder / "config.yml").chmod(0o600)
+    add_tenant(rows)
+    output = trial.run(*UPDATE)
+
+    assert "{token: ***}" in output
+    assert (trial.folder / "config.yml").stat().st_mode & 0o777 == 0o600
+
+
+def test_plan_names_each_next_step(trial: Trial, cli_database: Path) -> None:
+    trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
+    update = "`apply-ledger init --update --config-file config.yml`"
+    load = "`infrahubctl schema load schema-extension.yml`"
+
+    def plan(code: int) -> str:
+        return " ".join(trial.run(*PLAN, code=code).split())
+
+    rows = start(trial)
+    trial.load_extension()
+    add_device(rows, "Firewall")
+    assert f"add the choice with {update}" in plan(3)
+    trial.run(*UPDATE)
+    assert load in plan(3)
+    trial.load_extension()
+
+    add_custom_field(rows, "owner")
+    assert f"New custom fields are not mapped: owner of dcim.device. Add them with {update}" in plan(2)
+    trial.run(*UPDATE)
+    assert load in plan(3)
+    trial.load_extension()
+    assert "init --update" not in plan(2)
