@@ -122,7 +122,6 @@ class Table(_Data):
         shares_kind: Whether its kind may also be that of another table.
         unnamed: An expression for the name of a row that has none.
         qualified: Expressions that make ``$name`` unique, best first.
-        qualifies_all: Whether twins are so usual that all names are qualified as soon as there are some.
         namespace, generic: The namespace of a new kind, if not that of the endpoint, and a generic that it inherits.
         key: The columns, or fields of ``generic``, that identify an object of a new kind. The default is inferred.
     """
@@ -136,7 +135,6 @@ class Table(_Data):
     shares_kind: bool = False
     unnamed: str = ""
     qualified: tuple[str, ...] = ()
-    qualifies_all: bool = False
     namespace: str = ""
     generic: str = ""
     key: tuple[str, ...] = ()

@@ -105,6 +105,7 @@ class Field:
         reference: The kind of a relationship's peers.
         comments: What the reader of the file should know, such as a guess.
         new_choices: The choices that the extension must add to the attribute.
+        qualify: Whether twins get qualified names, or the expression for such a name.
     """
 
     name: str
@@ -113,6 +114,7 @@ class Field:
     reference: str | None = None
     comments: list[str] = field(default_factory=list)
     new_choices: Sequence[str] = ()
+    qualify: Expression | bool = False
     is_lossy: bool = False
     peers: frozenset[str] = frozenset()
     can_be_empty: bool = False
@@ -132,6 +134,7 @@ class DraftEntry:
     filters: list[FilterTable] = field(default_factory=list)
     fields: dict[str, Field] = field(default_factory=dict)
     identifiers: tuple[str, ...] = ()
+    merges_duplicates: bool = False
     comments: list[str] = field(default_factory=list)
     is_derived: bool = False
 

@@ -4,7 +4,7 @@
 2. ``pairing``: Which kind does each table describe?
 3. ``extension``: Which kinds, keys and fields does the schema lack?
 4. ``entries``: Which column fills each field? It asks ``attributes`` and ``links``.
-5. ``twins``: Which names must change to satisfy the schema's keys?
+5. ``twins``: What happens to rows that have the same key?
 6. ``render`` writes the files, and ``report`` tries them.
 """
 
@@ -34,7 +34,7 @@ from producers.scaffold.render import render_configuration, render_extension
 from producers.scaffold.report import MappingReport, build_report, read_objects
 from producers.scaffold.schema import Schema, apply_extension
 from producers.scaffold.tables import describe_columns, list_tables
-from producers.scaffold.twins import qualify_twins
+from producers.scaffold.twins import prepare_for_twins
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,12 +42,14 @@ class Scaffold:
     """The text of the two files, and what a sync with them would do.
 
     ``extension`` is None if none is needed. ``made_up`` has the constants that mandatory fields get, by ``Kind.field``.
+    ``kinds`` has the kind of each table that is mapped, by endpoint and table.
     """
 
     configuration: str
     extension: str | None
     report: MappingReport
     made_up: Mapping[str, Any]
+    kinds: dict[str, dict[str, str]]
 
 
 async def build_scaffold(
@@ -85,7 +87,7 @@ async def build_scaffold(
     mapping = compile_mapping(_parse(render_configuration(header, draft.entries)), extended)
     destination = await read_objects(_ExtendedReader(gateway, schema.parsed), mapping)
     if inventory.catalog.tables:  # Twins in a file are more likely a mistake, so the report shows them instead.
-        await asyncio.to_thread(qualify_twins, draft.entries, extended, destination)
+        await asyncio.to_thread(prepare_for_twins, draft.entries, mapping, destination)
 
     text = render_configuration(header, draft.entries)
     config = _parse(text)
@@ -95,7 +97,15 @@ async def build_scaffold(
     report = await asyncio.to_thread(
         build_report, config, compile_mapping(config, extended), inventory, destination, reasons
     )
-    return Scaffold(text, render_extension(extension) if extension else None, report, _list_made_up(config))
+    extension_text = render_extension(extension) if extension else None
+    return Scaffold(text, extension_text, report, _list_made_up(config), _list_kinds(draft))
+
+
+def _list_kinds(draft: MappingDraft) -> dict[str, dict[str, str]]:
+    kinds: dict[str, dict[str, str]] = {}
+    for entry in draft.entries:  # A table's own entry comes after those of the peers that are derived from it.
+        kinds.setdefault(entry.table.endpoint, {})[entry.table.name] = entry.kind.kind
+    return kinds
 
 
 def _join_reasons(draft: MappingDraft) -> dict[str, str]:

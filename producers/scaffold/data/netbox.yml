@@ -11,7 +11,7 @@ ignored_columns: [id, url, display, display_url, slug, created, last_updated, _*
                   cable_end, link_peers*, members, connected_endpoints*, config_context, local_context_data,
                   mac_addresses, bridge_interfaces, nat_outside, allocated_vcpus, allocated_memory, allocated_disk,
                   utilization, tagged_items, total_vlan_ids, front_ports, rear_ports, installed_module,
-                  is_*_compatible, l2vpn_termination, wireless_link]
+                  is_*_compatible, l2vpn_termination, wireless_link, object_id]
 owners: [device, virtual_machine, device_type, power_panel, circuit, virtual_circuit, provider, site, manufacturer]
 
 # The definition of a column that a table lists without one, or does not list.
@@ -103,7 +103,6 @@ tables:
   - {name: rack role, endpoint: dcim.rack-roles, columns: {name, slug, description, color}}
   - name: rack
     endpoint: dcim.racks
-    qualifies_all: true
     qualified: ["site.slug ~ '/' ~ $name", "site.slug ~ '/' ~ (location.slug ~ '/' if location else '') ~ $name"]
     columns:
       {name, description, facility_id, serial, asset_tag, weight, max_weight, location, site, tenant, tags,
@@ -152,7 +151,6 @@ tables:
   - name: vlan
     endpoint: ipam.vlans
     key: [netbox_id]
-    qualifies_all: true
     qualified:
       - "(group.slug if group else site.slug if site else 'global') ~ '/' ~ $name"
       - "(group.slug if group else site.slug if site else 'global') ~ '/' ~ vid ~ ' ' ~ $name"
