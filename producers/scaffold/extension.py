@@ -170,21 +170,20 @@ class _PeerKinds:
     def get_kinds(self, endpoints: Iterable[str]) -> set[str]:
         return {kind for endpoint in endpoints for kind in self._kinds[endpoint]}
 
-    def find_peer(self, endpoint: str) -> str | None:
-        """Return the kind of an endpoint's rows or, if they have several, the narrowest generic that has them all."""
-        kinds = self._kinds[endpoint]
-        if len(kinds) == 1:
-            return min(kinds)
-        return self.find_generic(kinds, self._schema.parsed.kinds) if kinds else None
+    def find_peer(self, *endpoints: str) -> str | None:
+        """Return the kind of some endpoints' rows or, if they have several, the narrowest generic that has them all.
 
-    def find_generic(self, kinds: set[str], candidates: Iterable[str]) -> str | None:
-        """Return the narrowest of some generics that has all kinds. One with a key is the more likely to mean them."""
+        A generic with a key comes first, as it says what its objects are rather than what they can do.
+        """
+        kinds = self.get_kinds(endpoints)
+        if len(kinds) <= 1:
+            return min(kinds, default=None)
         parsed = self._schema.parsed
         ranked = []
-        for name in candidates:
-            is_own_generic = name in parsed.kinds and not parsed.node(name) and not name.startswith(_SYSTEM_GENERICS)
+        for name, generic in parsed.kinds.items():
+            is_own_generic = not generic.is_node and not name.startswith(_SYSTEM_GENERICS)
             if is_own_generic and kinds.issubset(heirs := parsed.concrete_kinds(name)):
-                ranked.append((not parsed.kinds[name].human_friendly_id, len(heirs), name))
+                ranked.append((not generic.human_friendly_id, len(heirs), name))
         return min(ranked)[-1] if ranked else None
 
 
@@ -468,6 +467,7 @@ class _FieldProposal:
         self.nodes = {get_kind(node): node for node in proposed.nodes}
         self.generics = list(proposed.generics)
         self.peers = _PeerKinds(((entry.table, entry.kind.kind) for entry in entries), schema)
+        self._entries = entries
         self._schema = schema
         self._attributes: dict[tuple[str, str], list[Column]] = defaultdict(list)
         self._relationships: dict[tuple[str, str], Addition] = {}
@@ -508,9 +508,10 @@ class _FieldProposal:
         is_partly_held = bool(_list_held_peers(entry, link, self.peers))
         kinds = self.peers.get_kinds(link.peers)
         if len(link.peers) == 1:
-            peer = self.peers.find_peer(link.peers[0])
-        else:
-            peer = self.peers.find_generic(kinds, [item.peer for item in entry.kind.relationships.values()])
+            peer = self.peers.find_peer(*self._list_shared_peers(entry, link))
+        else:  # Both sides of a cable can take the peer of the relationship that holds all its ends.
+            holders = [field for field in entry.fields.values() if field.peers.issuperset(link.peers)]
+            peer = next((entry.kind.relationships[field.name].peer for field in holders), None)
         if peer is None and all("label" in self.nodes.get(kind, ()) for kind in kinds) and not is_partly_held:
             peer = self._add_generic(entry.kind, link, kinds)
         if peer is not None and not is_partly_held:
@@ -521,6 +522,15 @@ class _FieldProposal:
             peer = self.peers.find_peer(endpoint)
             peers += [peer] if peer else sorted(self.peers.get_kinds([endpoint]))
         return [([naming.name_field_for_peer(link.homes[0], peer)], peer) for peer in peers]
+
+    def _list_shared_peers(self, entry: DraftEntry, link: Column) -> list[str]:
+        """Return the endpoints of a link, and of its namesakes in the other tables of the same kind."""
+        endpoints = list(link.peers)
+        for other in self._entries:
+            column = _find_column(other.table, link.name) if other.kind is entry.kind else None
+            if column is not None and len(column.peers) == 1 and not link.custom_type:
+                endpoints += column.peers
+        return endpoints
 
     def _add_generic(self, kind: Kind, link: Column, heirs: set[str]) -> str | None:
         """Return a generic such as ``DcimCableTermination``, which some new kinds then inherit."""

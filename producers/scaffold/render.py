@@ -12,6 +12,7 @@ import yaml
 
 from ledger.core.text import escape_text
 from producers.scaffold.draft import Constant, DraftEntry, Expression, Field
+from producers.scaffold.editing import YamlFile
 from producers.scaffold.extension import Addition, Extension
 from producers.scaffold.schema import get_kind
 
@@ -39,6 +40,8 @@ def _render_entry(entry: DraftEntry) -> Iterator[str]:
     yield f"  - name: {entry.kind.kind}"
     yield f"    mapping: {_render_scalar(entry.table.endpoint)}"
     yield f"    identifiers: {_render_inline(list(entry.identifiers))}"
+    if entry.merges_duplicates:
+        yield "    merge_duplicates: true  # An address that several rows have arrives once."
     if entry.filters:
         yield "    filters:"
     for condition in entry.filters:
@@ -47,21 +50,29 @@ def _render_entry(entry: DraftEntry) -> Iterator[str]:
     fields = sorted(
         entry.fields.values(), key=lambda field: (field.name not in entry.identifiers, bool(field.reference))
     )
-    transformed = {}
-    for field in fields:
-        if isinstance(field.value, Expression) and not field.value.is_path:
-            transformed[field.name] = field.value.text
-    if transformed:
+    if transforms := [line for field in fields for line in _render_transforms(field)]:
         yield "    transforms:"
-    for name, text in transformed.items():
-        yield from _render_comments(entry.fields[name].comments, indent=6)
-        yield f"      - field: {_get_result_column(name)}"
-        yield _render_expression(f"{{{{ {text} }}}}")
+        yield from transforms
     yield "    fields:"
     for field in fields:
-        if field.name not in transformed:
+        if not _needs_transform(field):
             yield from _render_comments(field.comments, indent=6)
         yield f"      - {_render_inline(_describe_field(field, entry))}"
+
+
+def _needs_transform(field: Field) -> bool:
+    return isinstance(field.value, Expression) and not field.value.is_path
+
+
+def _render_transforms(field: Field) -> Iterator[str]:
+    if isinstance(field.value, Expression) and _needs_transform(field):
+        yield from _render_comments(field.comments, indent=6)
+        yield f"      - field: {_get_result_column(field.name)}"
+        yield _render_expression(f"{{{{ {field.value.text} }}}}")
+    if isinstance(field.qualify, Expression):
+        yield from _render_comments([f"Qualified, for a row that shares its {field.name} with another one."], indent=6)
+        yield f"      - field: qualified_{field.name}"
+        yield _render_expression(f"{{{{ {field.qualify.text} }}}}")
 
 
 def _render_expression(expression: str) -> str:
@@ -84,6 +95,8 @@ def _describe_field(field: Field, entry: DraftEntry) -> dict[str, Any]:
         description["static"] = field.value.value
     else:
         description["mapping"] = field.value.text if field.value.is_path else _get_result_column(field.name)
+    if field.qualify:
+        description["qualify"] = field.qualify is True or f"qualified_{field.name}"
     if field.reference is not None:
         description["reference"] = field.reference
     if isinstance(field.value, Constant) and field.name not in entry.identifiers:
@@ -115,7 +128,7 @@ def render_extension(extension: Extension) -> str:
         lines += ["", "extensions:", "  nodes:"]
     for kind, sections in additions.items():
         lines += [f"    - kind: {kind}", *_render_additions(sections, indent=6)]
-    return "\n".join([*lines, ""])
+    return YamlFile("\n".join([*lines, ""])).render()  # Indented as an update would leave it.
 
 
 def _render_additions(sections: Mapping[str, Sequence[Addition]], *, indent: int) -> Iterator[str]:

@@ -45,6 +45,7 @@ class MappingReport:
         delivery: The same for their values and links.
         left_out: The number of the other rows, by reason and endpoint. A reason is a clause.
         problems: What the plan would report.
+        losses: What the plan would warn about, such as the links that merged duplicates lose.
         has_invalid_rows: Whether the plan would be refused without ``--continue-on-error``.
         unreadable: The error for each endpoint that could not be read. Their objects are not counted.
         unmatched: The number of objects in Infrahub that no row describes, for each kind that gets new objects.
@@ -54,6 +55,7 @@ class MappingReport:
     delivery: Delivery
     left_out: Mapping[str, Mapping[str, int]]
     problems: Sequence[Problem]
+    losses: Sequence[str]
     has_invalid_rows: bool
     unreadable: Mapping[str, SourceUnreadableError]
     unmatched: Mapping[str, int]
@@ -91,7 +93,7 @@ class MappingReport:
             groups[error.next_action].append(endpoint)
         for group in groups.values():
             sentences.append(f"Not counted: {', '.join(group)}. {self.unreadable[group[0]]}")
-        return sentences
+        return [*sentences, *self.losses]
 
 
 def format_counts(counts: Mapping[str, int]) -> str:
@@ -179,6 +181,7 @@ def build_report(
         delivery=counter.delivery,
         left_out=left_out,
         problems=list_problems(config.name, computed),
+        losses=computed.matches.warnings,
         has_invalid_rows=bool(computed.findings),
         unreadable=inventory.unreadable,
         unmatched=_count_unmatched(computed),

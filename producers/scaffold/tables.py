@@ -9,10 +9,10 @@ known, and the custom fields of interfaces. Columns that may hold a secret are n
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
-from producers.scaffold.catalog import Column, ColumnType, RowSelection, Table, is_secret, stem
+from producers.scaffold.catalog import Catalog, Column, ColumnType, RowSelection, Table, is_secret, stem
 from producers.scaffold.draft import Row, has_data
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.naming import name_fields, name_object
@@ -77,7 +77,7 @@ def describe_columns(inventory: Inventory, table: Table) -> Table:
         elif name == "custom_fields" or catalog.is_ignored(name):
             column = None
         else:
-            column = _apply_shared_definition(catalog.columns.get(name), observed)
+            column = _apply_shared_definition(_find_shared_definition(catalog, name, values), observed)
         if column and not _holds_secret(name, values.get(name, ())) and not _is_reverse(inventory, table, column):
             columns.append(column.model_copy(update={"homes": _name_homes(column, catalog.prefix)}))
 
@@ -233,6 +233,13 @@ def _complete_column(known: Column, observed: Column) -> Column:
     if is_unseen_choice and not known.value:  # Most choices are wrapped.
         changes["value"] = f"{known.name}.value"
     return known.model_copy(update=changes)
+
+
+def _find_shared_definition(catalog: Catalog, name: str, names: Container[str]) -> Column | None:
+    """Return the catalog's definition of a column in any table. A ``weight`` without a unit is something else."""
+    shared = catalog.columns.get(name)
+    lacks_unit = shared is not None and shared.unit_column and shared.unit_column.partition(".")[0] not in names
+    return None if lacks_unit else shared
 
 
 def _apply_shared_definition(shared: Column | None, observed: Column) -> Column | None:

@@ -65,7 +65,6 @@ tables:
        parent: {peers: [dcim.locations], peer_type: parent.location_type.id, fields: [region, site]}}
   - name: rack
     endpoint: dcim.racks
-    qualifies_all: true
     qualified: ["location.name ~ '/' ~ $name"]
     columns:
       {name, facility_id, serial, asset_tag, u_height, outer_width, outer_depth, status, role, location, tenant, tags,
@@ -98,7 +97,6 @@ tables:
   - name: vlan
     endpoint: ipam.vlans
     key: [nautobot_id]
-    qualifies_all: true
     qualified:
       - "(vlan_group.name if vlan_group else locations | map(attribute='name') | min | default('global')) ~ '/' ~ $name"
     columns:
