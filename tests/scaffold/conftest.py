@@ -74,6 +74,7 @@ class Trial:
     stack: ExitStack
     environment: dict[str, str] = field(default_factory=dict)
     schema: Mapping[str, Any] = field(default_factory=dict)
+    unextended: Mapping[str, Any] = field(default_factory=dict)
 
     def serve_source(self, rows: Mapping[str, list[Row]], name: str = "netbox") -> RestServer:
         server = self.stack.enter_context(serve_rows(RestServer(dict(rows), max_page_size=1000)))
@@ -85,7 +86,7 @@ class Trial:
 
     def serve_schema(self, schema: Mapping[str, Any]) -> RunningSandbox:
         sandbox = self.stack.enter_context(RunningSandbox(schema, token=TOKEN))
-        self.schema = schema
+        self.schema = self.unextended = schema
         self.environment |= {"INFRAHUB_ADDRESS": sandbox.url, "INFRAHUB_API_TOKEN": TOKEN}
         return sandbox
 
@@ -103,8 +104,11 @@ class Trial:
         return (self.folder / name).read_text(encoding="utf-8")
 
     def load_extension(self) -> RunningSandbox:
-        """Replace the sandbox by an empty one whose schema has the extension."""
-        return self.serve_schema(apply_extension(self.schema, yaml.safe_load(self.read("schema-extension.yml"))))
+        """Replace the sandbox by an empty one whose schema has the extension, in place of any earlier version."""
+        unextended = self.unextended
+        sandbox = self.serve_schema(apply_extension(unextended, yaml.safe_load(self.read("schema-extension.yml"))))
+        self.unextended = unextended
+        return sandbox
 
     def plan(self) -> tuple[PlannedOperation, ...]:
         """Return the operations of a plan that must have no problem."""

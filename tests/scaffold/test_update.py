@@ -121,7 +121,7 @@ def test_removed_entry_and_field_stay_away_and_nothing_new_refers_to_them(trial:
 
     assert "tenancy.tenants" not in trial.read()
     assert "owner" not in trial.list_creates("AcmeDevice")["sw1"]
-    assert "init --update" not in trial.run(*PLAN, code=2)
+    assert "init --update" not in trial.run(*PLAN)
 
 
 def test_update_remembers_the_options_and_needs_no_address_in_the_environment(trial: Trial) -> None:
@@ -193,8 +193,8 @@ def test_plan_names_each_next_step(trial: Trial, cli_database: Path) -> None:
     trial.load_extension()
 
     add_custom_field(rows, "owner")
-    assert f"New custom fields are not mapped: owner of dcim.device. Add them with {update}" in plan(2)
+    assert f"New custom fields are not mapped: owner of dcim.device. Add them with {update}" in plan(0)
     trial.run(*UPDATE)
     assert load in plan(3)
     trial.load_extension()
-    assert "init --update" not in plan(2)
+    assert "init --update" not in plan(0)
