@@ -101,7 +101,7 @@ class Field:
         column: The column that ``value`` is based on. Of several links, it is the first.
         is_lossy: Whether it loses or changes some values that the column can have.
         peers: The endpoints of a link whose peers all arrive.
-        can_be_empty: Whether the links that a relationship is named after may have no peer that fits.
+        is_relaxed: Whether the extension must make a mandatory relationship optional.
         reference: The kind of a relationship's peers.
         comments: What the reader of the file should know, such as a guess.
         new_choices: The choices that the extension must add to the attribute.
@@ -117,7 +117,7 @@ class Field:
     qualify: Expression | bool = False
     is_lossy: bool = False
     peers: frozenset[str] = frozenset()
-    can_be_empty: bool = False
+    is_relaxed: bool = False
 
     def add_fallback(self, fallback: Expression | Constant) -> None:
         """Use another value in the rows that have none."""

@@ -173,7 +173,7 @@ def _count_complete_rows(entry: DraftEntry) -> int:
     incomplete: set[int] = set()
     for name in entry.fields:
         relationship, attribute = entry.kind.relationships.get(name), entry.kind.attributes.get(name)
-        if relationship is not None and not relationship.optional:
+        if relationship is not None and not relationship.optional and not entry.fields[name].is_relaxed:
             incomplete.update(index for index, peer in enumerate(entry.evaluate(name)) if not has_data(peer))
         elif attribute is not None and attribute.enum:  # An extension cannot add to these.
             valid = (*attribute.enum, None, "")
@@ -190,7 +190,9 @@ def _list_placeholder_fields(entry: DraftEntry, derived: Sequence[DraftEntry]) -
     if not derived or any(column.placeholder for column in entry.table.columns):
         return []
     mandatory = [link.name for link in entry.kind.relationships.values() if not link.optional]
-    return [name for name in mandatory if name in entry.fields and name != "parent"]
+    return [
+        name for name in mandatory if name in entry.fields and not entry.fields[name].is_relaxed and name != "parent"
+    ]
 
 
 def draft_entries(inventory: Inventory, pairs: Sequence[Pair], schema: Schema, *, can_extend: bool) -> MappingDraft:

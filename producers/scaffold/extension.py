@@ -25,7 +25,7 @@ from producers.scaffold.catalog import MAX_NAME_LENGTH, Column, ColumnType, Tabl
 from producers.scaffold.draft import DraftEntry, Expression, Field, has_data
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.pairing import Pair
-from producers.scaffold.schema import Schema, get_kind, is_built_in, list_writable_relationships
+from producers.scaffold.schema import SYSTEM_GENERICS, Schema, get_kind, is_built_in, list_writable_relationships
 
 Definition = dict[str, Any]
 """A kind, a generic or a field, in the format of a schema file."""
@@ -41,8 +41,6 @@ _ATTRIBUTE_KINDS: dict[ColumnType | None, str] = {
     "network": "IPNetwork",
 }
 """By type of column. Others become a list, a dropdown or text. So does a decimal, as Infrahub's numbers are whole."""
-
-_SYSTEM_GENERICS = ("Builtin", "Core", "Lineage", "Template")
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,6 +87,11 @@ class Extension:
         nodes = [node | fields.pop(get_kind(node), {}) for node in self.nodes]
         changes = [{"kind": kind, **sections} for kind, sections in fields.items()]
         return {"version": "1.0", "generics": list(self.generics), "nodes": nodes, "extensions": {"nodes": changes}}
+
+
+def is_new(definition: Definition) -> bool:
+    """Return whether an extension defines a kind or a generic. One that only gets a key keeps its own label."""
+    return "label" in definition
 
 
 # New kinds
@@ -181,7 +184,7 @@ class _PeerKinds:
         parsed = self._schema.parsed
         ranked = []
         for name, generic in parsed.kinds.items():
-            is_own_generic = not generic.is_node and not name.startswith(_SYSTEM_GENERICS)
+            is_own_generic = not generic.is_node and not name.startswith(SYSTEM_GENERICS)
             if is_own_generic and kinds.issubset(heirs := parsed.concrete_kinds(name)):
                 ranked.append((not generic.human_friendly_id, len(heirs), name))
         return min(ranked)[-1] if ranked else None
@@ -254,7 +257,7 @@ def _choose_generics(new: _NewKind, pairs: Sequence[Pair], schema: Schema) -> tu
 def _can_inherit(new: _NewKind, name: str, link: Column, others: Sequence[str], schema: Schema) -> bool:
     """Return whether a new kind can inherit from the peer of a relationship, besides some other generics."""
     generic = schema.parsed.kinds.get(name)
-    if generic is None or generic.is_node or name in others or name.startswith(_SYSTEM_GENERICS):
+    if generic is None or generic.is_node or name in others or name.startswith(SYSTEM_GENERICS):
         return False
     if not schema.accepts_namespace(name, new.namespace):
         return False
@@ -398,8 +401,7 @@ def _find_key_path(kind: Kind, field: str) -> str | None:
 def propose_fields(proposed: Extension, entries: Sequence[DraftEntry], schema: Schema) -> Extension:
     """Return a proposal with a field for each column that some entries do not hold in full.
 
-    ``schema`` already has the proposal. A mandatory relationship that the source can leave empty becomes optional,
-    where Infrahub allows that. Otherwise its objects would be linked to a placeholder, or left out.
+    ``schema`` already has the proposal. The result also restates the relationships that must become optional.
     """
     proposal = _FieldProposal(proposed, entries, schema)
     relaxed: dict[tuple[str, str], Addition] = {}
@@ -409,12 +411,11 @@ def propose_fields(proposed: Extension, entries: Sequence[DraftEntry], schema: S
         for column in _list_homeless_columns(entry, proposal.peers):
             proposal.add_home(entry, column)
         for field in entry.fields.values():
-            if field.can_be_empty and not entry.kind.relationships[field.name].optional:
+            if field.is_relaxed:
                 definer = schema.find_definer(entry.kind, field.name)
-                if not definer.startswith(_SYSTEM_GENERICS) and not schema.must_stay_mandatory(definer, field.name):
-                    definition = schema.restate_relationship(definer, field.name) | {"optional": True, "min_count": 0}
-                    comment = "Becomes optional, because the source can leave it empty."
-                    relaxed[definer, field.name] = Addition(definer, definition, comment)
+                definition = schema.restate_relationship(definer, field.name) | {"optional": True, "min_count": 0}
+                comment = "Becomes optional, because the source can leave it empty."
+                relaxed[definer, field.name] = Addition(definer, definition, comment)
     additions = [*proposed.additions, *proposal.list_homes(), *relaxed.values()]
     return Extension(list(proposal.nodes.values()), additions, proposal.generics)
 
@@ -512,7 +513,7 @@ class _FieldProposal:
         else:  # Both sides of a cable can take the peer of the relationship that holds all its ends.
             holders = [field for field in entry.fields.values() if field.peers.issuperset(link.peers)]
             peer = next((entry.kind.relationships[field.name].peer for field in holders), None)
-        if peer is None and all("label" in self.nodes.get(kind, ()) for kind in kinds) and not is_partly_held:
+        if peer is None and all(is_new(self.nodes.get(kind, {})) for kind in kinds) and not is_partly_held:
             peer = self._add_generic(entry.kind, link, kinds)
         if peer is not None and not is_partly_held:
             return [(link.homes, peer)]
@@ -539,7 +540,8 @@ class _FieldProposal:
             namespace = self._schema.get_namespace(kind)
             words = [word for word in naming.split_words(link.name) if len(word) > 1]  # Not the "a" of "a_end".
             kind_words = naming.split_camel_case(kind.kind.removeprefix(namespace))
-            generic = _define_generic(namespace, [*kind_words, *map(naming.make_singular, words)])
+            words = [word for word in map(naming.make_singular, words) if word not in kind_words] or ["peer"]
+            generic = _define_generic(namespace, [*kind_words, *words])
             if get_kind(generic) in (*self._schema.parsed.kinds, *self._new_generics.values()):
                 return None
             self.generics.append(generic)
@@ -615,7 +617,7 @@ def complete_extension(proposed: Extension, entries: Sequence[DraftEntry], schem
         definition = {"name": name, "kind": "Dropdown", "optional": optional, "choices": _define_choices(names)}
         additions.append(Addition(kind, definition, "Adds choices to the existing ones."))
     mapped = {entry.kind.kind for entry in entries}
-    nodes = [node for node in proposed.nodes if get_kind(node) in mapped or "label" in node]
+    nodes = [node for node in proposed.nodes if get_kind(node) in mapped or is_new(node)]
     return Extension(nodes, additions, proposed.generics)
 
 

@@ -4,7 +4,8 @@ A relationship takes the links that have its name and whose peers are mapped to 
 ``location``, for example, becomes ``rack or location or site``: the catalog lists links from the narrowest to the
 widest, and the first with a peer wins. In a file, a column of text can name the peer instead.
 
-If the relationship is mandatory, the rows without a peer then get a placeholder, or are left out.
+If the relationship is mandatory and some rows can have no peer, the extension makes it optional. Where that is not
+possible, those rows get a placeholder, or are left out.
 """
 
 from __future__ import annotations
@@ -74,13 +75,23 @@ class LinkMapper:
         derived = []
         for relationship in list_writable_relationships(entry.kind):
             links = self._find_links(entry, relationship)
+            is_relaxed = self._should_relax(entry.kind, relationship, links)
             if links:
-                _map_links(entry, relationship, links, self._find_common_parent(entry, relationship))
+                needed = replace(relationship, optional=True) if is_relaxed else relationship
+                _map_links(entry, needed, links, self._find_common_parent(entry, relationship))
+                entry.fields[relationship.name].is_relaxed = is_relaxed
             elif self._by_name:
                 derived += self._map_by_name(entry, relationship)
-            if not relationship.optional:
+            if not relationship.optional and not is_relaxed:
                 derived += self._fill_mandatory(entry, relationship, links)
         return derived
+
+    def _should_relax(self, kind: Kind, relationship: Relationship, links: Sequence[_Link]) -> bool:
+        """Return whether the extension makes a mandatory relationship optional, as the source can leave it empty."""
+        if not self._can_extend or relationship.optional or not links or links[0].guess:
+            return False
+        is_always_filled = any(link.column.mandatory and link.endpoints.issuperset(link.column.peers) for link in links)
+        return not is_always_filled and self._schema.can_become_optional(kind, relationship)
 
     def _has_mapped_peers(self, relationship: Relationship) -> bool:
         return not self._mapped_kinds.isdisjoint(self._schema.parsed.concrete_kinds(relationship.peer))
@@ -268,7 +279,6 @@ def _map_links(entry: DraftEntry, relationship: Relationship, links: Sequence[_L
             comments += remarks
 
     value = values[0] if len(values) == 1 else Expression(" or ".join(map(str, values)))
-    is_always_filled = any(link.column.mandatory and link.endpoints.issuperset(link.column.peers) for link in links)
     entry.fields[relationship.name] = Field(
         relationship.name,
         value,
@@ -277,7 +287,6 @@ def _map_links(entry: DraftEntry, relationship: Relationship, links: Sequence[_L
         comments=list(dict.fromkeys(comments)),
         is_lossy=parent is not None or (first.column.many and relationship.cardinality == "one"),
         peers=first.endpoints,
-        can_be_empty=not is_always_filled and not first.guess,
     )
 
 

@@ -13,7 +13,7 @@ import yaml
 from ledger.core.text import escape_text
 from producers.scaffold.draft import Constant, DraftEntry, Expression, Field
 from producers.scaffold.editing import YamlFile
-from producers.scaffold.extension import Addition, Extension
+from producers.scaffold.extension import Addition, Extension, is_new
 from producers.scaffold.schema import get_kind
 
 _WIDTH = 120
@@ -116,13 +116,10 @@ def render_extension(extension: Extension) -> str:
         if definitions:
             lines += ["", f"{section}:"]
         for definition in definitions:
-            if "label" not in definition:
-                lines.append(
-                    "  # Guess: a key, which this kind lacks. Without one, a sync cannot recognise its objects."
-                )
-            for position, (name, value) in enumerate(definition.items()):
-                text = _render_inline(value) if isinstance(value, list) else _render_scalar(value)
-                lines.append(f"  {' ' if position else '-'} {name}: {text}")
+            if not is_new(definition):
+                comment = "Guess: a key, which this kind lacks. Without one, a sync cannot recognise its objects."
+                lines += _render_comments([comment], indent=2)
+            lines += _render_block(definition, indent=2)
             lines += _render_additions(additions.pop(get_kind(definition), {}), indent=4)
     if additions:
         lines += ["", "extensions:", "  nodes:"]
@@ -137,10 +134,20 @@ def _render_additions(sections: Mapping[str, Sequence[Addition]], *, indent: int
         yield f"{margin}{section}:"
         for addition in additions:
             yield from _render_comments([addition.comment], indent=indent + 2)
-            text = yaml.safe_dump(
-                addition.definition, default_flow_style=True, sort_keys=False, allow_unicode=True, width=_WIDTH - 30
-            )
-            yield f"{margin}  - {textwrap.indent(text, margin + '    ').strip()}"
+            definition = dict(addition.definition)
+            choices = definition.pop("choices", None)
+            if choices is None:
+                yield f"{margin}  - {_render_inline(definition)}"
+                continue
+            yield from _render_block(definition, indent=indent + 2)
+            yield f"{margin}    choices:"
+            yield from (f"{margin}      - {_render_inline(choice)}" for choice in choices)
+
+
+def _render_block(definition: Mapping[str, Any], *, indent: int) -> Iterator[str]:
+    """Yield an item of a list, with one line for each key."""
+    for position, (name, value) in enumerate(definition.items()):
+        yield f"{' ' * indent}{' ' if position else '-'} {name}: {_render_scalar(value)}"
 
 
 def _render_comments(comments: Iterable[str], *, indent: int) -> Iterator[str]:

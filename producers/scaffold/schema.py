@@ -14,6 +14,9 @@ from producers.scaffold.catalog import Column, load_vocabulary, stem
 Document = Mapping[str, Any]
 
 SYSTEM_RELATIONSHIPS = ("Group", "Profile", "Template")
+SYSTEM_GENERICS = ("Builtin", "Core", "Lineage", "Template")
+"""What the names of the generics that Infrahub defines or generates start with."""
+
 _SYSTEM_NAMESPACES = ("Core", "Internal", "Lineage")
 _RESTATED = ("name", "namespace", "inherit_from", "branch", "generate_profile", "generate_template")
 _RESTATED_OF_RELATIONSHIP = ("name", "peer", "kind", "cardinality", "identifier", "direction", "max_count")
@@ -93,17 +96,18 @@ class Schema:
                 ends.append(self._get_field(peer, reverse.name))
         return next((end["common_parent"] for end in ends if end.get("common_parent")), None)
 
-    def must_stay_mandatory(self, kind: str, name: str) -> bool:
-        """Return whether Infrahub needs a relationship to be mandatory: for a parent, a key, a label or a template."""
-        if self._get_field(kind, name).get("kind") in ("Parent", "Hierarchy"):
-            return True
-        for user in {kind, *self.parsed.concrete_kinds(kind)}.intersection(self._definitions):
+    def can_become_optional(self, kind: Kind, relationship: Relationship) -> bool:
+        """Return whether Infrahub allows that. It does not for a parent, or a part of a key, a label or a template."""
+        definer = self.find_definer(kind, relationship.name)
+        if relationship.kind in ("Parent", "Hierarchy") or definer.startswith(SYSTEM_GENERICS):
+            return False
+        for user in {definer, *self.parsed.concrete_kinds(definer)}.intersection(self._definitions):
             definition = self._definitions[user]
             settings = [definition.get(setting) for setting in _PATH_SETTINGS]
             settings += [attribute.get("computed_attribute") for attribute in definition["attributes"]]
-            if re.search(rf'\b{name}(__|")', json.dumps(settings)):
-                return True
-        return False
+            if re.search(rf'\b{relationship.name}(__|")', json.dumps(settings)):
+                return False
+        return True
 
     def is_hierarchical(self, generic: str) -> bool:
         """Return whether a generic gives its kinds a parent and children."""
