@@ -79,7 +79,7 @@ def describe_columns(inventory: Inventory, table: Table) -> Table:
         else:
             column = _apply_shared_definition(_find_shared_definition(catalog, name, values), observed)
         if column and not _holds_secret(name, values.get(name, ())) and not _is_reverse(inventory, table, column):
-            columns.append(column.model_copy(update={"homes": _name_homes(column, catalog.prefix)}))
+            columns.append(column.model_copy(update={"homes": _name_homes(column, catalog.prefix, values)}))
 
     columns += _read_custom_fields(inventory, table.endpoint, {stem(column.name) for column in columns})
     if rows and len(values.get("id", ())) == len(rows):
@@ -112,10 +112,12 @@ def _holds_secret(name: str, values: Iterable[Any]) -> bool:
     return False
 
 
-def _name_homes(column: Column, prefix: str) -> tuple[str, ...]:
+def _name_homes(column: Column, prefix: str, names: Container[str]) -> tuple[str, ...]:
     """Return the names for a new field. A link such as ``role`` can also be named after its peers: ``device_role``."""
     nouns = [name_object(endpoint) for endpoint in column.peers] if len(column.peers) == 1 else []
-    return name_fields(column.name, prefix, *(noun for noun in nouns if noun.endswith(f" {column.name}")))
+    homes = name_fields(column.name, prefix, *(noun for noun in nouns if noun.endswith(f" {column.name}")))
+    is_made_up = column.name == "label" and "name" in names  # Infrahub would fill an empty one from the name.
+    return homes[-1:] if is_made_up else homes
 
 
 def _is_reverse(inventory: Inventory, table: Table, column: Column) -> bool:
