@@ -41,7 +41,7 @@ from producers.scaffold.pipeline import Scaffold
 from producers.scaffold.report import MappingReport, format_counts
 
 _DIFF_STYLES = {"+": "green", "-": "red", "@": "cyan"}
-_NOT_CHECKED = "Infrahub did not check the extension, because it has no schema check for this account."
+_NOT_CHECKED = "Infrahub did not check the extension, because it has no schema check for this account, or was busy."
 _LABELS = {"ok": ("ok    ", "green"), "warning": ("warn  ", "yellow"), "failed": ("FAIL  ", "bold red")}
 _PAIRS_WIDTH = 120
 

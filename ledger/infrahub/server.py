@@ -112,7 +112,10 @@ async def check_schema_file(gateway: InfrahubGateway, content: Mapping[str, Any]
         return True
     if exchange.status in (401, 403, 404):  # The account may not ask, or the server has no such check.
         return False
-    raise gateway.build_read_error(exchange, "the schema check")
+    error = gateway.build_read_error(exchange, "the schema check")
+    if isinstance(error, DestinationUnavailableError):  # A large file can take minutes, and loading it checks again.
+        return False
+    raise error
 
 
 async def _fetch_hash(gateway: InfrahubGateway) -> str | None:

@@ -42,6 +42,7 @@ class AttributeMapper:
             candidate = Candidate(self.inventory, self.schema, entry, column, attribute, can_add_choices)
             try:
                 entry.fields[attribute.name] = build_field(candidate)
+                _note_default(entry, attribute)
                 return
             except UnmappableError as error:
                 reason = str(error)
@@ -116,6 +117,13 @@ class AttributeMapper:
         if choices and not self._find_columns(entry, attribute):  # An arbitrary choice must not contradict the source.
             return Constant(next(iter(choices)))
         return None
+
+
+def _note_default(entry: DraftEntry, attribute: Attribute) -> None:
+    """Say so if Infrahub will show a default that some rows do not have. No schema file can remove a default."""
+    if attribute.default is not None and not entry.is_filled(attribute.name):
+        comment = f"Guess: Infrahub shows the schema's default of {attribute.default} where the source has no value."
+        entry.fields[attribute.name].comments.append(comment)
 
 
 def _rank_column(column: Column, attribute: Attribute) -> tuple[bool, ...]:

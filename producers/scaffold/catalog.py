@@ -98,6 +98,11 @@ class Column(_Data):
         return {*find_synonyms(self.name), *map(stem, self.fields), *map(stem, self.homes)}
 
     @property
+    def is_polymorphic(self) -> bool:
+        """Whether it is a link to several types of objects, which names the type of each peer."""
+        return self.peer_type.endswith("_type")
+
+    @property
     def is_name(self) -> bool:
         """Whether it is what people call an object by."""
         return not self.list_names().isdisjoint({stem("name"), stem("slug")})

@@ -208,7 +208,7 @@ def _choose_key(inventory: Inventory, table: Table, peers: _PeerKinds) -> tuple[
     """
     links = {}
     for column in table.columns:
-        is_single = len(column.peers) == 1 and not column.many and not column.peer_type.endswith("_type")
+        is_single = len(column.peers) == 1 and not column.many and not column.is_polymorphic
         if is_single and not column.derived and column.peers != (table.endpoint,) and peers.find_peer(column.peers[0]):
             links[column.name] = column
     possible_owners = [links[name] for name in inventory.catalog.owners if name in links]
@@ -414,7 +414,9 @@ def propose_fields(proposed: Extension, entries: Sequence[DraftEntry], schema: S
             if field.is_relaxed:
                 definer = schema.find_definer(entry.kind, field.name)
                 definition = schema.restate_relationship(definer, field.name) | {"optional": True, "min_count": 0}
-                comment = "Becomes optional, because the source can leave it empty."
+                comment = (
+                    "Becomes optional, because the source can leave it empty. Load this file whenever you load yours."
+                )
                 relaxed[definer, field.name] = Addition(definer, definition, comment)
     additions = [*proposed.additions, *proposal.list_homes(), *relaxed.values()]
     return Extension(list(proposal.nodes.values()), additions, proposal.generics)
@@ -503,26 +505,30 @@ class _FieldProposal:
     def _list_relationships(self, entry: DraftEntry, link: Column) -> list[tuple[Sequence[str], str]]:
         """Return the possible names and the peer of each relationship that a link needs.
 
-        Peers of several kinds get one relationship if a generic has them all, or can be given to them all because they
-        are new. Otherwise each kind gets one, so that the schema's own kinds need not change what they inherit.
+        If its peers have no generic in common, each kind gets its own relationship. A new generic would change what
+        the schema's own kinds inherit, which the next load of that schema would undo.
         """
         is_partly_held = bool(_list_held_peers(entry, link, self.peers))
-        kinds = self.peers.get_kinds(link.peers)
-        if len(link.peers) == 1:
-            peer = self.peers.find_peer(*self._list_shared_peers(entry, link))
-        else:  # Both sides of a cable can take the peer of the relationship that holds all its ends.
-            holders = [field for field in entry.fields.values() if field.peers.issuperset(link.peers)]
-            peer = next((entry.kind.relationships[field.name].peer for field in holders), None)
-        if peer is None and all(is_new(self.nodes.get(kind, {})) for kind in kinds) and not is_partly_held:
-            peer = self._add_generic(entry.kind, link, kinds)
-        if peer is not None and not is_partly_held:
+        if not is_partly_held and (peer := self._find_common_peer(entry, link)):
             return [(link.homes, peer)]
-
         peers = []
         for endpoint in link.peers:
             peer = self.peers.find_peer(endpoint)
             peers += [peer] if peer else sorted(self.peers.get_kinds([endpoint]))
         return [([naming.name_field_for_peer(link.homes[0], peer)], peer) for peer in peers]
+
+    def _find_common_peer(self, entry: DraftEntry, link: Column) -> str | None:
+        """Return a kind or a generic that has all peers of a link. It is a new generic if their kinds are new."""
+        if link.is_polymorphic:
+            # Each side of a cable can have the peer of the relationship that holds all its ends.
+            for field in entry.fields.values():
+                if field.peers.issuperset(link.peers) and field.column and field.column.is_polymorphic:
+                    return entry.kind.relationships[field.name].peer
+        kinds = self.peers.get_kinds(link.peers)
+        needs_generic = link.is_polymorphic or len(kinds) > 1
+        if needs_generic and all(is_new(self.nodes.get(kind, {})) for kind in kinds):
+            return self._add_generic(entry.kind, link, kinds)
+        return self.peers.find_peer(*self._list_shared_peers(entry, link)) if len(link.peers) == 1 else None
 
     def _list_shared_peers(self, entry: DraftEntry, link: Column) -> list[str]:
         """Return the endpoints of a link, and of its namesakes in the other tables of the same kind."""

@@ -142,7 +142,7 @@ class LinkMapper:
                 content_types[endpoint].add(peer_type)
         complete = frozenset(other.table.endpoint for other in fitting if other.table.endpoint not in has_misfit)
 
-        if column.peer_type and not column.peer_type.endswith("_type"):  # Such as the id of a location's type.
+        if column.peer_type and not column.is_polymorphic:  # Such as the id of a location's type.
             types = _list_row_types(column, fitting) if len(fitting) < len(candidates) or None in has_misfit else None
             return _Link(column, {other.kind.kind for other in fitting}, complete, types)
 

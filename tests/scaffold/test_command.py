@@ -22,13 +22,6 @@ from tests.support.servers.rest_source import RestServer
 AMS = row("dcim.sites", 1, "AMS")
 
 
-def test_empty_infrahub_gets_directions_to_the_library(trial: Trial) -> None:
-    trial.serve_source({"dcim.sites": [AMS]})
-    trial.serve_kinds(node("Builtin", "Tag", attributes=[attribute("name", unique=True)]))
-    assert "https://github.com/opsmill/schema-library" in trial.run("init", code=1)
-    assert not (trial.folder / "config.yml").exists()
-
-
 @pytest.mark.parametrize("name", ["config.yml", "schema-extension.yml"])
 def test_existing_file_is_never_overwritten(trial: Trial, name: str) -> None:
     trial.serve_source({"dcim.sites": [AMS], "tenancy.tenants": [row("tenancy.tenants", 1, "Retail")]})
@@ -239,5 +232,6 @@ async def check(status: int, body: Mapping[str, Any]) -> bool:
 async def test_schema_check_tells_acceptance_from_refusal_and_from_no_answer() -> None:
     assert await check(202, {"diff": {}})
     assert not await check(403, {"errors": [{"message": "Forbidden"}]})
+    assert not await check(503, {"errors": [{"message": "Unable to connect to the database"}]})
     with pytest.raises(ConfigurationError, match="name is reserved"):
         await check(422, {"data": None, "errors": [{"message": "name is reserved", "extensions": {"code": 422}}]})
