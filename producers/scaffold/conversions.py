@@ -8,6 +8,7 @@ so. Nothing here changes the entry.
 from __future__ import annotations
 
 import re
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
@@ -124,13 +125,13 @@ def _translate_choices(candidate: Candidate, value: Expression) -> _Conversion:
     """Translate each value to its choice. One that has none gets a new choice if possible, or else the nearest."""
     source_values = _list_source_values(candidate, value)
     choices = _index_choices(candidate)
-    exact = _match_choices(source_values, choices, load_vocabulary().choices)
+    exact = _match_own_words(source_values, choices)
     unmatched = [item for item in source_values if item not in exact]
 
     # If a column is no choice and shares no value with the attribute, they probably only share their name.
     is_related = candidate.column.choices is not None or bool(exact)
     if is_related and candidate.can_add_choices:
-        added = {item: re.sub(r"\s+", "_", str(item).strip().lower()) for item in unmatched}
+        added = _name_new_choices(unmatched, set(choices.values()))
         return _Conversion(_build_lookup(value, exact | added), new_choices=list(added.values()))
 
     near = _match_choices(unmatched, choices, load_vocabulary().near_choices)
@@ -172,16 +173,54 @@ def _index_choices(candidate: Candidate) -> dict[Any, Any]:
 
 
 def _fold(choice: Any) -> str:
-    return re.sub(r"[\s_-]+", "_", str(choice).strip().lower())
+    """Return a word without its separators, as in ``hyperv``. Those between digits stay, as ``1-10`` is not ``110``."""
+    word = re.sub(r"[\s_-]+", "_", _lower(choice))
+    return re.sub(r"(?<=[a-z])_|(?<=.)_(?=[a-z])", "", word)
+
+
+def _match_own_words(values: Sequence[Any], choices: Mapping[Any, Any]) -> dict[Any, Any]:
+    """Return the choice that means the same as a value, for the values that have one to themselves.
+
+    If both ``core-switch`` and ``core-router`` could be ``core``, neither is. If one of them is spelt exactly like the
+    choice, or else nearly, it keeps the choice. Values that differ only in case are one value.
+    """
+    rivals: dict[Any, list[Any]] = defaultdict(list)
+    for value, choice in _match_choices(values, choices, load_vocabulary().choices).items():
+        rivals[choice].append(value)
+
+    translation = {}
+    for choice, claimants in rivals.items():
+        same = [value for value in claimants if _lower(value) == _lower(choice)]
+        respelt = [value for value in claimants if _fold(value) in choices]
+        closest = same or respelt or claimants
+        if len(set(map(_lower, closest))) == 1:
+            translation |= dict.fromkeys(closest, choice)
+    return translation
+
+
+def _name_new_choices(values: Sequence[Any], taken: set[Any]) -> dict[Any, str]:
+    """Return a choice in lower case and without spaces for each value, unless another value has that name."""
+    names: dict[Any, str] = {}
+    own_names = set(map(_lower, values))
+    for value in values:
+        plain = re.sub(r"\s+", "_", _lower(value))
+        is_free = plain not in taken and (plain == _lower(value) or plain not in own_names)
+        names[value] = plain if is_free else _lower(value)
+    return names
+
+
+def _lower(value: Any) -> str:
+    return str(value).strip().lower()
 
 
 def _match_choices(
     values: Sequence[Any], choices: Mapping[Any, Any], synonyms: Mapping[str, list[str]]
 ) -> dict[Any, Any]:
     """Return the choice for each value that has one, by its own name or else by a synonym."""
+    folded = {_fold(word): list(map(_fold, others)) for word, others in synonyms.items()}
     translation = {}
     for value in values:
-        for spelling in (value, _fold(value), *synonyms.get(str(value).lower(), ())):
+        for spelling in (value, _fold(value), *folded.get(_fold(value), ())):
             if spelling in choices:
                 translation[value] = choices[spelling]
                 break

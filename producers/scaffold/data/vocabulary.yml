@@ -99,10 +99,26 @@ fields:
   - [vcpus, cpus, cores]
   - [memory, ram]
 
-# Other names for a choice.
+# Other names for a choice. They mean the same, so a dropdown that has one gets no new choice for the value.
 choices:
   active: [live, production, in_service, in_use, operational, running]
-  decommissioned: [ceased]
+  decommissioned: [ceased, retired]
+  retired: [decommissioned]
+  failed: [faulty]
+  q-in-q: [dot1q_tunnel]
+  core-switch: [core]
+  core-router: [core]
+  edge-router: [edge]
+  spine-switch: [spine]
+  leaf-switch: [leaf]
+  tor-switch: [tor, top_of_rack]
+  access-switch: [access]
+  distribution-switch: [distribution]
+  console-server: [console]
+  application-server: [application]
+  database-server: [database]
+  internet: [internet_access]
+  point-to-point: [p2p]
   tagged: [trunk]
   tagged-all: [trunk_all]
   aa1409: [dark_red]
