@@ -155,6 +155,7 @@ class Catalog(_Data):
         prefix: What a new field's name starts with if the column's own name is taken.
         owners: The names of links whose peer owns a row, as a device owns its ports. The first that a table has counts.
         columns: The definitions of columns that mean the same in any table.
+        counted_columns: Ignored columns that the report counts, because a table reads them in another shape.
     """
 
     title: str = "the source"
@@ -164,6 +165,7 @@ class Catalog(_Data):
     foreign_endpoints: dict[str, str] = {}  # Endpoints that only another source lists, and its title.
     ignored_endpoints: tuple[str, ...] = ()
     ignored_columns: tuple[str, ...] = ("id",)
+    counted_columns: tuple[str, ...] = ()
     tables: tuple[Table, ...] = ()
 
     @property
@@ -175,6 +177,10 @@ class Catalog(_Data):
         """Return whether an endpoint's rows count as objects, unlike users or logs."""
         is_known = any(table.endpoint == endpoint and table.where is None for table in self.tables)
         return is_known or not (_matches_any(endpoint, self.ignored_endpoints) or is_secret(endpoint))
+
+    def is_counted(self, column: str) -> bool:
+        """Return whether a column holds values of its own, which the report must account for."""
+        return column in self.counted_columns or not self.is_ignored(column)
 
     def is_ignored(self, column: str) -> bool:
         """Return whether a column holds nothing of its own, like a count or a URL."""

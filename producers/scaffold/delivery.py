@@ -84,11 +84,15 @@ class DeliveryCounter:
         self, config: SyncConfiguration, mapping: CompiledMapping, computed: ComputedPlan, catalog: Catalog
     ) -> None:
         self.delivery = Delivery()
-        self._is_ignored = cache(catalog.is_ignored)
+        self._is_counted = cache(catalog.is_counted)
         self._problems = computed.problems
         self._planned = {row.record: row for row in computed.matches.rows}
         self._arriving_ids = {
             (record.url_type, record.row_id) for record in self._planned if not self._problems.is_skipped(record)
+        }
+        self._mapping = mapping
+        self._main_records = {
+            self._identify(record): record for record in self._planned if record.entry.merges_duplicates
         }
         self._readers = {
             entry.index: _index_readers(entry, config.schema_mapping[entry.index]) for entry in mapping.entries
@@ -123,7 +127,7 @@ class DeliveryCounter:
         for name, value in row.items():
             if name == _CUSTOM_FIELDS and isinstance(value, Mapping):
                 yield from (((name, key), item) for key, item in value.items() if _is_set(item))
-            elif _is_set(value) and not self._is_ignored(name):
+            elif _is_set(value) and self._is_counted(name):
                 yield (name,), value
 
     def _find_readers(self, record: SourceRecord, column: ColumnPath) -> list[_Reader]:
@@ -132,9 +136,23 @@ class DeliveryCounter:
         return [reader for path in paths for reader in readers.get(path, ())]
 
     def _is_filled(self, record: SourceRecord, mapped: FieldMapping) -> bool:
+        if record.entry.merges_duplicates and self._is_overruled(record, mapped):
+            return False
         if mapped.relationship is not None:
             return bool(self._list_references(record, mapped.name))
         return has_data(record.values.get(mapped.name)) and mapped.name not in record.defaulted
+
+    def _is_overruled(self, record: SourceRecord, mapped: FieldMapping) -> bool:
+        """Return whether a field of a duplicate gives way to that of the row with which it is merged."""
+        main = self._main_records.get(self._identify(record), record)
+        if mapped.relationship is None:
+            return bool(main.values.get(mapped.name) != record.values.get(mapped.name))
+        kept = main.references.get(mapped.name)
+        return mapped.relationship.cardinality == "one" and kept not in (None, record.references.get(mapped.name))
+
+    def _identify(self, record: SourceRecord) -> str:
+        names = self._mapping.get_identifiers(record.kind)
+        return repr([record.kind, *(record.values.get(name) or record.references.get(name) for name in names)])
 
     def _list_references(self, record: SourceRecord, name: str) -> Sequence[Reference]:
         """Return the references of a field for which the plan has a peer."""

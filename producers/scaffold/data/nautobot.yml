@@ -10,6 +10,7 @@ ignored_columns: [id, url, display, object_type, natural_slug, notes_url, create
                   tagged_items, content_types, cable, cable_peer*, connected_endpoint*, ip_addresses,
                   "termination_[ab]*", circuit_termination_*, host, mask_length, ip_version, network, broadcast,
                   prefix_length, nat_outside_list, prefixes, config_context, local_config_context_*]
+counted_columns: [termination_a, termination_b]
 owners: [device, virtual_machine, device_type, power_panel, circuit, provider, location, manufacturer]
 
 # The definition of a column that a table lists without one, or does not list.

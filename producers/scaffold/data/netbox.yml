@@ -12,6 +12,7 @@ ignored_columns: [id, url, display, display_url, slug, created, last_updated, _*
                   mac_addresses, bridge_interfaces, nat_outside, allocated_vcpus, allocated_memory, allocated_disk,
                   utilization, tagged_items, total_vlan_ids, front_ports, rear_ports, installed_module,
                   is_*_compatible, l2vpn_termination, wireless_link, object_id]
+counted_columns: [rear_ports]
 owners: [device, virtual_machine, device_type, power_panel, circuit, virtual_circuit, provider, site, manufacturer]
 
 # The definition of a column that a table lists without one, or does not list.
