@@ -28,6 +28,11 @@ from producers.scaffold.schema import SYSTEM_RELATIONSHIPS, Schema, is_built_in
 NEW_KIND = "new"
 NO_KIND = "none"
 
+_MIN_TELLING_COLUMNS = 3
+"""The number of columns for which a kind must have fields to be confirmed without any relationship."""
+
+_COMMON_COLUMNS = ("name", "slug", "label", "description", "comments", "status", "role", "type", "tags", "tenant")
+
 
 @dataclass(frozen=True, slots=True)
 class Pair:
@@ -130,6 +135,7 @@ class _Candidate:
         position: The position of the kind's name among the table's synonyms.
         referrers: The relationships to the kind that match a link to the table, each as "the device of AcmePort".
         is_connected: Whether a link from or to the table has a matching relationship.
+        has_telling_fields: Whether it has fields for several columns that not just any table has.
     """
 
     table: Table
@@ -138,6 +144,7 @@ class _Candidate:
     position: int = 0
     referrers: set[str] = field(default_factory=set)
     is_connected: bool = False
+    has_telling_fields: bool = False
 
     @property
     def is_named_as_new(self) -> bool:
@@ -147,7 +154,7 @@ class _Candidate:
     @property
     def is_credible(self) -> bool:
         """Whether its relationships count as evidence for others."""
-        return self.naming <= _Naming.SAME or self.is_connected
+        return self.naming <= _Naming.SAME or self.is_connected or self.has_telling_fields
 
 
 class _Rank(NamedTuple):
@@ -221,7 +228,15 @@ def _match_names(table: Table, schema: Schema) -> Iterator[_Candidate]:
         if kind.kind == name_kind(table):  # The new kind for locations only takes the types that get no other.
             yield _Candidate(table, kind, _Naming.LEFTOVER if table.per_location_type else _Naming.AS_NEW_KIND)
         elif matches:
-            yield _Candidate(table, kind, *min(matches))
+            telling = [name for name in _list_shared_columns(table, kind, schema) if name not in _COMMON_COLUMNS]
+            yield _Candidate(table, kind, *min(matches), has_telling_fields=len(telling) >= _MIN_TELLING_COLUMNS)
+
+
+def _list_shared_columns(table: Table, kind: Kind, schema: Schema) -> list[str]:
+    fields: set[str] = set()
+    for name in (*kind.attributes, *kind.relationships):
+        fields |= schema.list_field_names(kind, name)
+    return [column.name for column in table.columns if not fields.isdisjoint(column.list_names())]
 
 
 # Relationships
@@ -306,7 +321,6 @@ class _Evidence:
 
 def _rank(candidate: _Candidate, schema: Schema, *, is_doubtful: bool) -> _Rank:
     table, kind = candidate.table, candidate.kind
-    fields = set(map(stem, [*kind.attributes, *kind.relationships]))
     return _Rank(
         is_doubtful=is_doubtful,
         is_leftover=candidate.naming is _Naming.LEFTOVER,
@@ -318,7 +332,7 @@ def _rank(candidate: _Candidate, schema: Schema, *, is_doubtful: bool) -> _Rank:
         naming=candidate.naming,
         negated_referrers=-len(candidate.referrers),
         position=candidate.position,
-        negated_shared_columns=-sum(not fields.isdisjoint(column.list_names()) for column in table.columns),
+        negated_shared_columns=-len(_list_shared_columns(table, kind, schema)),
         is_other_namespace=not _is_in_namespace_of_endpoint(candidate, schema),
     )
 
@@ -330,7 +344,7 @@ def _is_in_namespace_of_endpoint(candidate: _Candidate, schema: Schema) -> bool:
 def _explain_doubt(candidate: _Candidate, schema: Schema, subjects: Counter[str]) -> str:
     """Return why a kind is doubtful, if it is. ``subjects`` counts the connected candidates in each namespace."""
     kind = candidate.kind
-    if candidate.is_connected or candidate.is_named_as_new:
+    if candidate.is_connected or candidate.has_telling_fields or candidate.is_named_as_new:
         return ""
     if candidate.naming is _Naming.LOOSE:
         return f"{kind.kind} only has a similar name"
@@ -354,5 +368,5 @@ def _explain_guess(candidate: _Candidate, schema: Schema, subjects: Counter[str]
     if has_same_name and not _is_foreign(candidate, schema, subjects):
         return ""
     if candidate.naming is _Naming.LOOSE or not candidate.referrers:
-        return "its name is similar, and its links fit"
+        return "its name is similar and its fields fit"
     return f"it is {min(candidate.referrers)}"

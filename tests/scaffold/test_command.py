@@ -155,7 +155,7 @@ def test_doctor_notices_a_new_custom_field_and_a_new_endpoint(trial: Trial) -> N
 
     assert "1 of 2 objects will arrive (50%)" in output
     assert "the mapping has no entry for them: dcim.racks (1)" in output
-    assert "not mapped: dcim.sites: custom_fields.cost_center." in output
+    assert "not mapped: dcim.sites: custom_fields.cost_center (1)." in output
 
 
 def test_doctor_counts_each_row_once_if_entries_query_one_endpoint(trial: Trial) -> None:

@@ -68,7 +68,7 @@ def test_field_is_left_out_rather_than_filled_wrongly(trial: Trial) -> None:
     output = trial.run("init", "--no-extension")
 
     assert trial.list_creates("AcmeDevice") == {"sw1": {"asset_tag": "A1"}, "sw2": {"position": 2}}
-    assert "dcim.devices: device_type, serial, site" in output
+    assert "dcim.devices: device_type (2), serial (2), site (2)" in output
 
 
 @pytest.mark.slow
@@ -120,7 +120,7 @@ def test_connected_kind_beats_one_that_only_has_the_name(trial: Trial) -> None:
 
     assert trial.list_creates("AcmeCircuit") == {"C1": {"carrier": "Colt"}}
     assert "AcmeProvider" not in trial.read()
-    assert "no relationship connects it with the other kinds.\n  - name: AcmePlatform" in trial.read()
+    assert trial.list_creates("AcmePlatform") == {"EOS": {}}
 
 
 def test_choice_is_not_added_if_the_schema_has_another_name_for_it(trial: Trial) -> None:

@@ -35,7 +35,6 @@ from producers.sources import Source, close_source, get_location, open_source
 from producers.sources.context import SourceContext
 
 
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class InitOptions:
     """What to read, and where to write.
