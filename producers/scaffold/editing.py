@@ -116,7 +116,7 @@ def _remove_lines_below(node: CommentedMap | CommentedSeq, key: Any) -> str:
     if isinstance(value, FoldedScalarString | LiteralScalarString):  # These end with their own line break.
         comments[position] = None
         return lines + _format_token(token)
-    same_line, _, below = token.value.partition("\n")
+    same_line, _, below = str(token.value).partition("\n")
     token.value = f"{same_line}\n"
     return lines + below
 
