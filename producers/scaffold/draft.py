@@ -126,7 +126,7 @@ class Field:
 
 @dataclass(slots=True)
 class DraftEntry:
-    """A mapping entry, with the rows that its filters select."""
+    """A mapping entry, with the rows that its filters select. One that ``is_derived`` has those of another."""
 
     table: Table
     kind: Kind
@@ -136,6 +136,7 @@ class DraftEntry:
     identifiers: tuple[str, ...] = ()
     merges_duplicates: bool = False
     comments: list[str] = field(default_factory=list)
+    is_derived: bool = False
 
     @property
     def key_fields(self) -> set[str]:

@@ -1,7 +1,7 @@
 """The stages of scaffolding, in order.
 
 1. ``tables``: Which tables does the source have, and which columns?
-2. ``pairing``: Which kind does each table describe?
+2. ``pairing``: Which kinds may each table describe? ``entries`` tries them in turn.
 3. ``extension``: Which kinds, keys and fields does the schema lack?
 4. ``entries``: Which column fills each field? It asks ``attributes`` and ``links``.
 5. ``twins``: What happens to rows that have the same key?
@@ -11,7 +11,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence, Set
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -25,10 +25,11 @@ from ledger.infrahub.reader import InfrahubReader
 from ledger.plan.keys import get_candidate_keys
 from producers.config.model import SyncConfiguration
 from producers.planner.extract.mapping import compile_mapping
-from producers.scaffold.entries import MappingDraft, draft_entries
-from producers.scaffold.extension import Extension, complete_extension, propose_fields, propose_keys, propose_nodes
+from producers.scaffold.catalog import Table
+from producers.scaffold.entries import MappingDraft, Trial, draft_entries, pair_tables
+from producers.scaffold.extension import Extension, complete_extension, propose_fields, propose_keys, propose_kinds
 from producers.scaffold.inventory import Inventory
-from producers.scaffold.pairing import Overrides, Pair, pair_tables
+from producers.scaffold.pairing import Overrides, Pair
 from producers.scaffold.render import render_configuration, render_extension
 from producers.scaffold.report import MappingReport, build_report, read_objects
 from producers.scaffold.schema import Schema, apply_extension
@@ -41,14 +42,25 @@ class Scaffold:
     """The text of the two files, and what a sync with them would do.
 
     ``extension`` is None if none is needed. ``made_up`` has the constants that mandatory fields get, by ``Kind.field``.
-    ``kinds`` has the kind of each table that is mapped, by endpoint and table.
+    ``pairs`` has the kind of each mapped table, and ``new_kinds`` those that the extension adds. ``rejected`` has the
+    schema's own kinds that were considered for the tables that have none of them.
     """
 
     configuration: str
     extension: str | None
     report: MappingReport
     made_up: Mapping[str, Any]
-    kinds: dict[str, dict[str, str]]
+    pairs: Sequence[Pair]
+    new_kinds: Set[str]
+    rejected: Sequence[Pair]
+
+    @property
+    def kinds(self) -> dict[str, dict[str, str]]:
+        """The kind of each table that is mapped, by endpoint and table."""
+        kinds: dict[str, dict[str, str]] = {}
+        for pair in self.pairs:
+            kinds.setdefault(pair.table.endpoint, {})[pair.table.name] = pair.kind.kind
+        return kinds
 
 
 async def build_scaffold(
@@ -96,15 +108,15 @@ async def build_scaffold(
     report = await asyncio.to_thread(
         build_report, config, compile_mapping(config, extended), inventory, destination, reasons
     )
-    extension_text = render_extension(extension) if extension else None
-    return Scaffold(text, extension_text, report, _list_made_up(config), _list_kinds(draft))
-
-
-def _list_kinds(draft: MappingDraft) -> dict[str, dict[str, str]]:
-    kinds: dict[str, dict[str, str]] = {}
-    for entry in draft.entries:  # A table's own entry comes after those of the peers that are derived from it.
-        kinds.setdefault(entry.table.endpoint, {})[entry.table.name] = entry.kind.kind
-    return kinds
+    return Scaffold(
+        configuration=text,
+        extension=render_extension(extension) if extension else None,
+        report=report,
+        made_up=_list_made_up(config),
+        pairs=draft.pairs,
+        new_kinds=extended.kinds.keys() - schema.parsed.kinds.keys(),
+        rejected=draft.rejected,
+    )
 
 
 def _join_reasons(draft: MappingDraft) -> dict[str, str]:
@@ -122,24 +134,34 @@ def _list_made_up(config: SyncConfiguration) -> dict[str, Any]:
 def _draft(
     inventory: Inventory, schema: Schema, keyable: set[str], chosen: Mapping[str, str], *, can_extend: bool
 ) -> tuple[MappingDraft, Extension]:
-    tables = list_tables(inventory)
-    overrides = Overrides(chosen, tables, schema, can_extend=can_extend)
+    listed = list_tables(inventory)
+    overrides = Overrides(chosen, listed, schema, inventory.catalog, can_extend=can_extend)
+    tables = [describe_columns(inventory, table) for table in overrides.exclude(listed)]
 
-    def pair(schema: Schema) -> list[Pair]:
-        """Pair the tables with kinds. Only those that get one are read."""
-        pairs = pair_tables(tables, schema, inventory, overrides, can_extend=can_extend)
-        return [replace(pair, table=describe_columns(inventory, pair.table)) for pair in pairs]
+    def add_kinds(pairs: Sequence[Pair]) -> tuple[Extension, Schema, list[Pair]]:
+        """Return the new kinds and keys that go with some pairs, the schema with them, and the pairs of all tables."""
+        if not can_extend:
+            return Extension(), schema, list(pairs)
+        homeless = _list_homeless(inventory, tables, pairs, overrides)
+        proposed, kinds = propose_kinds(inventory, homeless, pairs, schema)
+        proposed = replace(proposed, nodes=[*proposed.nodes, *propose_keys(pairs, schema, keyable)])
+        with_kinds = _extend(schema, proposed)
+        new = [Pair(table, with_kinds.parsed.kinds[kind], is_settled=True) for table, kind in kinds.items()]
+        positions = {(table.endpoint, table.name): position for position, table in enumerate(tables)}
+        ordered = sorted([*pairs, *new], key=lambda pair: positions[pair.table.endpoint, pair.table.name])
+        return proposed, with_kinds, _rebind(ordered, with_kinds)
 
-    proposed = Extension()
+    # A kind may only fit with the help of a new one: the schema's virtual machines can be in a new kind of cluster.
+    trial = Trial(inventory, lambda pairs: add_kinds(pairs)[1:], can_extend=can_extend)
+    pairing = pair_tables(tables, schema, overrides, trial)
+    proposed, with_kinds, pairs = add_kinds(pairing.pairs)
     if can_extend:
-        # A new kind comes first, because it needs fields too, and can be the peer of others.
-        pairs = pair(schema)
-        nodes = propose_nodes(inventory, pairs, schema) + propose_keys(pairs, schema, keyable)
-        with_nodes = _extend(schema, Extension(nodes))
-        proposed = Extension(nodes, propose_fields(inventory, pair(with_nodes), with_nodes))
+        first_draft = draft_entries(inventory, pairs, with_kinds, can_extend=True)
+        entries = [entry for entry in first_draft.entries if not entry.is_derived]
+        proposed = propose_fields(proposed, entries, with_kinds)
 
     extended = _extend(schema, proposed)
-    draft = draft_entries(inventory, pair(extended), extended, can_extend=can_extend)
+    draft = pairing.explain(draft_entries(inventory, _rebind(pairs, extended), extended, can_extend=can_extend))
     if not draft.entries:
         reasons = "".join(f" For {endpoint}, {reason}." for endpoint, reason in _join_reasons(draft).items())
         raise ConfigurationError(
@@ -147,6 +169,26 @@ def _draft(
             next_action="load a schema for this data, or name each file after its kind, as in devices.csv",
         )
     return draft, complete_extension(proposed, draft.entries, extended)
+
+
+def _list_homeless(
+    inventory: Inventory, tables: Sequence[Table], pairs: Sequence[Pair], overrides: Overrides
+) -> list[Table]:
+    """Return the tables that have rows but no kind. LAGs need none, as they go where the other interfaces go."""
+    paired = {(pair.table.endpoint, pair.table.name) for pair in pairs}
+    has_remainder = {table.endpoint for table in tables if table.is_remainder}
+    homeless = []
+    for table in tables:
+        joins_remainder = table.endpoint in has_remainder and not table.is_remainder and overrides.get(table) is None
+        is_open = (table.endpoint, table.name) not in paired and not joins_remainder
+        if is_open and table.endpoint in inventory.counts and inventory.read_if_possible(table.endpoint):
+            homeless.append(table)
+    return homeless
+
+
+def _rebind(pairs: Sequence[Pair], schema: Schema) -> list[Pair]:
+    """Return the pairs with their kinds as an extended schema defines them."""
+    return [replace(pair, kind=schema.parsed.kinds[pair.kind.kind]) for pair in pairs]
 
 
 def _extend(schema: Schema, extension: Extension) -> Schema:
