@@ -72,7 +72,8 @@ def describe_columns(inventory: Inventory, table: Table) -> Table:
     for name in dict.fromkeys([*known, *values]):
         observed = _observe_column(inventory, name, values, descriptions.get(name), rows)
         if name in known:
-            is_missing = rows and not known[name].value and name not in values  # As in another version of the source.
+            is_computed = known[name].value not in ("", name)
+            is_missing = rows and not is_computed and name not in values  # As in another version of the source.
             column = None if is_missing else _complete_column(known[name], observed)
         elif name == "custom_fields" or catalog.is_ignored(name):
             column = None
@@ -225,7 +226,7 @@ def _complete_column(known: Column, observed: Column) -> Column:
     if known.value and known.value != known.name:  # What the source shows is about something else.
         return known
 
-    changes["type"] = known.type or observed.type
+    changes["type"] = "decimal" if known.fractional else known.type or observed.type
     changes["fractional"] = known.fractional or observed.fractional
     changes["many"] = observed.many
     changes["value"] = known.value or observed.value
