@@ -42,6 +42,7 @@ class YamlFile:
         self._yaml = YAML()
         self._yaml.preserve_quotes = True
         self._yaml.width = sys.maxsize
+        self._yaml.brace_single_entry_mapping_in_flow_sequence = True
         self._yaml.explicit_start = re.search(r"^---", text, re.MULTILINE) is not None
         self._yaml.indent(mapping=2, sequence=offset + 2, offset=offset)
         self._lines = text.splitlines()

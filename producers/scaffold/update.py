@@ -19,8 +19,9 @@ Only filters and transforms, which serve other parts, are removed. Without a bas
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Hashable, Mapping, Sequence
+from collections.abc import Callable, Container, Hashable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import cached_property
 from typing import Any
 
 from ruamel.yaml.comments import CommentedMap, CommentedSeq
@@ -230,6 +231,10 @@ def _extend_order(order: CommentedSeq, kinds: Sequence[str], root: _Item) -> Non
 
 
 class _ExtensionMerge(_Merge):
+    @cached_property
+    def _complete_kinds(self) -> Container[str]:
+        return _index_own_kinds(self._generated.root)
+
     def _merge(self) -> None:
         root, new = self._current.root, self._generated.root
         self._merge_definition("", root, self._base, {key: new[key] for key in ("generics", "nodes") if key in new})
@@ -257,6 +262,10 @@ class _ExtensionMerge(_Merge):
                 known = [*current[key], *(base.get(key) or ())]
                 current[key].extend(generic for generic in value if generic not in known)
             else:
+                self._merge_values(place, current, base, new, [key])
+        # A definition that is not loaded yet can still lose a setting, such as ``unique`` once a name repeats.
+        if place.partition(".")[0] in self._complete_kinds:
+            for key in base.keys() - new.keys() - set(_NAMED_LISTS):
                 self._merge_values(place, current, base, new, [key])
 
     def _merge_list(self, place: str, current: CommentedMap, base: _Item, section: str, new: Sequence[Any]) -> None:

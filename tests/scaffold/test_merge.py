@@ -129,3 +129,14 @@ def test_removed_part_of_an_extension_returns_only_with_what_is_new() -> None:
     merged = merge_extension(current, EXTENSION, f"{EXTENSION}        - name: budget\n          kind: Number\n")
     changes = yaml.safe_load(merged.text)["extensions"]["nodes"]
     assert changes == [{"kind": "AcmeSite", "attributes": [{"name": "budget", "kind": "Number"}]}]
+
+
+def test_kind_that_is_not_loaded_yet_can_lose_a_setting() -> None:
+    unique = EXTENSION.replace("kind: Dropdown\n", "kind: Dropdown\n        unique: true\n")
+    assert merge_extension(unique, unique, EXTENSION).text == EXTENSION
+
+
+def test_choices_on_one_line_keep_their_form() -> None:
+    current = EXTENSION.replace("\n          - name: open", " [{name: open}]")
+    generated = current.replace("{name: open}", "{name: open}, {name: closed}")
+    assert merge_extension(current, current, generated).text == generated
