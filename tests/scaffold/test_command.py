@@ -154,7 +154,7 @@ def test_doctor_notices_a_new_custom_field_and_a_new_endpoint(trial: Trial) -> N
 def test_doctor_counts_each_row_once_if_entries_query_one_endpoint(trial: Trial) -> None:
     trial.serve_source({"dcim.sites": [AMS, row("dcim.sites", 2, "FRA", asn=1), row("dcim.sites", 3, "LON")]})
     trial.serve_kinds(kind("Site"), kind("Office"))
-    trial.run("init")
+    trial.run("init", "--no-extension")
     config = yaml.safe_load(trial.read())
     (sites,) = config["schema_mapping"]
     config["schema_mapping"] = [
@@ -179,7 +179,7 @@ def test_csv_is_matched_by_name_and_type(trial: Trial) -> None:
         "Device", attribute("serial"), *numbers, dropdown("status", "active"), relationship("site", "AcmeSite")
     )
     trial.serve_kinds(kind("Site"), device)
-    output = trial.run("init", "--source", "csv", "--source-setting", "directory=data")
+    output = trial.run("init", "--no-extension", "--source", "csv", "--source-setting", "directory=data")
 
     assert trial.list_creates("AcmeDevice") == {
         "sw1": {"serial": "007", "ports": 48, "status": "active", "site": "AMS"},
@@ -214,7 +214,7 @@ def test_name_of_a_rack_is_completed_by_the_site_of_the_row(trial: Trial) -> Non
     site = relationship("site", "AcmeSite", optional=False)
     rack = kind("Rack", site, key=("site__name__value", "name__value"))
     trial.serve_kinds(kind("Site"), rack, kind("Device", relationship("rack", "AcmeRack")))
-    trial.run("init", "--source", "csv", "--source-setting", "directory=.")
+    trial.run("init", "--no-extension", "--source", "csv", "--source-setting", "directory=.")
 
     [link] = [
         link for operation in trial.plan() if operation.kind == "AcmeDevice" for link in operation.relationships or ()

@@ -79,7 +79,7 @@ def test_units_are_converted_only_if_the_schema_states_them(trial: Trial) -> Non
     memory = attribute("memory", "Number", optional=True, description="Amount of memory (in GB)")
     disk, weight = (attribute(name, "Number", optional=True) for name in ("disk", "weight_g"))
     trial.serve_kinds(kind("VirtualMachine", memory, disk), kind("DeviceType", weight))
-    trial.run("init")
+    trial.run("init", "--no-extension")
 
     assert trial.list_creates("AcmeVirtualMachine") == {"vm1": {"memory": 64}}
     assert trial.list_creates("AcmeDeviceType") == {"MX": {"weight_g": 4536}}
@@ -104,7 +104,7 @@ def test_rack_dimensions_follow_the_stated_unit(trial: Trial, name: str, descrip
     rack = row("dcim.racks", 1, "R1", u_height=42, width=width, max_weight=100, weight_unit=choice("kg"))
     trial.serve_source({"dcim.racks": [rack]})
     trial.serve_kinds(kind("Rack", attribute(name, "Number", optional=True, description=description)))
-    trial.run("init")
+    trial.run("init", "--no-extension")
 
     assert trial.list_creates("AcmeRack")["R1"].get(name) == value
 
@@ -197,7 +197,7 @@ def test_rack_below_placeholders_stays_in_its_site(trial: Trial) -> None:
     for parent, name in pairwise(["Site", "Wing", "Hall", "Rack"]):
         places.append(kind(name, relationship("parent", f"Acme{parent}", optional=False), inherit_from=["AcmePlace"]))
     trial.serve_kinds(*places, kind("Device", relationship("location", "AcmePlace")), generics=(kind("Place"),))
-    trial.run("init")
+    trial.run("init", "--no-extension")
 
     assert trial.list_creates("AcmeDevice") == {"sw1": {"location": "R1"}}
     assert trial.list_creates("AcmeRack")["R2"] == {"parent": "FRA/unassigned-hall"}
@@ -216,7 +216,7 @@ def test_row_without_a_peer_of_its_key_arrives_only_if_it_has_another_key(trial:
     trial.serve_kinds(kind("Manufacturer"), platform)
 
     expected = "1 of 1 object will arrive" if is_name_unique else "a filter on manufacturer excludes them"
-    assert expected in trial.run("init")
+    assert expected in trial.run("init", "--no-extension")
 
 
 @pytest.mark.slow
@@ -242,7 +242,7 @@ def test_lag_and_virtual_machine_take_the_nearest_kind(trial: Trial) -> None:
     machine = row("virtualization.virtual-machines", 1, "vm1")
     trial.serve_source({"dcim.interfaces": [lag], "virtualization.virtual-machines": [machine]})
     trial.serve_kinds(kind("InterfaceL3"), kind("LagInterfaceL3"), kind("VirtualDevice"))
-    trial.run("init")
+    trial.run("init", "--no-extension")
 
     assert {operation.kind for operation in trial.plan()} == {"AcmeLagInterfaceL3", "AcmeVirtualDevice"}
 
@@ -260,11 +260,12 @@ def test_kind_without_a_key_gets_one_unless_it_has_objects(trial: Trial) -> None
     assert "AcmeSite has no key" in trial.run("init")
 
     nodes = {item["name"]: item for item in yaml.safe_load(trial.read("schema-extension.yml"))["nodes"]}
-    keys = {name: item["uniqueness_constraints"] for name, item in nodes.items()}
+    keys = {name: item["uniqueness_constraints"] for name, item in nodes.items() if item["namespace"] == "Acme"}
     assert keys == {"Device": [["name__value"]], "Interface": [["device", "name__value"]]}
     assert nodes["Device"]["inherit_from"] == ["AcmeAsset"]  # Infrahub would clear it otherwise.
     trial.load_extension()
-    assert len(trial.plan()) == 4
+    assert [operation.kind for operation in trial.plan()].count("AcmeInterface") == 2
+    assert trial.list_creates("DcimSite").keys() == {"AMS", "FRA"}
 
 
 @pytest.mark.slow
@@ -281,7 +282,7 @@ def test_made_up_values_do_not_replace_real_ones(trial: Trial) -> None:
 def test_kind_that_cannot_be_filled_is_reported_and_not_referred_to(trial: Trial) -> None:
     trial.serve_source(SITES | {"dcim.devices": [device(1, "sw1")]})
     trial.serve_kinds(kind("Site", attribute("opened", "DateTime")), kind("Device", relationship("site", "AcmeSite")))
-    output = trial.run("init")
+    output = trial.run("init", "--no-extension")
 
     assert "1 of 3 objects will arrive (33%)" in output
     assert "because AcmeSite needs a value for opened, and no column fits: dcim.sites (2)" in output
@@ -300,7 +301,7 @@ def test_each_table_of_an_endpoint_gives_its_reason(trial: Trial) -> None:
     trial.serve_source(SITES | {"dcim.interfaces": ports})
     kinds = [kind(name, attribute("seen", "DateTime")) for name in ("LagInterface", "PhysicalInterface")]
     trial.serve_kinds(kind("Site"), *kinds)
-    output = " ".join(trial.run("init").split())
+    output = " ".join(trial.run("init", "--no-extension").split())
 
     assert "AcmeLagInterface needs a value for seen" in output
     assert "AcmePhysicalInterface needs a value for seen" in output
@@ -321,7 +322,7 @@ def test_peer_of_another_type_is_not_linked(trial: Trial) -> None:
     ]
     trial.serve_source(SITES | {"dcim.regions": [region], "ipam.vlan-groups": groups})
     trial.serve_kinds(kind("Site"), kind("VLANGroup", relationship("site", "AcmeSite")))
-    trial.run("init")
+    trial.run("init", "--no-extension")
 
     assert trial.list_creates("AcmeVLANGroup") == {"local": {"site": "AMS"}, "wide": {}}
 
