@@ -1,4 +1,4 @@
-"""The values and links that the report of ``init`` and ``doctor`` counts as delivered, and those that it names as lost."""
+"""Which values and links the report of ``init`` and ``doctor`` counts as delivered, and which it names as lost."""
 
 from __future__ import annotations
 
