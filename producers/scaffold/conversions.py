@@ -188,7 +188,7 @@ def _match_own_words(values: Sequence[Any], choices: Mapping[Any, Any]) -> dict[
     for value, choice in _match_choices(values, choices, load_vocabulary().choices).items():
         rivals[choice].append(value)
 
-    translation = {}
+    translation: dict[Any, Any] = {}
     for choice, claimants in rivals.items():
         same = [value for value in claimants if _lower(value) == _lower(choice)]
         respelt = [value for value in claimants if _fold(value) in choices]
