@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import subprocess
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -33,6 +34,11 @@ class SourceServer:
         """The environment variables that point a sync at this server."""
         return {f"{self.name.upper()}_ADDRESS": self.url, f"{self.name.upper()}_TOKEN": self.token}
 
+    def list_endpoints(self) -> list[str]:
+        """Return the endpoints that the API lists, without those of plug-ins."""
+        apps = self._send("GET", "").json().keys() - {"status", "graphql", "plugins"}
+        return sorted(f"{app}.{name}" for app in apps for name in self._send("GET", app).json())
+
     def read(self, endpoint: str, **params: Any) -> list[Row]:
         """Return all rows that match the query."""
         rows: list[Row] = []
@@ -57,7 +63,8 @@ class SourceServer:
             self._send("DELETE", endpoint, json=[{"id": row["id"]} for row in rows])
 
     def _send(self, method: str, endpoint: str, **options: Any) -> httpx.Response:
-        url, headers = f"{self.url}/api/{endpoint.replace('.', '/')}/", {"Authorization": f"Token {self.token}"}
+        path = f"api/{endpoint.replace('.', '/')}".rstrip("/")
+        url, headers = f"{self.url}/{path}/", {"Authorization": f"Token {self.token}"}
         response = httpx.request(method, url, headers=headers, timeout=1800, trust_env=False, **options)
         if not response.is_success:
             raise RuntimeError(f"{method} {url} returned {response.status_code}: {response.text[:2000]}")
@@ -65,13 +72,16 @@ class SourceServer:
 
 
 @contextmanager
-def run_source(name: str, home: Path, *, keep: bool = False, reuse: bool = False) -> Iterator[SourceServer]:
-    """Start an installed server with an empty database. Stop it afterwards, unless ``keep`` is set.
+def run_source(
+    name: str, home: Path, *, keep: bool = False, reuse: bool = False, data: Path | None = None
+) -> Iterator[SourceServer]:
+    """Start an installed server with an empty database, or the SQL dump ``data``. Stop it afterwards, unless ``keep``.
 
     With ``reuse``, a server that was kept is used as it is.
     """
     kept, command = home / name / "run/server.json", ("bash", _LAUNCHER, "start", name, home)
-    started = kept.read_bytes() if reuse and kept.exists() else subprocess.check_output(command)
+    environment = os.environ | {"SOURCE_DATA": str(data or "")}
+    started = kept.read_bytes() if reuse and kept.exists() else subprocess.check_output(command, env=environment)
     try:
         yield SourceServer(name, **json.loads(started))
     finally:
