@@ -93,11 +93,11 @@ def read_back(
 
 
 def parse_shares(report: str) -> tuple[float, float]:
-    """Return the percentages of objects, and of values and links together, that a report of ``init`` promises."""
+    """Return the percentages of objects and of values that a report of ``init`` promises. Values include links."""
     sentence = next(line for line in report.splitlines() if "will arrive" in line)
-    objects, *others = re.findall(r"(\d+) of (\d+)", sentence.replace(",", ""))
-    arriving, total = (sum(int(share[side]) for share in others) for side in (0, 1))
-    return 100 * int(objects[0]) / int(objects[1]), 100 * arriving / total
+    counts = re.findall(r"(\d+) of (\d+)", sentence.replace(",", ""))
+    objects, values = (100 * int(arriving) / int(total) for arriving, total in counts[:2])
+    return objects, values
 
 
 class _Comparison:
