@@ -29,7 +29,7 @@ def advise_loading(loaded: LoadedConfiguration, schema: DestinationSchema, branc
         return None
     options = [] if branch == DEFAULT_BRANCH else ["--branch", branch]
     command = shlex.join(["infrahubctl", "schema", "load", _shorten(extension_file), *options])
-    return f"load the schema extension with `{command}`, and plan again"
+    return f"load the schema extension with `{command}`, and try again"
 
 
 def advise_updating(loaded: LoadedConfiguration) -> str | None:

@@ -147,11 +147,9 @@ def propose_kinds(
     nodes, additions, generics = [], [], []
     for new in new_kinds.values():
         if _needs_own_hierarchy(inventory, new, schema):
-            generics.append(
-                _define_generic(new.namespace, [*naming.split_camel_case(new.name), "hierarchy"])
-                | {"hierarchical": True}
-            )
-            new.generics += (get_kind(generics[-1]),)
+            hierarchy = _define_generic(new.namespace, [*naming.split_camel_case(new.name), "hierarchy"])
+            generics.append(hierarchy | {"hierarchical": True})
+            new.generics += (get_kind(hierarchy),)
         node, fields = _define_kind(inventory, new, peers, new_kinds, schema)
         nodes.append(node)
         additions += fields
@@ -214,7 +212,7 @@ def _choose_key(inventory: Inventory, table: Table, peers: _PeerKinds) -> tuple[
     possible_owners = [links[name] for name in inventory.catalog.owners if name in links]
     owner = next((link for link in possible_owners if link.mandatory), None)
 
-    key_columns = [column for name in table.key if (column := _find_column(table, name))]
+    key_columns = [found for name in table.key if (found := _find_column(table, name))]
     key_links = [column for column in key_columns if column.peers]
     is_complete = bool(table.generic) or len(key_columns) == len(table.key)
     if table.key and is_complete and all(link.name in links and link.mandatory for link in key_links):
@@ -287,8 +285,13 @@ def _needs_own_hierarchy(inventory: Inventory, new: _NewKind, schema: Schema) ->
 
 
 def _define_generic(namespace: str, words: list[str]) -> Definition:
-    label = naming.make_label(" ".join(words))
-    return {"name": naming.join_words(words), "namespace": namespace, "label": label, "include_in_menu": False}
+    return {
+        "name": naming.join_words(namespace, words),
+        "namespace": namespace,
+        "label": naming.make_kind_label(" ".join(words)),
+        "include_in_menu": False,
+        "generate_profile": False,
+    }
 
 
 def _define_kind(
@@ -299,7 +302,7 @@ def _define_kind(
     for generic in filter(None, map(schema.parsed.kinds.get, new.generics)):
         inherited.update(generic.attributes, generic.relationships)
 
-    additions = []
+    additions: list[Addition] = []
     constraint = []
     friendly_id: list[str | None] = []
     parent = peers.find_peer(new.owner.peers[0]) if new.owner else None
@@ -332,7 +335,7 @@ def _define_kind(
     node = {
         "name": new.name,
         "namespace": new.namespace,
-        "label": naming.make_label(naming.name_noun(new.table)),
+        "label": naming.make_kind_label(naming.name_noun(new.table)),
         "inherit_from": list(new.generics),
         "display_label": shown,
         "order_by": [shown],
@@ -376,14 +379,29 @@ def _has_field(kind: Kind, name: str) -> bool:
 # Keys for existing kinds
 
 
-def propose_keys(pairs: Sequence[Pair], schema: Schema, kinds: Container[str]) -> list[dict[str, Any]]:
-    """Return a definition with a uniqueness constraint for each of some kinds that has fields for its table's key."""
-    nodes = {}
+def propose_keys(
+    proposed: Extension, pairs: Sequence[Pair], schema: Schema, keyless: Container[str], id_field: str
+) -> Extension:
+    """Return a proposal with a uniqueness constraint for each paired kind that is ``keyless``.
+
+    That is the usual key of its table, if the kind has the fields for it. Otherwise the kind gets an attribute for the
+    row's id, unless it takes several endpoints, whose ids could be equal.
+    """
+    keys: dict[str, Definition] = {}
+    additions = list(proposed.additions)
     for pair in pairs:
         paths = [_find_key_path(pair.kind, name) for name in load_vocabulary().keys.get(pair.table.name, ())]
-        if pair.kind.kind in kinds and paths and all(paths):
-            nodes[pair.kind.kind] = schema.restate(pair.kind) | {"uniqueness_constraints": [paths]}
-    return list(nodes.values())
+        if pair.kind.kind in keyless and paths and all(paths):
+            keys[pair.kind.kind] = schema.restate(pair.kind) | {"uniqueness_constraints": [paths]}
+    for pair in pairs:
+        kind, row_id = pair.kind.kind, _find_column(pair.table, id_field)
+        endpoints = {other.table.endpoint for other in pairs if other.kind.kind == kind}
+        if kind not in keyless or kind in keys or row_id is None or len(endpoints) > 1:
+            continue
+        keys[kind] = schema.restate(pair.kind) | {"uniqueness_constraints": [[f"{id_field}__value"]]}
+        if not _has_field(pair.kind, id_field):
+            additions.append(Addition(kind, _define_attribute(id_field, [row_id]) | {"optional": False}))
+    return Extension([*proposed.nodes, *keys.values()], additions, proposed.generics)
 
 
 def _find_key_path(kind: Kind, field: str) -> str | None:

@@ -12,7 +12,11 @@ import zlib
 
 from producers.scaffold.catalog import MAX_NAME_LENGTH, Catalog, Table
 
-_MAX_KIND_NAME_LENGTH = 32
+_MAX_KIND_LENGTH = 32
+"""With the namespace, because a kind becomes the name of its profile and of its object template."""
+
+_MAX_KIND_LABEL_LENGTH = MAX_NAME_LENGTH - len("Generic object template ")
+_MAX_NAMESPACE_LENGTH = 16
 _MIN_NAME_LENGTH = 3
 _DEFAULT_NAMESPACE = "Inventory"
 _RESTRICTED_NAMESPACES = {"Account", "Branch", "Builtin", "Core", "Deprecated", "Diff", "Infrahub", "Internal"}
@@ -64,6 +68,11 @@ def make_label(name: str) -> str:
     return (label[:1].upper() + label[1:])[:MAX_NAME_LENGTH]
 
 
+def make_kind_label(name: str) -> str:
+    """Return the label of a new kind or generic. It leaves room for what Infrahub adds in that of a template."""
+    return make_label(name)[:_MAX_KIND_LABEL_LENGTH].rstrip()
+
+
 def name_object(endpoint: str) -> str:
     """Return what one object of an endpoint is called: ``dcim.power-feeds`` gives "power feed"."""
     resource = re.split("[./]", endpoint)[-1]
@@ -90,12 +99,13 @@ def split_kind(table: Table) -> tuple[str, str]:
     words = split_words(name_noun(table))
     if len(words) > 1 and words[0] == namespace.lower():  # IpamRole, not IpamIpamRole.
         words = words[1:]
-    return namespace, join_words(words)
+    return namespace, join_words(namespace, words)
 
 
 def split_fallback_kind(table: Table, catalog: Catalog) -> tuple[str, str]:
     """Return the namespace and the name for a schema in which ``name_kind`` is something else."""
-    return catalog.prefix.capitalize(), _shorten(name_kind(table), _MAX_KIND_NAME_LENGTH)
+    namespace = catalog.prefix.capitalize()
+    return namespace, _shorten(name_kind(table), _MAX_KIND_LENGTH - len(namespace))
 
 
 def name_noun(table: Table) -> str:
@@ -104,19 +114,19 @@ def name_noun(table: Table) -> str:
     return name_object(table.endpoint) if takes_other_tables else table.name
 
 
-def join_words(words: list[str]) -> str:
-    """Return a valid name of a kind, without its namespace."""
+def join_words(namespace: str, words: list[str]) -> str:
+    """Return a name that is valid for a kind in a namespace."""
     name = "".join(word.upper() if word in _ACRONYMS else word.capitalize() for word in words)
     if not re.match("[A-Z].", name):
         name = f"Object{name}"
-    return _shorten(name, _MAX_KIND_NAME_LENGTH)
+    return _shorten(name, _MAX_KIND_LENGTH - len(namespace))
 
 
 def _name_namespace(endpoint: str) -> str:
     """Return the namespace for an endpoint's app or plug-in: ``plugins/netbox_bgp/sessions`` gives ``Bgp``."""
     *apps, _ = re.split("[./]", endpoint)
     words = [word for word in split_words(apps[-1]) if word not in ("netbox", "nautobot")] if apps else []
-    namespace = "".join(words).capitalize()[:_MAX_KIND_NAME_LENGTH]
+    namespace = "".join(words).capitalize()[:_MAX_NAMESPACE_LENGTH]
     is_valid = re.match("[A-Z]..", namespace) and namespace not in _RESTRICTED_NAMESPACES
     return namespace if is_valid else _DEFAULT_NAMESPACE
 

@@ -144,7 +144,7 @@ def _draft(
             return Extension(), schema, list(pairs)
         homeless = _list_homeless(inventory, tables, pairs, overrides)
         proposed, kinds = propose_kinds(inventory, homeless, pairs, schema)
-        proposed = replace(proposed, nodes=[*proposed.nodes, *propose_keys(pairs, schema, keyable)])
+        proposed = propose_keys(proposed, pairs, schema, keyable, inventory.catalog.id_field)
         with_kinds = _extend(schema, proposed)
         new = [Pair(table, with_kinds.parsed.kinds[kind], is_settled=True) for table, kind in kinds.items()]
         positions = {(table.endpoint, table.name): position for position, table in enumerate(tables)}

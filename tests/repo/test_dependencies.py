@@ -1,4 +1,4 @@
-"""Every package that the product imports is a declared runtime dependency."""
+"""The runtime dependencies are complete, and leave room for infrahubctl."""
 
 from __future__ import annotations
 
@@ -7,7 +7,9 @@ import re
 import sys
 import tomllib
 from collections.abc import Iterator
-from importlib.metadata import packages_distributions
+from importlib.metadata import packages_distributions, requires
+
+from packaging.requirements import Requirement
 
 from scripts.paths import ROOT
 
@@ -47,3 +49,14 @@ def test_imported_packages_are_declared() -> None:
         ("ledger/app/worker/notifications.py", "apprise"),  # An extra, imported on first use.
         ("producers/sources/bridge/runner.py", "infrahub_sync"),  # It runs in another interpreter.
     }
+
+
+def test_infrahubctl_accepts_our_oldest_version_of_rich() -> None:
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
+    (ours,) = (item for item in map(Requirement, project["dependencies"]) if item.name == "rich")
+    (oldest,) = (bound.version for bound in ours.specifier if bound.operator == ">=")
+    theirs = [item for item in map(Requirement, requires("infrahub-sdk") or ()) if item.name == "rich"]
+
+    assert project["optional-dependencies"]["ctl"] == ["infrahub-sdk[ctl]"]
+    assert theirs
+    assert all(oldest in item.specifier for item in theirs)

@@ -16,7 +16,7 @@ from ledger.infrahub.gateway import open_gateway
 from ledger.infrahub.server import check_schema_file
 from ledger.infrahub.settings import InfrahubSettings
 from tests.scaffold.conftest import Trial, choice, dropdown, kind, row
-from tests.support.plans.lab_schema import attribute, node, relationship
+from tests.support.plans.lab_schema import attribute, relationship
 from tests.support.servers.rest_source import RestServer
 
 AMS = row("dcim.sites", 1, "AMS")

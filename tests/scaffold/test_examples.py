@@ -11,7 +11,8 @@ import httpx
 import pytest
 
 from scripts.paths import ROOT
-from tests.live.sources.expected import ExpectedObjects, find_differences
+from tests.live.sources.nodes import read_nodes, read_row_ids
+from tests.live.sources.readback import parse_shares, read_back
 from tests.scaffold.conftest import Trial, load_library
 from tests.support.harness.cli import SCHEMA, SYNC, TOKEN
 from tests.support.servers.rest_source import load_inventory
@@ -48,16 +49,17 @@ def test_inventory_arrives_unchanged_without_an_edit(trial: Trial, cli_database:
     trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
     trial.serve_source(rows, source)
     trial.serve_schema(load_library())
-    trial.run("init", "--source", source)
+    report = trial.run("init", "--source", source)
     sandbox = trial.load_extension()
     trial.run(*SYNC)
 
     with httpx.Client(base_url=sandbox.url, headers={"X-INFRAHUB-KEY": TOKEN}, timeout=300, trust_env=False) as client:
-        expected = ExpectedObjects(source, rows.__getitem__).objects
-        differences = find_differences(
-            expected, trial.schema, lambda query: client.post("/graphql", json={"query": query}).json()["data"]
-        )
-    assert differences == []
+        nodes = read_nodes(trial.schema, lambda query: client.post("/graphql", json={"query": query}).json()["data"])
+    result = read_back(rows, nodes, read_row_ids(cli_database, sandbox.url))
+    assert result.wrong + result.duplicates == []
+    assert result.whole_cables == result.cables == 3
+    assert (result.object_share, result.value_share) == pytest.approx(parse_shares(report), abs=1), result.describe()
+    assert min(result.object_share, result.value_share) >= 97, result.describe()
     assert trial.plan() == ()
 
     # With the extension and the objects in place, the same mapping results.

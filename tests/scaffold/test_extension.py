@@ -137,6 +137,16 @@ def test_kind_whose_name_is_taken_gets_another_in_every_run(trial: Trial) -> Non
     assert not (trial.folder / "again/schema-extension.yml").exists()
 
 
+@pytest.mark.slow
+def test_kind_without_a_key_or_a_usual_one_is_keyed_by_the_id(trial: Trial) -> None:
+    trial.serve_source({"dcim.cables": [unnamed("dcim.cables", number, label="patch") for number in (1, 2)]})
+    keyless = node("Acme", "Cable", attributes=[attribute("label", optional=True)])
+    trial.serve_kinds(keyless | {"human_friendly_id": None, "uniqueness_constraints": None})
+
+    assert extend(trial)["AcmeCable"]["uniqueness_constraints"] == [["netbox_id__value"]]
+    assert [item.payload for item in trial.plan()] == [{"netbox_id": number, "label": "patch"} for number in (1, 2)]
+
+
 @pytest.mark.parametrize(
     ("endpoint", "expected"),
     [
@@ -152,7 +162,7 @@ def test_kind_is_named_after_its_endpoint(endpoint: str, expected: str) -> None:
 
 
 def test_long_names_of_kinds_stay_valid_and_apart() -> None:
-    names = {naming.split_kind(Table(name=f"{'very ' * 9}{end}", endpoint="dcim.x"))[1] for end in ("old", "new")}
+    names = {naming.name_kind(Table(name=f"{'very ' * 9}{end}", endpoint="dcim.x")) for end in ("old", "new")}
     assert list(map(len, names)) == [32, 32]
 
 
@@ -219,6 +229,18 @@ def test_link_that_the_source_leaves_empty_becomes_optional_instead_of_made_up(t
 
     assert trial.list_creates("AcmeCluster") == {"c1": {}}
     assert trial.list_creates("AcmeSite").keys() == {"AMS"}
+
+
+@pytest.mark.slow
+def test_first_peer_of_a_type_that_does_not_fit_stops_nothing(trial: Trial) -> None:
+    region = row("dcim.regions", 1, "Europe")
+    groups = [row("ipam.vlan-groups", 1, "local", scope=AMS, scope_type="dcim.site")]
+    trial.serve_source({"dcim.sites": [AMS], "dcim.regions": [region], "ipam.vlan-groups": groups})
+    trial.serve_kinds(kind("Site"), kind("VLANGroup", relationship("site", "AcmeSite")))
+    trial.run("init", "--no-extension")
+    groups.append(row("ipam.vlan-groups", 2, "wide", scope=region, scope_type="dcim.region"))
+
+    assert trial.list_creates("AcmeVLANGroup") == {"local": {"site": "AMS"}, "wide": {}}
 
 
 @pytest.mark.slow

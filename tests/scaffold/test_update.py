@@ -190,6 +190,7 @@ def test_plan_names_each_next_step(trial: Trial, cli_database: Path) -> None:
     assert f"add the choice with {update}" in plan(3)
     trial.run(*UPDATE)
     assert load in plan(3)
+    assert load in " ".join(trial.run("doctor", "--config-file", "config.yml").split())
     trial.load_extension()
 
     add_custom_field(rows, "owner")

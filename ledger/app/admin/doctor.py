@@ -39,6 +39,7 @@ from producers.config.model import LoadedConfiguration
 from producers.documents.parser import parse_document
 from producers.documents.reader import read_files
 from producers.planner.extract.mapping import CompiledMapping, compile_mapping
+from producers.planner.outdated import advise_loading
 from producers.scaffold.report import MappingReport
 from producers.sources.context import SourceContext
 
@@ -176,6 +177,8 @@ async def _check_sync(context: Context, source: Source, *, in_depth: bool = Fals
             written = {kind for operation in document.operations for kind in schema.concrete_kinds(operation.kind)}
             yield await _check_permissions(context, gateway, sorted(written))
             return
+        if advice := advise_loading(resolved.content, schema, resolved.destination.binding.branch):
+            yield _warn("Infrahub lacks a part of the schema extension.", format_sentence(advice))
         mapping = compile_mapping(resolved.content.config, schema)
         kinds = sorted(mapping.kinds)
         yield _ok(f"The mapping of {format_count(len(kinds), 'kind')} matches the schema.")

@@ -6,6 +6,7 @@ import argparse
 import asyncio
 import sys
 import tempfile
+from collections import Counter
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -16,7 +17,7 @@ from tests.live.program import LiveProgram
 from tests.live.sources.check import SourceCheck
 from tests.live.sources.extras import Extras
 from tests.live.sources.inventory import INVENTORIES
-from tests.live.sources.next_day import NextDay
+from tests.live.sources.next_day import EXPECTED_LOSSES, NextDay
 from tests.live.sources.recording import record_inventory
 from tests.live.sources.server import SOURCES_HOME, run_source
 
@@ -84,7 +85,7 @@ def _check_source(name: str, options: argparse.Namespace, stack: ExitStack) -> l
     check.check_first_sync()
     if not options.sandbox:
         (NextDay(server) if options.data else inventory).edit()
-        check.check_next_sync()
+        check.check_next_sync(EXPECTED_LOSSES if options.data else Counter())
     return check.problems
 
 

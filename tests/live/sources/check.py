@@ -6,6 +6,7 @@ import re
 import subprocess
 import sys
 import time
+from collections import Counter
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
@@ -75,8 +76,11 @@ class SourceCheck:
             if share < minimum or abs(share - reported) > 1:
                 self.problems.append(f"{share:.1f}% of the {subject} have arrived. init reported {reported:.1f}%.")
 
-    def check_next_sync(self) -> None:
-        """Edit the mapping by hand, update it and sync. Nothing may be lost or created again."""
+    def check_next_sync(self, expected_losses: Counter[str]) -> None:
+        """Edit the mapping by hand, update it and sync. No node may be created again.
+
+        The values that are missing now, and were not before, must be exactly ``expected_losses``.
+        """
         earlier_nodes, earlier = self._nodes, self._result
         text = _DEVICE_DESCRIPTION.sub(rf"\1{_HAND_EDIT}", self._config.read_text(encoding="utf-8"), count=1)
         self._config.write_text(text, encoding="utf-8")
@@ -88,7 +92,9 @@ class SourceCheck:
 
         lost = self._result.missing_objects - earlier.missing_objects
         lost += self._result.missing_values - earlier.missing_values
-        self.problems += [f"The edits are incomplete: {count} of {name}." for name, count in lost.items()]
+        for name in sorted(lost | expected_losses):
+            if lost[name] != expected_losses[name]:
+                self.problems.append(f"The edits lose {lost[name]} of {name}, instead of {expected_losses[name]}.")
         self.problems += [f"The node {node_id} is gone." for node_id in earlier_nodes.keys() - self._nodes.keys()]
 
     def _sync(self) -> None:

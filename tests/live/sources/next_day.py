@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from typing import Any
 
 from tests.live.sources.server import SourceServer
 
 _PORT = "GigabitEthernet0/0/0"
+
+EXPECTED_LOSSES = Counter({"ipam.ip-addresses: assigned_object": 1})
+"""The shared address arrives once, and an address has one interface. So the link to the other router is lost."""
 
 
 class NextDay:
