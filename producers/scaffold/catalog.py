@@ -183,9 +183,11 @@ class Catalog(_Data):
         is_known = any(table.endpoint == endpoint and table.where is None for table in self.tables)
         return is_known or not (_matches_any(endpoint, self.ignored_endpoints) or is_secret(endpoint))
 
-    def is_counted(self, column: str) -> bool:
+    def is_counted(self, endpoint: str, column: str) -> bool:
         """Return whether a column holds values of its own, which the report must account for."""
-        return column in self.counted_columns or not self.is_ignored(column)
+        known = (item for table in self.tables if table.endpoint == endpoint for item in table.columns)
+        is_derived = any(item.name == column and item.derived and not item.value for item in known)
+        return column in self.counted_columns or not (is_derived or self.is_ignored(column))
 
     def is_ignored(self, column: str) -> bool:
         """Return whether a column holds nothing of its own, like a count or a URL."""

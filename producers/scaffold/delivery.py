@@ -101,7 +101,7 @@ class DeliveryCounter:
     def count(self, endpoint: str, row: Row, records: Sequence[SourceRecord]) -> None:
         """Count the values of a row. ``records`` is empty if the row does not arrive."""
         delivery = self.delivery
-        for column, value in self._list_values(row):
+        for column, value in self._list_values(endpoint, row):
             peers = _list_peers(value)
             delivery.values.total += 1
             delivery.links.total += len(peers)
@@ -123,11 +123,11 @@ class DeliveryCounter:
                 losses = delivery.discarded if readers else delivery.unmapped
                 losses[endpoint][".".join(column)] += 1
 
-    def _list_values(self, row: Row) -> Iterator[tuple[ColumnPath, Any]]:
+    def _list_values(self, endpoint: str, row: Row) -> Iterator[tuple[ColumnPath, Any]]:
         for name, value in row.items():
             if name == _CUSTOM_FIELDS and isinstance(value, Mapping):
                 yield from (((name, key), item) for key, item in value.items() if _is_set(item))
-            elif _is_set(value) and self._is_counted(name):
+            elif _is_set(value) and self._is_counted(endpoint, name):
                 yield (name,), value
 
     def _find_readers(self, record: SourceRecord, column: ColumnPath) -> list[_Reader]:
