@@ -30,10 +30,10 @@ from ledger.ownership.rules import Ownership
 from ledger.plan.manifest import Account
 from ledger.plan.read import load_plan_artifact
 from producers.config.model import LoadedConfiguration
+from producers.config.paths import get_path_value
 from producers.config.transforms import apply_transforms
 from producers.config_loader import load_configuration
 from producers.planner.extract.mapping import CompiledMapping, compile_mapping
-from producers.planner.extract.source import get_path_value
 from producers.planner.request import LedgerState, PlanOptions, PlanRequest
 from producers.planner.result import Plan
 from producers.planner.sync import make_plan

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import shlex
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Annotated, Literal
 
@@ -16,6 +17,7 @@ from ledger.app.admin.doctor import CheckResult, check_installation
 from ledger.app.context import Context
 from ledger.app.planning.inputs import Source, get_scheduled_source
 from ledger.app.planning.scaffold import InitOptions, InitResult, write_scaffold
+from ledger.app.planning.update import update_scaffold
 from ledger.cli.invocation import call_app, get_settings
 from ledger.cli.options import OutputOption, with_option_groups
 from ledger.cli.output import (
@@ -29,24 +31,34 @@ from ledger.cli.output import (
     write_rows,
 )
 from ledger.cli.plan import DEFAULT_CONFIG_FILE, SourceOptions, SourceSelection, parse_source_settings
-from ledger.core.binding import DEFAULT_BRANCH
+from ledger.core.binding import DEFAULT_BRANCH, DestinationBinding
+from ledger.core.errors import UsageError
 from ledger.core.exit_codes import ExitCode
 from ledger.core.text import format_count
-from producers.scaffold.report import MappingReport
+from producers.config.generated import get_lock_path
+from producers.scaffold.pairing import Pair
+from producers.scaffold.pipeline import Scaffold
+from producers.scaffold.report import MappingReport, format_counts
 
+_DIFF_STYLES = {"+": "green", "-": "red", "@": "cyan"}
+_NOT_CHECKED = "Infrahub did not check the extension, because it has no schema check for this account, or was busy."
 _LABELS = {"ok": ("ok    ", "green"), "warning": ("warn  ", "yellow"), "failed": ("FAIL  ", "bold red")}
+_PAIRS_WIDTH = 120
 
 
 def init(
     context: typer.Context,
     source: Annotated[
-        Literal["netbox", "nautobot", "csv", "jsonl"], typer.Option("--source", help="The system or the files to read.")
-    ] = "netbox",
+        Literal["netbox", "nautobot", "csv", "jsonl"] | None,
+        typer.Option("--source", help="The system or the files to read. Default: netbox."),
+    ] = None,
     source_setting: Annotated[
         list[str] | None,
         typer.Option("--source-setting", metavar="NAME=VALUE", help="A setting of the source, such as its directory."),
     ] = None,
-    config_file: Annotated[Path, typer.Option("--config-file", help="The file to create.")] = Path("config.yml"),
+    config_file: Annotated[Path, typer.Option("--config-file", help="The file to create or update.")] = Path(
+        "config.yml"
+    ),
     url: Annotated[
         str | None, typer.Option("--url", help="The destination. Default: INFRAHUB_ADDRESS, then the settings.")
     ] = None,
@@ -54,25 +66,116 @@ def init(
     no_extension: Annotated[
         bool, typer.Option("--no-extension", help="Fit the schema as it is, instead of writing schema-extension.yml.")
     ] = False,
+    pair: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--pair", metavar="TABLE=KIND", help="The kind for a table or an endpoint. KIND can also be new or none."
+        ),
+    ] = None,
+    update: Annotated[
+        bool, typer.Option("--update", help="Add what is new to the existing files, keep your edits, and show a diff.")
+    ] = False,
 ) -> None:
     """Read a source and Infrahub, and write the configuration of a sync and a schema extension for you to review.
 
     Read-only tokens are enough: set NETBOX_URL and NETBOX_TOKEN (or NAUTOBOT_URL and NAUTOBOT_TOKEN), INFRAHUB_ADDRESS
-    and INFRAHUB_API_TOKEN. An existing file is never overwritten.
+    and INFRAHUB_API_TOKEN. An existing file is changed only by --update.
     """
     options = InitOptions(
-        source=source,
+        source=source or "netbox",
         settings=parse_source_settings(source_setting or []),
         config_file=config_file,
         url=url,
         branch=branch,
         can_extend=not no_extension,
+        pairs=_parse_pairs(pair or []),
     )
+    if update:
+        if source or url:
+            raise UsageError(
+                "An update takes the source and the destination from the file.", next_action="omit --source and --url"
+            )
+        _update(context, options)
+        return
     with TerminalReporter().progress("rows") as report_progress:
         result = asyncio.run(write_scaffold(get_settings(context), options, report_progress))
+    _print_pairs(result.scaffold)
     _print_report(result.scaffold.report)
     _print_made_up(result.scaffold.made_up)
     _print_next_steps(result, options)
+
+
+def _update(context: typer.Context, options: InitOptions) -> None:
+    with TerminalReporter().progress("rows") as report_progress:
+        result = asyncio.run(update_scaffold(get_settings(context), options, report_progress))
+    for line in result.diff.splitlines():
+        print_line(line, _DIFF_STYLES.get(line[0], ""))
+    if result.conflicts and not result.had_lock:
+        print_warning(f"{get_lock_path(options.config_file)} was missing, so all that the files had counts as yours.")
+    for conflict in result.conflicts:
+        print_warning(conflict)
+    if not result.is_checked:
+        print_warning(_NOT_CHECKED)
+    print_line("Updated. Review the changes above." if result.diff else "Nothing is new.", "bold")
+
+    branch = _list_branch_options(result.binding, options)
+    if result.extension_file is not None:
+        print_next(shlex.join(["infrahubctl", "schema", "load", str(result.extension_file), *branch]))
+    if result.diff or result.extension_file is not None:
+        print_next(shlex.join(["apply-ledger", "sync", "--config-file", str(options.config_file), *branch]))
+
+
+def _list_branch_options(binding: DestinationBinding, options: InitOptions) -> list[str]:
+    # An explicit `--branch main` is repeated, because it may have overridden INFRAHUB_DEFAULT_BRANCH.
+    is_default_branch = options.branch is None and binding.branch == DEFAULT_BRANCH
+    return [] if is_default_branch else ["--branch", binding.branch]
+
+
+def _parse_pairs(arguments: list[str]) -> dict[str, str]:
+    advice = "give each table once, as in --pair dcim.devices=DcimDevice"
+    pairs: dict[str, str] = {}
+    for argument in arguments:
+        table, _, kind = argument.rpartition("=")
+        if not table or not kind:
+            raise UsageError(f"The pair {argument!r} is not of the form TABLE=KIND.", next_action=advice)
+        if table in pairs:
+            raise UsageError(f"The table {table!r} is paired twice.", next_action=advice)
+        pairs[table] = kind
+    return pairs
+
+
+def _print_pairs(scaffold: Scaffold) -> None:
+    existing = [pair for pair in scaffold.pairs if pair.kind.kind not in scaffold.new_kinds]
+    if existing:
+        print_line("Tables and their kinds:", "bold")
+    _print_in_columns([pair for pair in existing if not pair.guess])
+    for pair in existing:
+        if pair.guess:
+            print_line(f"  {_format_pair(pair)} is a guess, because {pair.guess}.", "yellow")
+
+    new = [pair for pair in scaffold.pairs if pair.kind.kind in scaffold.new_kinds]
+    if new:
+        print_line("Tables that get a new kind:", "bold")
+    _print_in_columns(new)
+    for pair in new:
+        if doubt := next((other.doubt for other in scaffold.rejected if other.table.name == pair.table.name), None):
+            print_line(f"  {_format_pair(pair)} is new, because {doubt}.")
+    print_line("To correct a pair, remove the files and run init with --pair 'TABLE=KIND'. KIND can be new or none.")
+
+
+def _print_in_columns(pairs: Sequence[Pair]) -> None:
+    cells = sorted(map(_format_pair, pairs), key=str.lower)
+    if not cells:
+        return
+    width = max(map(len, cells)) + 2
+    columns = max(_PAIRS_WIDTH // width, 1)
+    height = math.ceil(len(cells) / columns)
+    for start in range(height):
+        print_line("  " + "".join(cell.ljust(width) for cell in cells[start::height]).rstrip())
+
+
+def _format_pair(pair: Pair) -> str:
+    return f"{pair.table.name}={pair.kind.kind}"
 
 
 def _print_report(report: MappingReport) -> None:
@@ -81,12 +184,12 @@ def _print_report(report: MappingReport) -> None:
         print_line(f"  {sentence}")
     for problem in report.problems:
         print_problem(problem, console=get_stdout_console())
-    if report.unmapped:
-        print_line("Columns with data that are not mapped:", "bold")
-    for endpoint, columns in report.unmapped.items():
-        print_line(f"  {endpoint}: {', '.join(columns)}")
+    for heading, lines in report.list_lost_values().items():
+        print_line(f"{heading}:", "bold")
+        for line in lines:
+            print_line(f"  {line}")
     if report.unmatched:
-        kinds = ", ".join(f"{kind} ({count:,})" for kind, count in report.unmatched.items())
+        kinds = format_counts(report.unmatched)
         print_warning(
             f"Infrahub has objects that match no row: {kinds}. If the source has them under another name, "
             "rename them on one side first. Otherwise the sync creates them again."
@@ -102,9 +205,7 @@ def _print_made_up(values: Mapping[str, object]) -> None:
 
 def _print_next_steps(result: InitResult, options: InitOptions) -> None:
     config_file = options.config_file
-    # An explicit `--branch main` is repeated, because it may have overridden INFRAHUB_DEFAULT_BRANCH.
-    is_default_branch = options.branch is None and result.binding.branch == DEFAULT_BRANCH
-    branch = [] if is_default_branch else ["--branch", result.binding.branch]
+    branch = _list_branch_options(result.binding, options)
     # Both commands prefer INFRAHUB_ADDRESS to the address in the file, and `--url` may have overridden it.
     address = ["env", f"INFRAHUB_ADDRESS={result.binding.url}"] if options.url else []
     if result.extension_file is None:
@@ -112,7 +213,7 @@ def _print_next_steps(result: InitResult, options: InitOptions) -> None:
     else:
         print_line(f"Created {config_file} and {result.extension_file}. Review both.", "bold")
         if not result.is_checked:
-            print_warning("Infrahub did not check the extension, because it has no schema check for this account.")
+            print_warning(_NOT_CHECKED)
         print_next(shlex.join([*address, "infrahubctl", "schema", "load", str(result.extension_file), *branch]))
     flags = ["--continue-on-error"] if result.scaffold.report.has_invalid_rows else []
     print_next(shlex.join([*address, "apply-ledger", "sync", "--config-file", str(config_file), *branch, *flags]))

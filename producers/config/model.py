@@ -81,6 +81,7 @@ class FieldTable(ConfigTable):
     reference_by: ReferenceBy | None = None
     on_drift: DriftPolicy | None = None
     create_only: bool = False
+    qualify: bool | FieldName = False
 
     @property
     def has_static(self) -> bool:
@@ -96,6 +97,7 @@ class EntryTable(ConfigTable):
     for_each: PathList = Field(default_factory=list)
     id_column: PathList = Field(default_factory=list)
     identifiers: list[FieldName] | None = None
+    merge_duplicates: bool = False
     filters: list[FilterTable] = Field(default_factory=list)
     transforms: list[TransformTable] = Field(default_factory=list)
     fields: list[FieldTable] = Field(default_factory=list)

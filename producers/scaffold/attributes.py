@@ -42,6 +42,7 @@ class AttributeMapper:
             candidate = Candidate(self.inventory, self.schema, entry, column, attribute, can_add_choices)
             try:
                 entry.fields[attribute.name] = build_field(candidate)
+                _note_default(entry, attribute)
                 return
             except UnmappableError as error:
                 reason = str(error)
@@ -55,7 +56,7 @@ class AttributeMapper:
         return self.can_extend and attribute.traits.has_choices and is_own
 
     def _find_columns(self, entry: DraftEntry, attribute: Attribute) -> list[Column]:
-        """Return the columns that have one of an attribute's names. Its very name comes first, a custom field last."""
+        """Return the columns that have one of an attribute's names. The best comes first."""
         names = self.schema.list_field_names(entry.kind, attribute.name)
         columns = []
         for column in entry.table.columns:
@@ -68,7 +69,7 @@ class AttributeMapper:
             is_other_place = attribute.name in ("location", "parent") and column.name != attribute.name
             if not has_no_peer and not is_other_place:
                 columns.append(column)
-        return sorted(columns, key=lambda column: (bool(column.custom_type), stem(column.name) != stem(attribute.name)))
+        return sorted(columns, key=lambda column: _rank_column(column, attribute))
 
     def fill_mandatory(self, entry: DraftEntry) -> None:
         """Give each mandatory attribute a value in every row, or leave out the rows that have none.
@@ -116,6 +117,18 @@ class AttributeMapper:
         if choices and not self._find_columns(entry, attribute):  # An arbitrary choice must not contradict the source.
             return Constant(next(iter(choices)))
         return None
+
+
+def _note_default(entry: DraftEntry, attribute: Attribute) -> None:
+    """Say so if Infrahub will show a default that some rows do not have. No schema file can remove a default."""
+    if attribute.default is not None and not entry.is_filled(attribute.name):
+        comment = f"Guess: Infrahub shows the schema's default of {attribute.default} where the source has no value."
+        entry.fields[attribute.name].comments.append(comment)
+
+
+def _rank_column(column: Column, attribute: Attribute) -> tuple[bool, ...]:
+    """Prefer the column that an attribute would be added for, then one of the source's own, then the same name."""
+    return attribute.name not in column.homes, bool(column.custom_type), stem(column.name) != stem(attribute.name)
 
 
 def _copy_name(entry: DraftEntry, attribute: Attribute) -> None:

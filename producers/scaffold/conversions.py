@@ -8,8 +8,9 @@ so. Nothing here changes the entry.
 from __future__ import annotations
 
 import re
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from ledger.core.attribute_kinds import ValueType
@@ -53,6 +54,7 @@ class _Conversion:
     value: Expression
     comments: Sequence[str] = ()
     new_choices: Sequence[str] = ()
+    is_lossy: bool = False
 
 
 def build_field(candidate: Candidate) -> Field:
@@ -74,7 +76,14 @@ def build_field(candidate: Candidate) -> Field:
     comments = list(conversion.comments)
     if column.guess:
         comments.append(f"Guess: {column.guess}.")
-    return Field(attribute.name, conversion.value, column, comments=comments, new_choices=conversion.new_choices)
+    return Field(
+        attribute.name,
+        conversion.value,
+        column,
+        comments=comments,
+        new_choices=conversion.new_choices,
+        is_lossy=conversion.is_lossy,
+    )
 
 
 # Links that the schema stores as text or as a choice, such as a device's role
@@ -116,13 +125,13 @@ def _translate_choices(candidate: Candidate, value: Expression) -> _Conversion:
     """Translate each value to its choice. One that has none gets a new choice if possible, or else the nearest."""
     source_values = _list_source_values(candidate, value)
     choices = _index_choices(candidate)
-    exact = _match_choices(source_values, choices, load_vocabulary().choices)
+    exact = _match_own_words(source_values, choices)
     unmatched = [item for item in source_values if item not in exact]
 
     # If a column is no choice and shares no value with the attribute, they probably only share their name.
     is_related = candidate.column.choices is not None or bool(exact)
     if is_related and candidate.can_add_choices:
-        added = {item: re.sub(r"\s+", "_", str(item).strip().lower()) for item in unmatched}
+        added = _name_new_choices(unmatched, set(choices.values()))
         return _Conversion(_build_lookup(value, exact | added), new_choices=list(added.values()))
 
     near = _match_choices(unmatched, choices, load_vocabulary().near_choices)
@@ -137,7 +146,9 @@ def _translate_choices(candidate: Candidate, value: Expression) -> _Conversion:
         comments.append(f"{outcome} for {', '.join(map(str, missing))}, which the schema lacks.")
     # A value that is kept makes its row invalid, and so is at least reported.
     drops_missing = bool(missing) and candidate.can_stay_empty
-    return _Conversion(_build_lookup(value, exact | near, drops_others=drops_missing), comments)
+    return _Conversion(
+        _build_lookup(value, exact | near, drops_others=drops_missing), comments, is_lossy=bool(unmatched)
+    )
 
 
 def _list_source_values(candidate: Candidate, value: Expression) -> list[Any]:
@@ -162,16 +173,54 @@ def _index_choices(candidate: Candidate) -> dict[Any, Any]:
 
 
 def _fold(choice: Any) -> str:
-    return re.sub(r"[\s_-]+", "_", str(choice).strip().lower())
+    """Return a word without its separators, as in ``hyperv``. Those between digits stay, as ``1-10`` is not ``110``."""
+    word = re.sub(r"[\s_-]+", "_", _lower(choice))
+    return re.sub(r"(?<=[a-z])_|(?<=.)_(?=[a-z])", "", word)
+
+
+def _match_own_words(values: Sequence[Any], choices: Mapping[Any, Any]) -> dict[Any, Any]:
+    """Return the choice that means the same as a value, for the values that have one to themselves.
+
+    If both ``core-switch`` and ``core-router`` could be ``core``, neither is. If one of them is spelt exactly like the
+    choice, or else nearly, it keeps the choice. Values that differ only in case are one value.
+    """
+    rivals: dict[Any, list[Any]] = defaultdict(list)
+    for value, choice in _match_choices(values, choices, load_vocabulary().choices).items():
+        rivals[choice].append(value)
+
+    translation: dict[Any, Any] = {}
+    for choice, claimants in rivals.items():
+        same = [value for value in claimants if _lower(value) == _lower(choice)]
+        respelt = [value for value in claimants if _fold(value) in choices]
+        closest = same or respelt or claimants
+        if len(set(map(_lower, closest))) == 1:
+            translation |= dict.fromkeys(closest, choice)
+    return translation
+
+
+def _name_new_choices(values: Sequence[Any], taken: set[Any]) -> dict[Any, str]:
+    """Return a choice in lower case and without spaces for each value, unless another value has that name."""
+    names: dict[Any, str] = {}
+    own_names = set(map(_lower, values))
+    for value in values:
+        plain = re.sub(r"\s+", "_", _lower(value))
+        is_free = plain not in taken and (plain == _lower(value) or plain not in own_names)
+        names[value] = plain if is_free else _lower(value)
+    return names
+
+
+def _lower(value: Any) -> str:
+    return str(value).strip().lower()
 
 
 def _match_choices(
     values: Sequence[Any], choices: Mapping[Any, Any], synonyms: Mapping[str, list[str]]
 ) -> dict[Any, Any]:
     """Return the choice for each value that has one, by its own name or else by a synonym."""
+    folded = {_fold(word): list(map(_fold, others)) for word, others in synonyms.items()}
     translation = {}
     for value in values:
-        for spelling in (value, _fold(value), *synonyms.get(str(value).lower(), ())):
+        for spelling in (value, _fold(value), *folded.get(_fold(value), ())):
             if spelling in choices:
                 translation[value] = choices[spelling]
                 break
@@ -200,22 +249,28 @@ def _build_lookup(value: Expression, translation: Mapping[Any, Any], *, drops_ot
 def _convert_quantity(candidate: Candidate, value: Expression) -> _Conversion:
     """Convert a measurement to the unit of the attribute, or raise ``UnmappableError`` if that is in doubt."""
     kind, column = candidate.entry.kind, candidate.column
-    if column.unit_column and f"{column.name}_unit" in kind.attributes:  # The schema stores the unit too.
-        return _convert_type(candidate, value, is_fractional=True)
-
     mentioned = candidate.schema.list_units(kind, candidate.attribute.name)
     fitting = mentioned.intersection(load_vocabulary().units[column.quantity])
     if fitting == {column.unit}:
         return _convert_type(candidate, value, is_fractional=column.fractional)
     if len(fitting) == 1:
         return _convert_unit(candidate, value, fitting.pop())
+    if _stores_unit(candidate):
+        return _convert_type(candidate, value, is_fractional=column.fractional)
     if column.is_usual_unit and not mentioned:
         guess = f"Guess: it is the {column.quantity} in {column.unit}. The schema states no unit."
         conversion = _convert_type(candidate, value, is_fractional=column.fractional)
-        return _Conversion(conversion.value, [guess, *conversion.comments])
+        return replace(conversion, comments=[guess, *conversion.comments])
     source_unit = f"{candidate.inventory.catalog.title} uses {column.unit or 'several units'}"
     schema_unit = f"mentions {' and '.join(sorted(mentioned))}" if mentioned else "does not state its own"
     raise UnmappableError(f"{source_unit}, and the schema {schema_unit}")
+
+
+def _stores_unit(candidate: Candidate) -> bool:
+    """Return whether the kind has the unit beside the attribute. If the extension added it, it is for the new one."""
+    column, attributes = candidate.column, candidate.entry.kind.attributes
+    is_for_another = column.homes[-1] in attributes and column.homes[-1] != candidate.attribute.name
+    return column.unit_column.partition(".")[0] in attributes and not is_for_another
 
 
 def _convert_unit(candidate: Candidate, value: Expression, unit: str) -> _Conversion:
@@ -249,9 +304,9 @@ def _convert_type(candidate: Candidate, value: Expression, *, is_fractional: boo
     if traits.type is ValueType.NUMBER and has_fractions and str not in types:  # Jinja cannot round text.
         if candidate.can_stay_empty:
             comment = "Infrahub's numbers are whole, so the field stays empty for a fraction."
-            return _Conversion(Expression(f"{value} if {value} == {value} | int else none"), [comment])
+            return _Conversion(Expression(f"{value} if {value} == {value} | int else none"), [comment], is_lossy=True)
         comment = "Infrahub's numbers are whole, so a fraction is rounded up."
-        return _Conversion(Expression(f"{value} and {value} | round(0, 'ceil')"), [comment])
+        return _Conversion(Expression(f"{value} and {value} | round(0, 'ceil')"), [comment], is_lossy=True)
     return _Conversion(value)
 
 
@@ -270,7 +325,8 @@ def _exclude_invalid(candidate: Candidate, conversion: _Conversion) -> _Conversi
     if not candidate.can_stay_empty:
         return conversion  # The report shows these rows.
     comment = "The field stays empty for the listed values, which the schema refuses."
-    return _Conversion(Expression(f"none if {value} in {invalid!r} else {value}"), [*conversion.comments, comment])
+    valid = Expression(f"none if {value} in {invalid!r} else {value}")
+    return _Conversion(valid, [*conversion.comments, comment], is_lossy=True)
 
 
 def _is_refused(candidate: Candidate, value: Any) -> bool:

@@ -11,8 +11,8 @@ from ledger.core.schema import Kind
 from ledger.plan.keys import get_candidate_keys
 from producers.config.filters import compile_filter
 from producers.config.model import FilterTable, TransformTable
+from producers.config.paths import ABSENT, get_path_value
 from producers.config.transforms import apply_transforms, compile_transform
-from producers.planner.extract.source import ABSENT, get_path_value
 from producers.scaffold.catalog import Column, Table
 
 Row = Mapping[str, Any]
@@ -98,10 +98,14 @@ class Field:
     """A mapped field.
 
     Attributes:
-        column: The column that ``value`` is based on.
+        column: The column that ``value`` is based on. Of several links, it is the first.
+        is_lossy: Whether it loses or changes some values that the column can have.
+        peers: The endpoints of a link whose peers all arrive.
+        is_relaxed: Whether the extension must make a mandatory relationship optional.
         reference: The kind of a relationship's peers.
         comments: What the reader of the file should know, such as a guess.
         new_choices: The choices that the extension must add to the attribute.
+        qualify: Whether twins get qualified names, or the expression for such a name.
     """
 
     name: str
@@ -110,6 +114,10 @@ class Field:
     reference: str | None = None
     comments: list[str] = field(default_factory=list)
     new_choices: Sequence[str] = ()
+    qualify: Expression | bool = False
+    is_lossy: bool = False
+    peers: frozenset[str] = frozenset()
+    is_relaxed: bool = False
 
     def add_fallback(self, fallback: Expression | Constant) -> None:
         """Use another value in the rows that have none."""
@@ -118,7 +126,7 @@ class Field:
 
 @dataclass(slots=True)
 class DraftEntry:
-    """A mapping entry, with the rows that its filters select."""
+    """A mapping entry, with the rows that its filters select. One that ``is_derived`` has those of another."""
 
     table: Table
     kind: Kind
@@ -126,7 +134,9 @@ class DraftEntry:
     filters: list[FilterTable] = field(default_factory=list)
     fields: dict[str, Field] = field(default_factory=dict)
     identifiers: tuple[str, ...] = ()
+    merges_duplicates: bool = False
     comments: list[str] = field(default_factory=list)
+    is_derived: bool = False
 
     @property
     def key_fields(self) -> set[str]:

@@ -2,46 +2,211 @@
 
 The pair of "lag interface" and ``InterfaceLag``, for example, gives an entry that selects the interfaces of type
 ``lag``, maps the columns that the kind has fields for, and is identified by ``device`` and ``name``.
+
+Such a draft is also the test of a pair: ``pair_tables`` takes the first of a table's candidates for which it succeeds.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Hashable, Sequence
+from dataclasses import dataclass, replace
 
+from ledger.core.text import format_count
 from ledger.plan.keys import get_candidate_keys
 from producers.config.model import FilterTable
 from producers.planner.extract.mapping import NAMESPACE_FIELD, has_namespace
 from producers.scaffold.attributes import AttributeMapper
-from producers.scaffold.draft import DraftEntry, UnmappableError
+from producers.scaffold.catalog import Table
+from producers.scaffold.draft import DraftEntry, UnmappableError, has_data
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.links import LinkMapper
-from producers.scaffold.pairing import Pair
+from producers.scaffold.pairing import Overrides, Pair, choose_pairs, list_candidates
 from producers.scaffold.schema import Schema
+
+_MAX_LOST_SHARE = 0.1
+"""The share of a table's rows that a kind may lose before a new kind is preferred."""
 
 
 @dataclass(frozen=True, slots=True)
 class MappingDraft:
-    """The entries and, by endpoint, why tables that have a kind cannot be mapped. Tables can share an endpoint."""
+    """The entries, their pairs and, by endpoint, why other tables are not mapped. Tables can share an endpoint."""
 
     entries: Sequence[DraftEntry]
     reasons: dict[str, list[str]]
+    pairs: Sequence[Pair] = ()
+    rejected: Sequence[Pair] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Pairing:
+    """The result of ``pair_tables``.
+
+    Attributes:
+        pairs: The pairs, in the order of the tables.
+        rejected: The best candidate of each other table that had any. Its ``doubt`` says why it was rejected.
+        excluded: The tables that the user wants to have no kind.
+    """
+
+    pairs: Sequence[Pair]
+    rejected: Sequence[Pair]
+    excluded: Sequence[Table]
+
+    def explain(self, draft: MappingDraft) -> MappingDraft:
+        """Return a draft that also has the reasons why tables have no kind. A table may have got a new one since."""
+        reasons = {endpoint: list(clauses) for endpoint, clauses in draft.reasons.items()}
+        mapped = {(pair.table.endpoint, pair.table.name) for pair in draft.pairs}
+        for pair in self.rejected:
+            if (pair.table.endpoint, pair.table.name) not in mapped:
+                reasons.setdefault(pair.table.endpoint, []).append(pair.doubt)
+        for table in self.excluded:
+            reasons.setdefault(table.endpoint, []).append("--pair excludes them")
+        return replace(draft, reasons=reasons, rejected=self.rejected)
+
+
+def pair_tables(tables: Sequence[Table], schema: Schema, overrides: Overrides, trial: Trial) -> Pairing:
+    """Give each described table the best of the schema's kinds that passes the trial. One without any is left out."""
+    settled, open_tables = [], []
+    for table in tables:
+        if kind := overrides.find_settled_kind(table):
+            settled.append(Pair(table, kind, is_exclusive=not table.shares_kind, is_settled=True))
+        elif overrides.get(table) is None:
+            open_tables.append(table)
+
+    ranked = list_candidates(open_tables, schema, settled)
+    candidates = [pair for pair in ranked if not pair.doubt]
+    rejected: list[Pair] = []
+    while True:
+        # The user may give one kind to several tables, so settled pairs never displace each other.
+        guessed = [pair for pair in choose_pairs([*settled, *candidates]) if not pair.is_settled]
+        pairs = sorted([*settled, *guessed], key=lambda pair: tables.index(pair.table))
+        faults = trial.find_faults(pairs)
+        if not faults:
+            break
+        rejected += _select_root_causes(faults)
+        failed = {(pair.table, pair.kind.kind) for pair in rejected}
+        candidates = [pair for pair in candidates if (pair.table, pair.kind.kind) not in failed]
+
+    rejected += [pair for pair in ranked if pair.doubt]
+    best_rejected = {pair.table: pair for pair in reversed(rejected)}
+    for pair in pairs:
+        best_rejected.pop(pair.table, None)
+    return Pairing(pairs, list(best_rejected.values()), overrides.excluded)
+
+
+def _select_root_causes(faults: Sequence[Pair]) -> Sequence[Pair]:
+    """Return the faults of the tables that refer to no other faulty one. Ports may fit once devices have moved."""
+    endpoints = {pair.table.endpoint for pair in faults}
+    roots = []
+    for pair in faults:
+        if endpoints.isdisjoint(_list_peer_endpoints(pair.table) - {pair.table.endpoint}):
+            roots.append(pair)
+    return roots or faults[:1]  # In a cycle, the catalog lists the table first that the others need.
+
+
+def _list_peer_endpoints(table: Table) -> set[str]:
+    return {endpoint for column in table.columns for endpoint in column.peers}
+
+
+class Trial:
+    """Drafts entries to see whether their kinds fit. A pair is only tried again if the kinds of its peers change.
+
+    A kind fits if its mandatory fields and its key can be filled. With ``can_extend``, it must also neither lose many
+    rows nor need a placeholder for most, because a new kind does neither.
+
+    ``complete`` returns the schema and the pairs as they would be with the new kinds and keys that go with some pairs.
+    """
+
+    def __init__(
+        self,
+        inventory: Inventory,
+        complete: Callable[[Sequence[Pair]], tuple[Schema, Sequence[Pair]]],
+        *,
+        can_extend: bool,
+    ) -> None:
+        self._inventory = inventory
+        self._complete = complete
+        self._can_extend = can_extend
+        self._faults: dict[Hashable, str] = {}
+
+    def find_faults(self, proposed: Sequence[Pair]) -> list[Pair]:
+        """Return the pairs that do not fit, each with a ``doubt`` that says why."""
+        schema, pairs = self._complete(proposed)
+        started = [_start_entry(self._inventory, pair, pairs) for pair in pairs]
+        attributes = AttributeMapper(self._inventory, schema, self._can_extend)
+        links = LinkMapper(schema, started, by_name=not self._inventory.catalog.tables, can_extend=self._can_extend)
+        faults = []
+        for pair, entry in zip(pairs, started, strict=True):
+            if pair.is_settled:
+                continue
+            peers = _list_peer_endpoints(pair.table)
+            peer_kinds = [(other.table.name, other.kind.kind) for other in pairs if other.table.endpoint in peers]
+            key = (pair.table.endpoint, pair.table.name, pair.kind.kind, len(entry.rows), *peer_kinds)
+            if key not in self._faults:
+                self._faults[key] = self._find_fault(entry, attributes, links)
+            if self._faults[key]:
+                faults.append(replace(pair, doubt=self._faults[key]))
+        return faults
+
+    def _find_fault(self, entry: DraftEntry, attributes: AttributeMapper, links: LinkMapper) -> str:
+        offered = len(entry.rows)
+        try:
+            derived = _fill_entry(entry, attributes, links)
+            _choose_identifiers(entry)
+        except UnmappableError as reason:
+            return str(reason)
+        if not self._can_extend:  # Any kind is better than none.
+            return ""
+
+        lost = offered - _count_complete_rows(entry)
+        if lost > offered * _MAX_LOST_SHARE:
+            return f"{entry.kind.kind} cannot take {lost:,} of the {format_count(offered, 'row')}"
+        placeholders = derived if self._inventory.catalog.tables else []  # A file names its peers itself.
+        for name in _list_placeholder_fields(entry, placeholders):
+            made_up = sum(isinstance(peer, str) for peer in entry.evaluate(name))  # A real peer is a nested row.
+            if made_up > offered / 2:
+                return f"{entry.kind.kind} would need a placeholder for {name}"
+        return ""
+
+
+def _count_complete_rows(entry: DraftEntry) -> int:
+    """Count the rows that have a peer for each mandatory relationship, and a valid choice wherever they have one."""
+    incomplete: set[int] = set()
+    for name in entry.fields:
+        relationship, attribute = entry.kind.relationships.get(name), entry.kind.attributes.get(name)
+        if relationship is not None and not relationship.optional and not entry.fields[name].is_relaxed:
+            incomplete.update(index for index, peer in enumerate(entry.evaluate(name)) if not has_data(peer))
+        elif attribute is not None and attribute.enum:  # An extension cannot add to these.
+            valid = (*attribute.enum, None, "")
+            incomplete.update(index for index, value in enumerate(entry.evaluate(name)) if value not in valid)
+    return len(entry.rows) - len(incomplete)
+
+
+def _list_placeholder_fields(entry: DraftEntry, derived: Sequence[DraftEntry]) -> list[str]:
+    """Return the relationships whose placeholders speak against the kind.
+
+    Two sorts do not. Those that the catalog names stand for something real, such as the VLANs of a site. And a missing
+    level of a hierarchy is no reason to give up its sites, and with them the devices that must be in one.
+    """
+    if not derived or any(column.placeholder for column in entry.table.columns):
+        return []
+    mandatory = [link.name for link in entry.kind.relationships.values() if not link.optional]
+    return [
+        name for name in mandatory if name in entry.fields and not entry.fields[name].is_relaxed and name != "parent"
+    ]
 
 
 def draft_entries(inventory: Inventory, pairs: Sequence[Pair], schema: Schema, *, can_extend: bool) -> MappingDraft:
     """Return the entries of all pairs that can be mapped, each after those of its derived peers."""
     started = [_start_entry(inventory, pair, pairs) for pair in pairs]
     attributes = AttributeMapper(inventory, schema, can_extend)
-    links = LinkMapper(schema, started, by_name=not inventory.catalog.tables)
+    links = LinkMapper(schema, started, by_name=not inventory.catalog.tables, can_extend=can_extend)
 
     entries: list[DraftEntry] = []
     mappable: list[Pair] = []
     reasons: dict[str, list[str]] = {}
     for pair, entry in zip(pairs, started, strict=True):
         try:
-            attributes.map_attributes(entry)
-            derived = links.map_relationships(entry)
-            attributes.fill_mandatory(entry)
+            derived = _fill_entry(entry, attributes, links)
             entry.identifiers = _choose_identifiers(entry)
         except UnmappableError as reason:
             reasons.setdefault(pair.table.endpoint, []).append(str(reason))
@@ -49,13 +214,21 @@ def draft_entries(inventory: Inventory, pairs: Sequence[Pair], schema: Schema, *
             entries += [*derived, entry]
             mappable.append(pair)
     if not reasons:
-        return MappingDraft(entries, reasons)
+        return MappingDraft(entries, reasons, mappable)
 
     # The entries may refer to the kinds that failed, so start again without those.
     retry = draft_entries(inventory, mappable, schema, can_extend=can_extend)
     for endpoint, further in retry.reasons.items():
         reasons.setdefault(endpoint, []).extend(further)
-    return MappingDraft(retry.entries, reasons)
+    return replace(retry, reasons=reasons)
+
+
+def _fill_entry(entry: DraftEntry, attributes: AttributeMapper, links: LinkMapper) -> list[DraftEntry]:
+    """Add an entry's fields, and return the entries of the peers that it derives."""
+    attributes.map_attributes(entry)
+    derived = links.map_relationships(entry)
+    attributes.fill_mandatory(entry)
+    return derived
 
 
 def _start_entry(inventory: Inventory, pair: Pair, pairs: Sequence[Pair]) -> DraftEntry:
@@ -76,7 +249,7 @@ def _build_filters(pair: Pair, pairs: Sequence[Pair]) -> list[FilterTable]:
         return [FilterTable(field=where.column, operation="contains", value=where.contains)]
     if where.values:
         return [FilterTable(field=where.column, operation="in", value=list(where.values))]
-    taken: list[str] = []
+    taken = list(where.without)
     for other in pairs:
         if other.table.endpoint == pair.table.endpoint and other.table.where is not None:
             taken += other.table.where.values

@@ -1,17 +1,17 @@
 """The stages of scaffolding, in order.
 
 1. ``tables``: Which tables does the source have, and which columns?
-2. ``pairing``: Which kind does each table describe?
+2. ``pairing``: Which kinds may each table describe? ``entries`` tries them in turn.
 3. ``extension``: Which kinds, keys and fields does the schema lack?
 4. ``entries``: Which column fills each field? It asks ``attributes`` and ``links``.
-5. ``twins``: Which names must change to satisfy the schema's keys?
+5. ``twins``: What happens to rows that have the same key?
 6. ``render`` writes the files, and ``report`` tries them.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence, Set
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -26,15 +26,15 @@ from ledger.plan.keys import get_candidate_keys
 from producers.config.model import SyncConfiguration
 from producers.planner.extract.mapping import compile_mapping
 from producers.scaffold.catalog import Table
-from producers.scaffold.entries import MappingDraft, draft_entries
-from producers.scaffold.extension import Extension, complete_extension, propose_fields, propose_keys, propose_nodes
+from producers.scaffold.entries import MappingDraft, Trial, draft_entries, pair_tables
+from producers.scaffold.extension import Extension, complete_extension, propose_fields, propose_keys, propose_kinds
 from producers.scaffold.inventory import Inventory
-from producers.scaffold.pairing import Pair, pair_tables
+from producers.scaffold.pairing import Overrides, Pair
 from producers.scaffold.render import render_configuration, render_extension
 from producers.scaffold.report import MappingReport, build_report, read_objects
 from producers.scaffold.schema import Schema, apply_extension
 from producers.scaffold.tables import describe_columns, list_tables
-from producers.scaffold.twins import qualify_twins
+from producers.scaffold.twins import prepare_for_twins
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,16 +42,35 @@ class Scaffold:
     """The text of the two files, and what a sync with them would do.
 
     ``extension`` is None if none is needed. ``made_up`` has the constants that mandatory fields get, by ``Kind.field``.
+    ``pairs`` has the kind of each mapped table, and ``new_kinds`` those that the extension adds. ``rejected`` has the
+    schema's own kinds that were considered for the tables that have none of them.
     """
 
     configuration: str
     extension: str | None
     report: MappingReport
     made_up: Mapping[str, Any]
+    pairs: Sequence[Pair]
+    new_kinds: Set[str]
+    rejected: Sequence[Pair]
+
+    @property
+    def kinds(self) -> dict[str, dict[str, str]]:
+        """The kind of each table that is mapped, by endpoint and table."""
+        kinds: dict[str, dict[str, str]] = {}
+        for pair in self.pairs:
+            kinds.setdefault(pair.table.endpoint, {})[pair.table.name] = pair.kind.kind
+        return kinds
 
 
 async def build_scaffold(
-    header: Mapping[str, Any], inventory: Inventory, schema: Schema, gateway: InfrahubGateway, *, can_extend: bool
+    header: Mapping[str, Any],
+    inventory: Inventory,
+    schema: Schema,
+    gateway: InfrahubGateway,
+    *,
+    can_extend: bool,
+    pairs: Mapping[str, str] | None = None,
 ) -> Scaffold:
     """Return the configuration for a source and a destination. The same rows and schema give the same text.
 
@@ -61,8 +80,10 @@ async def build_scaffold(
         schema: The destination's schema.
         gateway: The destination. It is only read.
         can_extend: Whether the configuration may depend on a schema extension.
+        pairs: The kinds that the user has chosen, by table. See ``pairing.Overrides``.
 
     Raises:
+        UsageError: ``pairs`` names a table or a kind that does not exist.
         ConfigurationError: Nothing in the source fits the schema.
         ApplyLedgerError: One of the two cannot be read.
     """
@@ -70,14 +91,14 @@ async def build_scaffold(
     keyless = [kind.kind for kind in schema.kinds if not get_candidate_keys(kind)]
     counts = await InfrahubReader(gateway, schema=schema.parsed).counts(keyless)
     keyable = {kind for kind in keyless if not counts[kind]}
-    draft, extension = await asyncio.to_thread(_draft, inventory, schema, keyable, can_extend=can_extend)
+    draft, extension = await asyncio.to_thread(_draft, inventory, schema, keyable, pairs or {}, can_extend=can_extend)
     extended = _extend(schema, extension).parsed
 
     # Names do not decide which objects are read, so the draft serves before its twins are qualified.
     mapping = compile_mapping(_parse(render_configuration(header, draft.entries)), extended)
     destination = await read_objects(_ExtendedReader(gateway, schema.parsed), mapping)
     if inventory.catalog.tables:  # Twins in a file are more likely a mistake, so the report shows them instead.
-        await asyncio.to_thread(qualify_twins, draft.entries, extended, destination)
+        await asyncio.to_thread(prepare_for_twins, draft.entries, mapping, destination)
 
     text = render_configuration(header, draft.entries)
     config = _parse(text)
@@ -87,7 +108,15 @@ async def build_scaffold(
     report = await asyncio.to_thread(
         build_report, config, compile_mapping(config, extended), inventory, destination, reasons
     )
-    return Scaffold(text, render_extension(extension) if extension else None, report, _list_made_up(config))
+    return Scaffold(
+        configuration=text,
+        extension=render_extension(extension) if extension else None,
+        report=report,
+        made_up=_list_made_up(config),
+        pairs=draft.pairs,
+        new_kinds=extended.kinds.keys() - schema.parsed.kinds.keys(),
+        rejected=draft.rejected,
+    )
 
 
 def _join_reasons(draft: MappingDraft) -> dict[str, str]:
@@ -103,19 +132,36 @@ def _list_made_up(config: SyncConfiguration) -> dict[str, Any]:
 
 
 def _draft(
-    inventory: Inventory, schema: Schema, keyable: set[str], *, can_extend: bool
+    inventory: Inventory, schema: Schema, keyable: set[str], chosen: Mapping[str, str], *, can_extend: bool
 ) -> tuple[MappingDraft, Extension]:
-    tables = list_tables(inventory)
-    proposed = Extension()
+    listed = list_tables(inventory)
+    overrides = Overrides(chosen, listed, schema, inventory.catalog, can_extend=can_extend)
+    tables = [describe_columns(inventory, table) for table in overrides.exclude(listed)]
+
+    def add_kinds(pairs: Sequence[Pair]) -> tuple[Extension, Schema, list[Pair]]:
+        """Return the new kinds and keys that go with some pairs, the schema with them, and the pairs of all tables."""
+        if not can_extend:
+            return Extension(), schema, list(pairs)
+        homeless = _list_homeless(inventory, tables, pairs, overrides)
+        proposed, kinds = propose_kinds(inventory, homeless, pairs, schema)
+        proposed = propose_keys(proposed, pairs, schema, keyable, inventory.catalog.id_field)
+        with_kinds = _extend(schema, proposed)
+        new = [Pair(table, with_kinds.parsed.kinds[kind], is_settled=True) for table, kind in kinds.items()]
+        positions = {(table.endpoint, table.name): position for position, table in enumerate(tables)}
+        ordered = sorted([*pairs, *new], key=lambda pair: positions[pair.table.endpoint, pair.table.name])
+        return proposed, with_kinds, _rebind(ordered, with_kinds)
+
+    # A kind may only fit with the help of a new one: the schema's virtual machines can be in a new kind of cluster.
+    trial = Trial(inventory, lambda pairs: add_kinds(pairs)[1:], can_extend=can_extend)
+    pairing = pair_tables(tables, schema, overrides, trial)
+    proposed, with_kinds, pairs = add_kinds(pairing.pairs)
     if can_extend:
-        # A new kind comes first, because it needs fields too, and can be the peer of others.
-        pairs = pair_tables(tables, schema)
-        nodes = propose_nodes(inventory, pairs, schema) + propose_keys(pairs, schema, keyable)
-        with_nodes = _extend(schema, Extension(nodes))
-        proposed = Extension(nodes, propose_fields(inventory, _pair(inventory, tables, with_nodes), with_nodes))
+        first_draft = draft_entries(inventory, pairs, with_kinds, can_extend=True)
+        entries = [entry for entry in first_draft.entries if not entry.is_derived]
+        proposed = propose_fields(proposed, entries, with_kinds)
 
     extended = _extend(schema, proposed)
-    draft = draft_entries(inventory, _pair(inventory, tables, extended), extended, can_extend=can_extend)
+    draft = pairing.explain(draft_entries(inventory, _rebind(pairs, extended), extended, can_extend=can_extend))
     if not draft.entries:
         reasons = "".join(f" For {endpoint}, {reason}." for endpoint, reason in _join_reasons(draft).items())
         raise ConfigurationError(
@@ -125,9 +171,24 @@ def _draft(
     return draft, complete_extension(proposed, draft.entries, extended)
 
 
-def _pair(inventory: Inventory, tables: Sequence[Table], schema: Schema) -> list[Pair]:
-    """Pair the tables with kinds. Only those that get one are read."""
-    return [replace(pair, table=describe_columns(inventory, pair.table)) for pair in pair_tables(tables, schema)]
+def _list_homeless(
+    inventory: Inventory, tables: Sequence[Table], pairs: Sequence[Pair], overrides: Overrides
+) -> list[Table]:
+    """Return the tables that have rows but no kind. LAGs need none, as they go where the other interfaces go."""
+    paired = {(pair.table.endpoint, pair.table.name) for pair in pairs}
+    has_remainder = {table.endpoint for table in tables if table.is_remainder}
+    homeless = []
+    for table in tables:
+        joins_remainder = table.endpoint in has_remainder and not table.is_remainder and overrides.get(table) is None
+        is_open = (table.endpoint, table.name) not in paired and not joins_remainder
+        if is_open and table.endpoint in inventory.counts and inventory.read_if_possible(table.endpoint):
+            homeless.append(table)
+    return homeless
+
+
+def _rebind(pairs: Sequence[Pair], schema: Schema) -> list[Pair]:
+    """Return the pairs with their kinds as an extended schema defines them."""
+    return [replace(pair, kind=schema.parsed.kinds[pair.kind.kind]) for pair in pairs]
 
 
 def _extend(schema: Schema, extension: Extension) -> Schema:

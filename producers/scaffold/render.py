@@ -12,7 +12,9 @@ import yaml
 
 from ledger.core.text import escape_text
 from producers.scaffold.draft import Constant, DraftEntry, Expression, Field
-from producers.scaffold.extension import Extension
+from producers.scaffold.editing import YamlFile
+from producers.scaffold.extension import Addition, Extension, is_new
+from producers.scaffold.schema import get_kind
 
 _WIDTH = 120
 
@@ -38,6 +40,8 @@ def _render_entry(entry: DraftEntry) -> Iterator[str]:
     yield f"  - name: {entry.kind.kind}"
     yield f"    mapping: {_render_scalar(entry.table.endpoint)}"
     yield f"    identifiers: {_render_inline(list(entry.identifiers))}"
+    if entry.merges_duplicates:
+        yield "    merge_duplicates: true  # An address that several rows have arrives once."
     if entry.filters:
         yield "    filters:"
     for condition in entry.filters:
@@ -46,21 +50,29 @@ def _render_entry(entry: DraftEntry) -> Iterator[str]:
     fields = sorted(
         entry.fields.values(), key=lambda field: (field.name not in entry.identifiers, bool(field.reference))
     )
-    transformed = {}
-    for field in fields:
-        if isinstance(field.value, Expression) and not field.value.is_path:
-            transformed[field.name] = field.value.text
-    if transformed:
+    if transforms := [line for field in fields for line in _render_transforms(field)]:
         yield "    transforms:"
-    for name, text in transformed.items():
-        yield from _render_comments(entry.fields[name].comments, indent=6)
-        yield f"      - field: {_get_result_column(name)}"
-        yield _render_expression(f"{{{{ {text} }}}}")
+        yield from transforms
     yield "    fields:"
     for field in fields:
-        if field.name not in transformed:
+        if not _needs_transform(field):
             yield from _render_comments(field.comments, indent=6)
         yield f"      - {_render_inline(_describe_field(field, entry))}"
+
+
+def _needs_transform(field: Field) -> bool:
+    return isinstance(field.value, Expression) and not field.value.is_path
+
+
+def _render_transforms(field: Field) -> Iterator[str]:
+    if isinstance(field.value, Expression) and _needs_transform(field):
+        yield from _render_comments(field.comments, indent=6)
+        yield f"      - field: {_get_result_column(field.name)}"
+        yield _render_expression(f"{{{{ {field.value.text} }}}}")
+    if isinstance(field.qualify, Expression):
+        yield from _render_comments([f"Qualified, for a row that shares its {field.name} with another one."], indent=6)
+        yield f"      - field: qualified_{field.name}"
+        yield _render_expression(f"{{{{ {field.qualify.text} }}}}")
 
 
 def _render_expression(expression: str) -> str:
@@ -83,6 +95,8 @@ def _describe_field(field: Field, entry: DraftEntry) -> dict[str, Any]:
         description["static"] = field.value.value
     else:
         description["mapping"] = field.value.text if field.value.is_path else _get_result_column(field.name)
+    if field.qualify:
+        description["qualify"] = field.qualify is True or f"qualified_{field.name}"
     if field.reference is not None:
         description["reference"] = field.reference
     if isinstance(field.value, Constant) and field.name not in entry.identifiers:
@@ -97,23 +111,43 @@ def render_extension(extension: Extension) -> str:
         "# Load it before the first sync, with `infrahubctl schema load FILE`, and keep it with your schema.",
         'version: "1.0"',
     ]
-    if extension.nodes:
-        lines += ["", "nodes:"]
-    for node in extension.nodes:
-        if "uniqueness_constraints" in node:
-            lines.append("  # Guess: a key, which this kind lacks. Without one, a sync cannot recognise its objects.")
-        lines.append(textwrap.indent(yaml.safe_dump([node], sort_keys=False), "  ").rstrip())
-    if extension.additions:
+    additions = extension.group_additions()
+    for section, definitions in (("generics", extension.generics), ("nodes", extension.nodes)):
+        if definitions:
+            lines += ["", f"{section}:"]
+        for definition in definitions:
+            if not is_new(definition):
+                comment = "Guess: a key, which this kind lacks. Without one, a sync cannot recognise its objects."
+                lines += _render_comments([comment], indent=2)
+            lines += _render_block(definition, indent=2)
+            lines += _render_additions(additions.pop(get_kind(definition), {}), indent=4)
+    if additions:
         lines += ["", "extensions:", "  nodes:"]
-    for kind, sections in extension.group_additions().items():
-        lines.append(f"    - kind: {kind}")
-        for section, additions in sections.items():
-            lines.append(f"      {section}:")
-            for addition in additions:
-                text = yaml.safe_dump([addition.definition], sort_keys=False, allow_unicode=True)
-                lines += _render_comments([addition.comment], indent=8)
-                lines.append(textwrap.indent(text, " " * 8).rstrip())
-    return "\n".join([*lines, ""])
+    for kind, sections in additions.items():
+        lines += [f"    - kind: {kind}", *_render_additions(sections, indent=6)]
+    return YamlFile("\n".join([*lines, ""])).render()  # Indented as an update would leave it.
+
+
+def _render_additions(sections: Mapping[str, Sequence[Addition]], *, indent: int) -> Iterator[str]:
+    margin = " " * indent
+    for section, additions in sections.items():
+        yield f"{margin}{section}:"
+        for addition in additions:
+            yield from _render_comments([addition.comment], indent=indent + 2)
+            definition = dict(addition.definition)
+            choices = definition.pop("choices", None)
+            if choices is None:
+                yield f"{margin}  - {_render_inline(definition)}"
+                continue
+            yield from _render_block(definition, indent=indent + 2)
+            yield f"{margin}    choices:"
+            yield from (f"{margin}      - {_render_inline(choice)}" for choice in choices)
+
+
+def _render_block(definition: Mapping[str, Any], *, indent: int) -> Iterator[str]:
+    """Yield an item of a list, with one line for each key."""
+    for position, (name, value) in enumerate(definition.items()):
+        yield f"{' ' * indent}{' ' if position else '-'} {name}: {_render_scalar(value)}"
 
 
 def _render_comments(comments: Iterable[str], *, indent: int) -> Iterator[str]:
@@ -126,5 +160,5 @@ def _render_inline(value: Mapping[str, Any] | list[Any]) -> str:
     return yaml.safe_dump(value, default_flow_style=True, sort_keys=False, allow_unicode=True, width=math.inf).strip()
 
 
-def _render_scalar(text: str) -> str:
-    return _render_inline([text])[1:-1]
+def _render_scalar(value: Any) -> str:
+    return _render_inline([value])[1:-1]

@@ -168,6 +168,8 @@ def _list_written_paths(entry: EntryTable) -> list[str]:
         if mapped.mapping is None:
             continue
         paths.append(mapped.mapping)
+        if isinstance(mapped.qualify, str):
+            paths.append(mapped.qualify)
         if mapped.reference is not None and mapped.mapping.endswith("_id"):  # A plain id needs the type beside it.
             paths.append(f"{mapped.mapping.removesuffix('_id')}_type")
     return paths

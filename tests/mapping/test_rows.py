@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from ledger.plan.report import list_occurrences
+from producers.config.paths import ABSENT, get_path_value
 from producers.errors import InvalidRowError, PlanRefusedError
-from producers.planner.extract.source import ABSENT, get_path_value
 from producers.run_directory import read_run_record
 from tests.support.fakes.reader import FakeDestination
 from tests.support.plans.planning import Rows, entry, mapped, operations, plan, write_config

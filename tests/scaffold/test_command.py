@@ -16,17 +16,10 @@ from ledger.infrahub.gateway import open_gateway
 from ledger.infrahub.server import check_schema_file
 from ledger.infrahub.settings import InfrahubSettings
 from tests.scaffold.conftest import Trial, choice, dropdown, kind, row
-from tests.support.plans.lab_schema import attribute, node, relationship
+from tests.support.plans.lab_schema import attribute, relationship
 from tests.support.servers.rest_source import RestServer
 
 AMS = row("dcim.sites", 1, "AMS")
-
-
-def test_empty_infrahub_gets_directions_to_the_library(trial: Trial) -> None:
-    trial.serve_source({"dcim.sites": [AMS]})
-    trial.serve_kinds(node("Builtin", "Tag", attributes=[attribute("name", unique=True)]))
-    assert "https://github.com/opsmill/schema-library" in trial.run("init", code=1)
-    assert not (trial.folder / "config.yml").exists()
 
 
 @pytest.mark.parametrize("name", ["config.yml", "schema-extension.yml"])
@@ -155,13 +148,13 @@ def test_doctor_notices_a_new_custom_field_and_a_new_endpoint(trial: Trial) -> N
 
     assert "1 of 2 objects will arrive (50%)" in output
     assert "the mapping has no entry for them: dcim.racks (1)" in output
-    assert "not mapped: dcim.sites: custom_fields.cost_center." in output
+    assert "not mapped: dcim.sites: custom_fields.cost_center (1)." in output
 
 
 def test_doctor_counts_each_row_once_if_entries_query_one_endpoint(trial: Trial) -> None:
     trial.serve_source({"dcim.sites": [AMS, row("dcim.sites", 2, "FRA", asn=1), row("dcim.sites", 3, "LON")]})
     trial.serve_kinds(kind("Site"), kind("Office"))
-    trial.run("init")
+    trial.run("init", "--no-extension")
     config = yaml.safe_load(trial.read())
     (sites,) = config["schema_mapping"]
     config["schema_mapping"] = [
@@ -186,7 +179,7 @@ def test_csv_is_matched_by_name_and_type(trial: Trial) -> None:
         "Device", attribute("serial"), *numbers, dropdown("status", "active"), relationship("site", "AcmeSite")
     )
     trial.serve_kinds(kind("Site"), device)
-    output = trial.run("init", "--source", "csv", "--source-setting", "directory=data")
+    output = trial.run("init", "--no-extension", "--source", "csv", "--source-setting", "directory=data")
 
     assert trial.list_creates("AcmeDevice") == {
         "sw1": {"serial": "007", "ports": 48, "status": "active", "site": "AMS"},
@@ -221,7 +214,7 @@ def test_name_of_a_rack_is_completed_by_the_site_of_the_row(trial: Trial) -> Non
     site = relationship("site", "AcmeSite", optional=False)
     rack = kind("Rack", site, key=("site__name__value", "name__value"))
     trial.serve_kinds(kind("Site"), rack, kind("Device", relationship("rack", "AcmeRack")))
-    trial.run("init", "--source", "csv", "--source-setting", "directory=.")
+    trial.run("init", "--no-extension", "--source", "csv", "--source-setting", "directory=.")
 
     [link] = [
         link for operation in trial.plan() if operation.kind == "AcmeDevice" for link in operation.relationships or ()
@@ -239,5 +232,6 @@ async def check(status: int, body: Mapping[str, Any]) -> bool:
 async def test_schema_check_tells_acceptance_from_refusal_and_from_no_answer() -> None:
     assert await check(202, {"diff": {}})
     assert not await check(403, {"errors": [{"message": "Forbidden"}]})
+    assert not await check(503, {"errors": [{"message": "Unable to connect to the database"}]})
     with pytest.raises(ConfigurationError, match="name is reserved"):
         await check(422, {"data": None, "errors": [{"message": "name is reserved", "extensions": {"code": 422}}]})

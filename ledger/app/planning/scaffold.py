@@ -22,9 +22,11 @@ from ledger.infrahub.gateway import open_gateway
 from ledger.infrahub.reader import InfrahubReader
 from ledger.infrahub.server import check_schema_file
 from ledger.plan.files import translate_write_errors
+from producers.config.generated import CUSTOM_FIELDS, EXTENSION_FILE, InitLock, get_lock_path
 from producers.config.model import SyncConfiguration
 from producers.config.settings import find_secret_settings
 from producers.planner.extract.mapping import CompiledMapping
+from producers.planner.outdated import list_custom_fields
 from producers.scaffold.catalog import KNOWN_SOURCES, load_catalog
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.pipeline import Scaffold, build_scaffold
@@ -32,9 +34,6 @@ from producers.scaffold.report import MappingReport, build_report, read_objects
 from producers.scaffold.schema import Schema
 from producers.sources import Source, close_source, get_location, open_source
 from producers.sources.context import SourceContext
-
-EXTENSION_FILE = "schema-extension.yml"
-SCHEMA_LIBRARY = "https://github.com/opsmill/schema-library"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -47,6 +46,7 @@ class InitOptions:
         config_file: The file to create. The extension is created beside it.
         url, branch: The destination. The defaults are those of a document.
         can_extend: Whether the configuration may depend on a schema extension.
+        pairs: The kind, ``new`` or ``none`` for some tables, by their name or endpoint. The others are guessed.
     """
 
     source: str
@@ -55,6 +55,7 @@ class InitOptions:
     url: str | None = None
     branch: str | None = None
     can_extend: bool = True
+    pairs: Mapping[str, str] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,11 +69,11 @@ class InitResult:
 
 
 async def write_scaffold(settings: Settings, options: InitOptions, report_progress: ProgressCallback) -> InitResult:
-    """Read the source and the destination, and create the configuration and its schema extension.
+    """Read the source and the destination, and create the configuration, its schema extension and its lock.
 
     Raises:
-        ConfigurationError: A file exists, Infrahub has no schema or refuses the extension, or nothing fits its schema.
-        UsageError: A setting is a credential.
+        ConfigurationError: A file exists, Infrahub refuses the extension, or nothing fits its schema.
+        UsageError: A setting is a credential, or a pair names a table or a kind that does not exist.
         ApplyLedgerError: The source or the destination cannot be read, or a file cannot be written.
     """
     extension_file = options.config_file.with_name(EXTENSION_FILE)
@@ -88,15 +89,12 @@ async def write_scaffold(settings: Settings, options: InitOptions, report_progre
         infrahub = build_infrahub_settings(settings, destination)
         async with open_gateway(infrahub, timeout=infrahub.read_timeout) as gateway:
             schema = Schema(await gateway.fetch_schema_document())
-            if schema.is_empty:
-                raise ConfigurationError(
-                    f"Infrahub at {destination.binding} has no schema yet.",
-                    next_action=f"get OpsMill's schema library from {SCHEMA_LIBRARY}, load its base and the "
-                    "extensions that you need with `infrahubctl schema load`, and run init again",
-                )
             header = _build_header(options, source, destination.binding)
             inventory = await asyncio.to_thread(Inventory, source, load_catalog(options.source), count_row)
-            scaffold = await build_scaffold(header, inventory, schema, gateway, can_extend=options.can_extend)
+            scaffold = await build_scaffold(
+                header, inventory, schema, gateway, can_extend=options.can_extend, pairs=options.pairs
+            )
+            custom_fields = await asyncio.to_thread(list_source_custom_fields, inventory)
             is_checked = False
             if scaffold.extension is not None:
                 if not _has_text(extension_file, scaffold.extension):  # An identical file may be overwritten.
@@ -108,8 +106,22 @@ async def write_scaffold(settings: Settings, options: InitOptions, report_progre
     # The configuration comes last, because it would block the next attempt if the extension could not be written.
     if scaffold.extension is not None:
         _write_file(extension_file, scaffold.extension)
+    lock = InitLock(
+        can_extend=options.can_extend,
+        pairs=dict(options.pairs),
+        kinds=scaffold.kinds,
+        custom_fields=custom_fields,
+        configuration=scaffold.configuration,
+        extension=scaffold.extension or "",
+    )
+    _write_file(get_lock_path(options.config_file), lock.render())
     _write_file(options.config_file, scaffold.configuration)
     return InitResult(destination.binding, extension_file if scaffold.extension else None, is_checked, scaffold)
+
+
+def list_source_custom_fields(inventory: Inventory) -> dict[str, list[str]]:
+    """Return the object types of each custom field of a source, for the lock. This blocks."""
+    return list_custom_fields(inventory.read_if_possible(CUSTOM_FIELDS))
 
 
 def _write_file(path: Path, text: str) -> None:
@@ -125,7 +137,8 @@ def _has_text(path: Path, text: str) -> bool:
 def _require_new(path: Path) -> None:
     if os.path.lexists(path):
         raise ConfigurationError(
-            f"{path} already exists.", next_action="remove it, or choose another folder with --config-file"
+            f"{path} already exists.",
+            next_action="add what is new to a configuration with --update, or choose another folder with --config-file",
         )
 
 

@@ -51,6 +51,7 @@ class FieldMapping:
         reference_by: What a plain value in the relationship is, if the configuration says so.
         on_drift: The field's own policy for manual edits, if it has one.
         create_only: Whether only a create sets the field.
+        qualify: Whether twins get qualified values in this field, or the dotted path of such a value.
         attribute, relationship: The field in the schema. Exactly one of them is set.
     """
 
@@ -63,6 +64,7 @@ class FieldMapping:
     reference_by: ReferenceBy | None = None
     on_drift: DriftPolicy | None = None
     create_only: bool = False
+    qualify: bool | str = False
     attribute: Attribute | None = None
     relationship: Relationship | None = None
 
@@ -90,6 +92,7 @@ class EntryMapping:
     fields: tuple[FieldMapping, ...]
     for_each: tuple[str, ...] = ()
     id_column: tuple[str, ...] = ()
+    merges_duplicates: bool = False
 
     @cached_property
     def row_set(self) -> str:
@@ -474,6 +477,7 @@ class _Compiler:
             fields=tuple(field for field in fields if field is not None),
             for_each=tuple(table.for_each),
             id_column=tuple(table.id_column),
+            merges_duplicates=table.merge_duplicates,
         )
 
     def _compile_field(self, index: int, table: FieldTable, kind: Kind, transformed: set[str]) -> FieldMapping | None:
@@ -497,6 +501,13 @@ class _Compiler:
                 expected="no reference, because the field is an attribute",
                 found=f"reference {table.reference}",
             )
+        if table.qualify and (attribute is None or not attribute.traits.can_hold_name):
+            self._add_error(
+                f"{kind.kind}.{table.name} does not hold a name, so it cannot be qualified.",
+                checked=location,
+                expected="qualify only on an attribute of free text",
+                found="another field",
+            )
         if relationship is not None and not self._check_reference(location, table, relationship):
             return None
         path = split_path(table.mapping) if table.mapping is not None else ()
@@ -510,6 +521,7 @@ class _Compiler:
             reference_by=table.reference_by,
             on_drift=table.on_drift,
             create_only=table.create_only,
+            qualify=table.qualify,
             attribute=attribute,
             relationship=relationship,
         )

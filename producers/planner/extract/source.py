@@ -17,7 +17,7 @@ from ledger.plan.errors import UnserializablePayloadValueError
 from ledger.plan.report import EndpointRows
 from ledger.plan.values import matches_only_at_start, normal_form
 from producers.config.filters import CompiledFilter
-from producers.config.paths import ABSENT, ColumnPath, find_value, get_path_value
+from producers.config.paths import ABSENT, ColumnPath, find_value, get_path_value, split_path
 from producers.config.transforms import ROW_VARIABLE, apply_transforms
 from producers.errors import InvalidRowError, PlanningError
 from producers.planner.extract.cells import convert_for_filter, convert_value
@@ -297,6 +297,8 @@ class _RecordBuilder:
         value = convert_value(value, mapped, is_cell=self._is_text and not mapped.is_static)
         if mapped.attribute is not None:
             _set_attribute(record, mapped.attribute, value)
+            if isinstance(mapped.qualify, str):
+                _set_qualified_name(record, mapped.name, get_path_value(transformed, split_path(mapped.qualify)))
         else:
             _set_references(record, mapped.name, self._parse_references(mapped, value, transformed))
         return True
@@ -373,6 +375,12 @@ def _set_attribute(record: SourceRecord, attribute: Attribute, value: Any) -> No
     is_scalar = not isinstance(value, list | tuple | Mapping)
     if is_scalar and not same_bytes(value, normal):
         record.original_values[attribute.name] = describe_typed_value(value)
+
+
+def _set_qualified_name(record: SourceRecord, field_name: str, name: Any) -> None:
+    if name and isinstance(name, str):
+        canonical_value(name, kind=record.kind, field=field_name)  # Raises if a plan cannot store the text.
+        record.qualified_names += ((field_name, name),)
 
 
 def _set_references(record: SourceRecord, name: str, references: tuple[Reference, ...] | None) -> None:
