@@ -31,7 +31,7 @@ from producers.planner.match.matcher import match_rows
 from producers.planner.match.missing_nodes import block_default_only_rows, block_renames_to_taken_keys
 from producers.planner.match.qualified_names import qualify_names
 from producers.planner.match.references import resolve_references
-from producers.planner.match.renames import list_doubted_ancestor_needs
+from producers.planner.match.renames import claim_doubted_keys, list_doubted_ancestor_needs
 from producers.planner.match.row_ids import update_ids_of_skipped_rows
 from producers.planner.model import ComputedPlan, Matches, PlanningContext
 from producers.planner.order.changes import order_changes
@@ -208,6 +208,7 @@ def compute_plan(context: PlanningContext, extracted: Extracted) -> ComputedPlan
     claims = build_claim_changes(context, resolution, ordered.untouched, problems)
     if context.is_sync and claims is not None:
         claims = update_ids_of_skipped_rows(context, diff.matches, claims, problems)
+        claims = claim_doubted_keys(context, diff.matches, claims, problems)
     warnings = [
         *source_matches.warnings,
         *warn_about_unseen_nodes(context, resolution, problems),

@@ -296,7 +296,7 @@ async def test_one_rejected_rename_binds_its_whole_chain_by_key(lab: Lab) -> Non
     await lab.sync("a", numbered(*"xyz"), config=TRACKED)
     rejected = await reject(lab, await lab.plan("a", numbered(*"yzx"), config=TRACKED))
     run = await lab.plan("a", numbered(*"yzx"), config=TRACKED, rejected=rejected[:1])
-    assert (count_changes(run), list_causes(run)) == ({}, [])
+    assert (count_changes(run), list_causes(run)) == ({}, ())
 
 
 @pytest.mark.slow
@@ -487,3 +487,34 @@ async def test_delete_is_held_while_another_source_waits_to_take_the_object(lab:
     await lab.sync("a", {"Host": {"moved": {}}})
     run = await lab.plan("a", {"Host": {}}, requested_claims={lab.find("moved").id: "b"}, **PRUNE)
     assert list_causes(run) == ["claimed_elsewhere"]
+
+
+async def plan_impossible_swap(lab: Lab) -> Plan:
+    """Plan a swap of the ids of x and y in source a. Source b owns the name of x, so neither rename can be written."""
+    await lab.sync("b", {"Host": {"x": {}}})
+    await lab.sync("a", numbered("x", "y"), config=TRACKED)
+    run = await lab.plan("a", numbered("y", "x"), config=TRACKED)
+    assert list_causes(run) == ["reassigned_ids"]
+    return run
+
+
+@pytest.mark.slow
+async def test_doubted_renames_that_cannot_be_written_can_be_rejected(lab: Lab) -> None:
+    run = await plan_impossible_swap(lab)
+    before = lab.find("x").id, lab.find("y").id
+    rejected = await reject(lab, run)
+    async with lab.pipeline.open_ledger() as ledger:
+        claims = await ledger.list_rejected_claims(lab.pipeline.binding_id, "a")
+    run = await lab.sync("a", numbered("y", "x"), config=TRACKED, rejected=rejected, rejected_claims=claims)
+    assert (count_changes(run), run.findings) == ({}, ())
+    assert (lab.find("x").id, lab.find("y").id) == before
+
+
+@pytest.mark.slow
+async def test_approved_renames_are_written_once_that_is_possible(lab: Lab) -> None:
+    run = await plan_impossible_swap(lab)
+    before = lab.find("x").id, lab.find("y").id
+    await approve(lab, run)
+    await lab.sync("b", {"Host": {}})
+    await lab.sync("a", numbered("y", "x"), config=TRACKED)
+    assert (lab.find("y").id, lab.find("x").id) == before

@@ -388,3 +388,18 @@ async def test_further_held_change_joins_the_request(site: Installation) -> None
     assert len(await list_waiting(site)) == 2
     await decide(site, approve=True)
     assert sorted(site.read()) == ["a", "b", "c"]
+
+
+@pytest.mark.slow
+async def test_waiting_swap_is_replaced_if_its_rows_get_names_that_cannot_be_written(site: Installation) -> None:
+    for names in ("abcde", "bacde"):
+        write_tracked(site, *make_tags(names))
+        await site.sync()
+    assert await describe_waiting(site) == dict.fromkeys("ab", "reassigned_ids")
+    site.cli.sandbox.store.create("BuiltinTag", {"name": "z"}, branch=site.cli.branch)
+    write_tracked(site, *make_tags("zacde"))
+    for _ in range(2):
+        assert (await site.sync()).state == "waiting"
+    claims = await (await site.context.get_ledger()).list_waiting_claims(1, "tags")
+    assert await describe_waiting(site) == {}
+    assert sorted(claim.target for claim in claims if claim.is_doubted_rename) == sorted(map(site.find, "ab"))

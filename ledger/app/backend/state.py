@@ -18,6 +18,7 @@ from ledger.database.errors import LedgerUnavailableError
 from ledger.database.log import UNREGISTERED_ID, BindingRow
 from ledger.events.catalog import Precedence
 from ledger.infrahub.settings import InfrahubSettings
+from ledger.lifecycle.approvals import Approval
 from ledger.lifecycle.held_changes import HeldChange
 from ledger.ownership.rules import Ownership
 from ledger.plan.manifest import SourceRevision
@@ -105,7 +106,7 @@ async def _add_earlier_runs(state: LedgerState, ledger: Ledger, row: BindingRow,
         proposal=proposal,
         proposed=await ledger.list_proposed_changes(proposed_run) if proposed_run and not proposed_run.reverts else (),
         proposed_claims=await ledger.find_proposed_claims(row.id, source),
-        outgoing_keys={change.target: change.approval for change in others if change.gives_up_key},
+        outgoing_keys=await _find_outgoing_keys(ledger, row.id, source, others),
         requested_claims={change.target: change.approval.request.source for change in others if change.claims_node},
         failed_writes=await ledger.list_failed_writes(row.id, source),
         unstable_writes=await ledger.list_unstable_writes(row.id, SyncTarget(source, row.url, row.branch)),
@@ -128,6 +129,18 @@ async def _list_changes_of_others(ledger: Ledger, binding_id: int, source: str) 
         if run := await ledger.get_run(binding_id, proposal.run_id):
             changes += await ledger.list_proposed_changes(run)
     return changes
+
+
+async def _find_outgoing_keys(
+    ledger: Ledger, binding_id: int, source: str, changes_of_others: Sequence[HeldChange]
+) -> dict[str, Approval]:
+    """Return the requests of other sources to rename or delete a node, by its id. A rename may wait as a claim."""
+    requests: dict[str, Approval] = {}
+    for other in {approval.request.source for approval in await ledger.list_pending_approvals(binding_id)} - {source}:
+        claims = await ledger.list_waiting_claims(binding_id, other)
+        requests.update({claim.target: claim.approval for claim in claims if claim.is_doubted_rename})
+    requests.update({change.target: change.approval for change in changes_of_others if change.gives_up_key})
+    return requests
 
 
 async def read_ownership(

@@ -5,20 +5,24 @@ If row 17 was sw1 and is now sw2, its node is renamed. Matching calls three step
 1. :func:`find_renames` lists such rows.
 2. :func:`free_new_keys` deals with any other node that is called sw2 so far.
 3. :func:`hold_doubtful_keys` makes the new keys that look accidental wait for a person.
+
+A wrong match often makes its own rename impossible, and the row is skipped. A person must be able to reject it all the
+same, so :func:`claim_doubted_keys` puts a claim in the place of the write.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 from dataclasses import dataclass
 
 from ledger.lifecycle.held_changes import HeldItem
+from ledger.plan.claims import Claim, ClaimChange
 from ledger.plan.holds import Hold
 from ledger.plan.ids import NodeId, get_node_target
 from producers.errors import PlanningError
-from producers.planner.extract.records import NodeRecord, SourceRecord
-from producers.planner.match.row_ids import IssuedIds, find_former_addresses
+from producers.planner.extract.records import NodeRecord, ObjectRef, SourceRecord
+from producers.planner.match.row_ids import IssuedIds, choose_issuers, find_former_addresses, restate_claim
 from producers.planner.match.similar_keys import hold_similar_keys
 from producers.planner.model import Draft, Matches, Need, PlanningContext, Row, StageHolds
 from producers.planner.problems import Problems
@@ -266,13 +270,66 @@ def _hold_deletes_of_children(matches: Matches, holds: StageHolds) -> StageHolds
     return StageHolds(holds.writes, deletes)
 
 
+# What follows from a doubted row id
+
+
+def has_doubted_id(matches: Matches, record: SourceRecord) -> bool:
+    """Return whether the rename of a row is held, because its id seems to have been reassigned."""
+    hold = matches.holds.writes.get(record)
+    return hold is not None and hold.cause == "reassigned_ids"
+
+
+def _find_doubted_records(matches: Matches) -> set[SourceRecord]:
+    return {record for record in matches.holds.writes if has_doubted_id(matches, record)}
+
+
+def rests_on_doubted_id(matches: Matches, refs: Iterable[ObjectRef]) -> bool:
+    """Return whether a reassigned row id may have mismatched one of some rows, or one of their ancestors."""
+    pending = list(refs)
+    while pending:
+        row = matches.get_row(matches.get_id(pending.pop()))
+        if row is None:
+            continue
+        if has_doubted_id(matches, row.record):
+            return True
+        pending += row.parents
+    return False
+
+
+def claim_doubted_keys(
+    context: PlanningContext, matches: Matches, changes: Sequence[ClaimChange], problems: Problems
+) -> list[ClaimChange]:
+    """Return the claim changes of a sync, with one for each doubted rename whose row is skipped.
+
+    Such a claim has the row's key and id, and otherwise stays as it is. It is held like the rename. If it is approved,
+    the rename is no longer doubted, and is written as soon as that is possible.
+    """
+    skipped = {record for record in _find_doubted_records(matches) if problems.is_skipped(record)}
+    if not skipped:
+        return list(changes)
+    issuers = choose_issuers(context, matches)
+    changes_by_node: dict[str, ClaimChange] = {change.node: change for change in changes}
+    for node_id, row in matches.rows_by_node.items():
+        if row.record not in skipped or row.record.row_id is None:
+            continue
+        change = changes_by_node.get(node_id) or restate_claim(context, context.destination.nodes[node_id])
+        renamed = {
+            "identity": row.source_ref.identity,
+            "rows": {row.record.entry.row_set: row.record.row_id},
+            "issuer": issuers[row.kind],
+        }
+        claim = (change.claim or Claim()).model_copy(update=renamed)
+        changes_by_node[node_id] = change.model_copy(update={"claim": claim})
+    return list(changes_by_node.values())
+
+
 def list_doubted_ancestor_needs(matches: Matches, drafts: Sequence[Draft]) -> list[Need]:
     """Return that the change to a row needs the change to each ancestor whose row id is in doubt.
 
     If a device has been matched wrongly, so have its interfaces. Usually they wait for its new name anyway, but the
     plan has no rename if another source owns that name.
     """
-    doubted = {record for record, hold in matches.holds.writes.items() if hold.cause == "reassigned_ids"}
+    doubted = _find_doubted_records(matches)
     if not doubted:
         return []
     targets = {row.record: get_node_target(NodeId(node_id)) for node_id, row in matches.rows_by_node.items()}

@@ -23,6 +23,7 @@ from producers.errors import InvalidRowError
 from producers.planner.checks import check_collisions, warn_about_lookalikes
 from producers.planner.diff import Diff, RecordedDelete
 from producers.planner.extract.records import NodeRecord, ObjectRef, SourceRecord
+from producers.planner.match.renames import rests_on_doubted_id
 from producers.planner.model import Draft, Matches, Need, PlanningContext, Row, StageHolds
 from producers.planner.order.deletes import DeletePlan
 from producers.planner.order.dependencies import Dependencies, find_dependencies
@@ -263,7 +264,7 @@ def _diagnose_cycle(cycle: Sequence[Draft], matches: Matches, dependencies: Depe
     """Yield an error that says what to do for each of some writes that wait for each other."""
     path = " -> ".join(draft.row.label for draft in [*cycle, cycle[0]])
     has_only_creates = all(draft.node is None for draft in cycle)
-    doubts_row_ids = any(_rests_on_doubted_id(draft, matches) for draft in cycle)
+    doubts_row_ids = any(_may_be_mismatched(draft, matches) for draft in cycle)
     replaced = _find_replaced_in_cycle(cycle, dependencies)
     for draft in cycle:
         if has_only_creates:
@@ -275,7 +276,7 @@ def _diagnose_cycle(cycle: Sequence[Draft], matches: Matches, dependencies: Depe
         elif doubts_row_ids:
             error = InvalidRowError(
                 f"{draft.row.label} swaps its key with another object: {path}.",
-                next_action="if the source has reassigned its ids, sync once with track_renames: false; "
+                next_action="if the source has reassigned its ids, reject the held renames; "
                 "otherwise give one of the objects a temporary key in Infrahub",
             )
             # If the plan were refused, nobody could reject the renames that probably cause this.
@@ -296,23 +297,15 @@ def _diagnose_cycle(cycle: Sequence[Draft], matches: Matches, dependencies: Depe
             yield _CircularNeed(draft, error, "swap")
 
 
-def _rests_on_doubted_id(draft: Draft, matches: Matches) -> bool:
+def _may_be_mismatched(draft: Draft, matches: Matches) -> bool:
     """Return whether a reassigned row id may have mismatched a draft's row, a peer that it writes, or an ancestor.
 
     If two devices are matched the wrong way round, their interfaces seem to swap their unique values too.
     """
-    pending = [draft.row.ref]
+    refs = [draft.row.ref]
     for name in draft.list_changed_links():
-        pending += draft.desired.peers[name]
-    while pending:
-        row = matches.get_row(matches.get_id(pending.pop()))
-        if row is None:
-            continue
-        hold = matches.holds.writes.get(row.record)
-        if hold is not None and hold.cause == "reassigned_ids":
-            return True
-        pending += row.parents
-    return False
+        refs += draft.desired.peers[name]
+    return rests_on_doubted_id(matches, refs)
 
 
 def _find_replaced_in_cycle(cycle: Sequence[Draft], dependencies: Dependencies) -> NodeRecord | None:

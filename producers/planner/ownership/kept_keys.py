@@ -23,6 +23,7 @@ from ledger.plan.describe import format_object, is_reference
 from ledger.plan.keys import is_usable
 from producers.errors import InvalidRowError
 from producers.planner.extract.records import NodeRecord, ObjectRef
+from producers.planner.match.renames import rests_on_doubted_id
 from producers.planner.model import DesiredObject, Matches, PlanningContext, Row
 from producers.planner.ownership.conflicts import would_lose
 from producers.planner.ownership.drift import DriftJudge, note_kept
@@ -32,7 +33,7 @@ from producers.planner.problems import Problems
 def keep_current_names(context: PlanningContext, matches: Matches, problems: Problems) -> Matches:
     """Return the matches with each row under the name that its object has after the plan.
 
-    A row gets an error instead if that name is incomplete, or is also that of another row.
+    A row is skipped instead if that name is incomplete, or is also that of another row.
     """
     kept_identifiers = _find_kept_identifiers(context, matches)
     if not kept_identifiers:
@@ -48,13 +49,22 @@ def keep_current_names(context: PlanningContext, matches: Matches, problems: Pro
         if is_complete and uses[ref] == 1:
             replacements[row.ref] = ref
         else:
-            error = InvalidRowError(
-                f"{row.label} must keep the key {format_object(ref.kind, ref.identity)}, which another source or a "
-                "person has given it, but that is incomplete or belongs to another row.",
-                next_action="give the object the same key in Infrahub and in all sources",
-            )
-            problems.add_error(row.record, error, "key cannot be kept")
+            _skip_row(matches, row, ref, problems)
     return _replace_names(matches, replacements)
+
+
+def _skip_row(matches: Matches, row: Row, kept: ObjectRef, problems: Problems) -> None:
+    message = (
+        f"{row.label} must keep the key {format_object(kept.kind, kept.identity)}, which another source or a "
+        "person has given it, but that is incomplete or belongs to another row."
+    )
+    advice = "give the object the same key in Infrahub and in all sources"
+    if rests_on_doubted_id(matches, [row.ref]):
+        # An error would refuse the plan, and nobody could reject the renames that probably cause this.
+        advice = f"if the source has reassigned its ids, reject the held renames; otherwise {advice}"
+        problems.block(row.record, InvalidRowError(message, next_action=advice), "doubted key cannot be kept")
+    else:
+        problems.add_error(row.record, InvalidRowError(message, next_action=advice), "key cannot be kept")
 
 
 def align_fields_with_name(item: DesiredObject) -> DesiredObject:

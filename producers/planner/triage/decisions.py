@@ -16,6 +16,7 @@ from ledger.lifecycle.held_changes import HeldChange, HeldClaim, HeldItem, list_
 from ledger.plan.changes import Change, PlanContent
 from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
+from producers.planner.match.renames import has_doubted_id
 from producers.planner.match.row_ids import CorrectedIds, find_nodes_with_distrusted_ids, find_nodes_with_reassigned_ids
 from producers.planner.request import LedgerState
 from producers.planner.skipped import find_skipped_nodes
@@ -148,14 +149,26 @@ def _judge_write(
         return "ended"
     if repeat is not None and repeat.target in held_targets:
         return "replaced"
+    if change.is_doubted_rename and not change.is_rejected and _is_doubted_claim(wanted, change.target, held_targets):
+        return "replaced"
     if change.is_rejected:
         return "ended" if repeat is None and wanted.ends_rejection(change) else "kept"
     return "ended" if wanted.is_outdated(change) else "kept"
 
 
+def _is_doubted_claim(wanted: WantedPlan, target: TargetId, held_targets: Set[TargetId]) -> bool:
+    """Return whether the held plan asks about the rename of a node although its row is skipped."""
+    row = wanted.computed.matches.get_row(target)
+    if row is None or target not in held_targets or not wanted.computed.problems.is_skipped(row.record):
+        return False
+    return has_doubted_id(wanted.computed.matches, row.record)
+
+
 def _judge_claim(
     wanted: WantedPlan, claim: HeldClaim, safe_targets: Set[TargetId], held_targets: Set[TargetId]
 ) -> _Fate:
+    if claim.is_doubted_rename and _is_doubted_claim(wanted, claim.target, held_targets):
+        return "replaced"
     if not wanted.could_plan_claim(claim):  # The source may still want it.
         return "kept"
     if claim.target in held_targets:

@@ -211,10 +211,10 @@ def _collect_stage_holds(computed: ComputedPlan) -> list[tuple[TargetId, Hold]]:
     """Return the holds that the stages of the pipeline have recorded for rows and nodes."""
     by_record, by_node = computed.holds.writes, computed.holds.deletes
     holds = {draft.operation.target: by_record[draft.record] for draft in computed.drafts if draft.record in by_record}
-    # A rename is only a claim if another source owns the key. That claim would still tie the row to the node for good.
+    # A rename that cannot be written is only a claim. That claim would still tie the row to the node for good.
     for claim in computed.claims or ():
         row = computed.matches.get_row(claim.node)
-        if row is None or row.record not in by_record or computed.problems.is_skipped(row.record):
+        if row is None or row.record not in by_record:
             continue
         if by_record[row.record].cause == "reassigned_ids":
             holds.setdefault(claim.node, by_record[row.record])

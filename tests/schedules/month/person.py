@@ -16,7 +16,7 @@ from ledger.lifecycle.held_changes import HeldChange, HeldClaim
 from ledger.ownership.rules import ObjectOwnership
 from ledger.plan.describe import format_object
 from tests.schedules.month.delivery import BINDING_ID
-from tests.schedules.month.model import DEVICE_SOURCES, Identity, Model
+from tests.schedules.month.model import DEVICE_SOURCES, Identity, Item, Model
 from tests.schedules.month.nodes import Node, Nodes
 
 Held = HeldChange | HeldClaim
@@ -31,9 +31,13 @@ def describe_change(change: Held) -> str:
     return f"{operation.action} {format_object(operation.kind, operation.identity)} [{cause}]"
 
 
-def _get_serial(change: Held) -> str:
-    """Return the serial that a change writes. That of a doubted row counts even if another source owns the field."""
+def _get_serial(change: Held, rows: Iterable[Item]) -> str:
+    """Return the serial that a change writes. That of a doubted row counts even if it is not written."""
     record = change.change.claim
+    if isinstance(change, HeldClaim):  # The claim of a skipped row has none of its values, so she looks the row up.
+        for item in rows:
+            if item.kind == change.change.kind and str(item.row_id) in change.change.row_ids.values():
+                return item.serial
     if change.is_doubted_rename and record and record.claim:
         return str(record.claim.values["serial"])
     return str(change.change.merge_operations().field_values.get("serial", ""))
@@ -127,7 +131,7 @@ class Person:
         if change.change.action == "delete":
             members = [nodes[member.id] for member in change.change.cascade if member.id in nodes]
             return not any(self._must_stay(source, member, nodes) for member in members)
-        written = Identity(change.change.kind, _get_serial(change))
+        written = Identity(change.change.kind, _get_serial(change, self._model.export(source)))
         if change.change.action == "create":
             return self._model.find(written) is not None
         if node is None or not written.serial or written == node.identity:
