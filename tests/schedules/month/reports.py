@@ -29,8 +29,15 @@ def build_writes(source: str, before: Nodes, after: Nodes, held: Sequence[Held],
 
 
 def find_leaving(changes: Sequence[Held]) -> set[str]:
-    """Return the ids of the nodes that some changes rename or delete."""
-    return {held.target for held in changes if held.change.action == "delete" or "name" in held.change.observed}
+    """Return the ids of the nodes that some changes rename or delete. To reject a doubted rename is to deny it."""
+    leaving = set()
+    for held in changes:
+        if held.is_doubted_rename and held.approval.rejection is not None:
+            continue
+        is_unwritten_rename = isinstance(held, HeldClaim) and held.is_doubted_rename
+        if is_unwritten_rename or held.change.action == "delete" or "name" in held.change.observed:
+            leaving.add(held.target)
+    return leaving
 
 
 def find_held_for_edits(held: Sequence[Held]) -> set[str]:
