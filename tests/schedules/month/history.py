@@ -66,6 +66,7 @@ class Writes:
         unapproved: The source's changes that were held or rejected beforehand, and have not been approved.
         approved: The ids of the nodes whose changes the person has approved.
         is_complete: False if the source's claims may wait for a merge or a repair. It knows only what it wrote.
+        had_fault: Whether Infrahub has failed one of these writes.
     """
 
     source: str
@@ -74,6 +75,7 @@ class Writes:
     unapproved: Sequence[Undecided]
     approved: Set[str]
     is_complete: bool = True
+    had_fault: bool = False
 
     @property
     def deleted(self) -> list[Node]:

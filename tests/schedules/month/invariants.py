@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import TypeVar
 
 from tests.schedules.month.history import History, Outcome, Writes
+from tests.schedules.month.model import SOURCES, TAGS
 from tests.schedules.month.nodes import Nodes, find_pinned
 
 _Subject = TypeVar("_Subject")
@@ -35,9 +36,17 @@ def a_node_stays_with_its_object(history: History, writes: Writes) -> Violations
 
 
 def a_node_gets_only_the_data_of_its_object(history: History, writes: Writes) -> Violations:
-    """Each written value, and each parent, comes from a row of the node's own object."""
+    """Each written value, and each parent, comes from a row of the node's own object.
+
+    That is the writer's row, except for a peer that it puts back into a list which it shares with another source. A
+    swap of names that Infrahub interrupts leaves the temporary name, which is the object's new one with its node id.
+    """
     for node, field, value in writes.list_values():
-        if value is not None and not history.has_said(writes.source, node, field, value):
+        if field == "name" and writes.had_fault:
+            value = value.removesuffix(f"-{node.id[-8:]}")
+        is_put_back = field in TAGS and node.id in writes.before and history.is_edited(writes.before[node.id], field)
+        sources = SOURCES if is_put_back else [writes.source]
+        if value is not None and not any(history.has_said(source, node, field, value) for source in sources):
             yield f"{node} got the {field} {value}, which {writes.source} has never given that object."
     for node in writes.list_placed():
         parent = writes.after[node.parent_id or ""]

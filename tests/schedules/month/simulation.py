@@ -10,6 +10,7 @@ from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
 
 from ledger.lifecycle.held_changes import HeldChange
+from producers.planner.match.duplicates import OUTGOING_KEY
 from producers.planner.problems import get_blocked_delete_cause
 from scripts.servers.sandbox.faults import FaultAnswer
 from tests.schedules.month.actions import Event, Scene, act, allow_writes, avoid_mistakable_names, correct_source
@@ -60,6 +61,7 @@ class Month:
     reports: dict[str, PassReport] = field(default_factory=dict)  # The last one of each source.
     _leaving: dict[str, set[str]] = field(default_factory=dict)  # By source, for ``Scene.leaving``.
     _unrepaired: set[str] = field(default_factory=set)  # The sources whose claims wait with the repair of a restore.
+    _faults_before_step: int = 0
 
     async def run(self, stories: Sequence[Story]) -> None:
         """Run the month, and raise ``AssertionError`` at the first invariant that does not hold."""
@@ -122,7 +124,7 @@ class Month:
         for number in range(MAX_CLOSING_ROUNDS):
             for source in SOURCES:
                 if number >= _PATIENT_ROUNDS and source in DEVICE_SOURCES:
-                    await self._force_swapped_names(source)
+                    await self._force_lasting_conflicts(source)
                 await self._settle(source)
                 is_equal = not any(infrahub_equals_the_network(self.history, self.servers.read_nodes()))
                 if is_equal and len(self.reports) == len(SOURCES) and all(map(self._is_settled, SOURCES)):
@@ -137,10 +139,16 @@ class Month:
         await self.run_pass(source)
         await self.review(source)
 
-    async def _force_swapped_names(self, source: str) -> None:
-        """Follow the advice on a conflict that cannot end by itself: two names are swapped, and have two owners."""
-        conflicts = {conflict.field for line in self.reports[source].coverage for conflict in line.conflicts}
-        if "name" in conflicts and "serial" not in conflicts:
+    async def _force_lasting_conflicts(self, source: str) -> None:
+        """Follow the advice on a conflict that cannot end by itself, if both sources mean the same object.
+
+        Either two names are swapped, and have two owners. Or an object has moved here and changed, and its row waits
+        for the other source's delete, which she has rightly rejected.
+        """
+        report = self.reports[source]
+        conflicts = {conflict.field for line in report.coverage for conflict in line.conflicts}
+        waits_for_key = any(problem.key.endswith(OUTGOING_KEY) for problem in report.status.problems)
+        if ("name" in conflicts or waits_for_key) and "serial" not in conflicts:
             self.log.append(f"  she forces the conflicts of {source}")
             self.counts["forced_conflict"] += 1
             async with self._checking_writes(source):
@@ -178,7 +186,7 @@ class Month:
             self.servers.read_nodes(),
             status.state,
             status.error,
-            had_fault=any(fault.fired for fault in self.servers.infrahub.faults.active()),
+            had_fault=self._count_fired_faults() > 0,
             held_for_edits=find_held_for_edits(held),
             report=Explanations(report, held, self.model.export(source)),
         )
@@ -234,11 +242,16 @@ class Month:
     async def _checking_writes(self, source: str) -> AsyncIterator[None]:
         before, held = self.servers.read_nodes(), await self.list_held(source)
         self.person.approved.clear()
+        self._faults_before_step = self._count_fired_faults()
         yield
         await self._check_step(source, before, held)
 
     async def _check_step(self, source: str, before: Nodes, held: Sequence[Held]) -> None:
-        self._check_writes(build_writes(source, before, self.servers.read_nodes(), held, self.person.approved))
+        writes = build_writes(source, before, self.servers.read_nodes(), held, self.person.approved)
+        self._check_writes(replace(writes, had_fault=self._count_fired_faults() > self._faults_before_step))
+
+    def _count_fired_faults(self) -> int:
+        return sum(fault.fired for fault in self.servers.infrahub.faults.active())
 
     def _check_writes(self, writes: Writes) -> None:
         self.log_changes(writes.before, writes.after)
