@@ -41,6 +41,7 @@ class ClaimIndex:
         inherited: On a branch, the nodes whose claims are those of the default branch.
         missing: Those of them that the branch lacks, by kind, if this source maps the kind.
         issuers: The issuer of the row id, for each existing node that has one from this source, even if dropped.
+        pending_renames: The nodes whose rename is approved but could not be written yet, each with that other source.
     """
 
     def __init__(
@@ -57,6 +58,7 @@ class ClaimIndex:
         self.shared: set[str] = set()
         self.issuers: dict[str, str] = {}
         self.dropped: set[str] = set()
+        self.pending_renames: dict[str, str] = {}
         self.inherited = ownership.inherited
         self.missing: dict[str, list[str]] = defaultdict(list)
         self._mapping = mapping
@@ -222,6 +224,8 @@ class ClaimIndex:
 
     def _add_other_claim(self, source: str, node_id: str, claim: Claim) -> None:
         self.shared.add(node_id)
+        if _has_pending_rename(claim):
+            self.pending_renames[node_id] = source
         nodes = self._destination.nodes
         for field, peer_ids in claim.peers.items():
             for peer_id in peer_ids:
@@ -240,6 +244,11 @@ class ClaimIndex:
             if claim := self.get_own_claim(node_id):
                 node_ids.update(claim.links.values(), *claim.peers.values())
         return node_ids
+
+
+def _has_pending_rename(claim: Claim) -> bool:
+    """Return whether a claim has a new key, but still the old values. ``claim_doubted_keys`` makes such claims."""
+    return any(claim.values.get(name, part) != part for name, part in (claim.identity or {}).items())
 
 
 def _lists_peer(claim: Claim | None, name: str, peer_id: str) -> bool:

@@ -518,3 +518,14 @@ async def test_approved_renames_are_written_once_that_is_possible(lab: Lab) -> N
     await lab.sync("b", {"Host": {}})
     await lab.sync("a", numbered("y", "x"), config=TRACKED)
     assert (lab.find("y").id, lab.find("x").id) == before
+
+
+@pytest.mark.slow
+async def test_new_row_waits_for_a_name_whose_approved_rename_is_not_written_yet(lab: Lab) -> None:
+    await lab.sync("b", {"Host": {"taken": {}}})
+    await lab.sync("a", {"Host": {"x": {"id": 1, "note": "first"}, "y": {"id": 2}}}, config=TRACKED)
+    blocked_chain: Inventory = {"Host": {"y": {"id": 1, "note": "first"}, "taken": {"id": 2}}}
+    await approve(lab, await lab.plan("a", blocked_chain, config=TRACKED))
+    run = await lab.sync("c", {"Host": {"x": {"note": "second"}}})
+    assert (await lab.get_state("x")).claimants == ["a"]
+    assert any("which a is about to rename" in problem.message for problem in run.findings)

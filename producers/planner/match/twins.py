@@ -54,7 +54,8 @@ def separate_twins(
     """
     filtered_twins = _find_filtered_twins(context, index, rows)
     has_namesakes = len({row.ref for row in rows}) < len(rows)
-    if not (has_namesakes or filtered_twins or context.ledger.outgoing_keys):
+    has_outgoing_keys = bool(context.ledger.outgoing_keys or context.claims.pending_renames)
+    if not (has_namesakes or filtered_twins or has_outgoing_keys):
         return rows, []
     return _Separator(context, index, rows, problems).separate(filtered_twins)
 
@@ -173,13 +174,20 @@ class _Separator:
         context = self._context
         for node in context.destination.find(row.ref):
             approval = context.ledger.outgoing_keys.get(node.id)
-            if approval is None or context.claims.is_mapped(node.id) or self._find_known_nodes([row]):
+            if approval is not None:
+                change = f"{approval.request.source} has asked to rename or delete in run {approval.run_id}"
+                advice = "approve or merge that run first"
+            elif source := context.claims.pending_renames.get(node.id):
+                change = f"{source} is about to rename"
+                advice = f"correct the problems of {source} first"
+            else:
+                continue
+            if context.claims.is_mapped(node.id) or self._find_known_nodes([row]):
                 continue
             if self._has_open_conflict(row, node.id):
                 error = PlanningError(
-                    f"{row.label} has the key of an object with other values, which {approval.request.source} has "
-                    f"asked to rename or delete in run {approval.run_id}.",
-                    next_action="approve or merge that run first. If both are one object, plan with --force-conflicts",
+                    f"{row.label} has the key of an object with other values, which {change}.",
+                    next_action=f"{advice}. If both are one object, plan with --force-conflicts",
                 )
                 self._problems.block(row.record, error, OUTGOING_KEY)
                 self._wait([row])

@@ -142,6 +142,7 @@ class History:
         self._owners: dict[tuple[str, str], str] = {}
         self._edits: dict[tuple[str, str], Edit] = {}
         self._edited_nodes: set[str] = set()
+        self._approved_names: dict[str, str] = {}  # By node id, for the renames that could not be written at once.
 
     # Taking notes
 
@@ -167,6 +168,10 @@ class History:
         for (node_id, field), edit in self._edits.items():
             if source in edit.sources and self._owners.get((node_id, field), source) == source:
                 self._edits[node_id, field] = edit._replace(is_given_up=True)
+
+    def note_approved_name(self, node_id: str, name: str) -> None:
+        """Note the approval of a rename that a later pass will write."""
+        self._approved_names[node_id] = name
 
     def note_rows(self, source: str, nodes: Nodes) -> None:
         """Note what a source serves to a pass."""
@@ -246,6 +251,9 @@ class History:
 
     def had_node(self, identity: Identity) -> bool:
         return identity in self._had_node
+
+    def has_approved_name(self, node: Node) -> bool:
+        return self._approved_names.get(node.id) == node.name
 
     def has_created(self, source: str, node: Node) -> bool:
         """Return whether a source has created a node for the row that its object still has."""

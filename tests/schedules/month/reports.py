@@ -40,6 +40,16 @@ def find_leaving(changes: Sequence[Held]) -> set[str]:
     return leaving
 
 
+def find_unwritten_renames(changes: Sequence[Held]) -> dict[str, str]:
+    """Return the new name of each node whose rename is only claimed, by node id."""
+    names = {}
+    for held in changes:
+        claim = held.change.claim.claim if held.change.claim else None
+        if isinstance(held, HeldClaim) and held.is_doubted_rename and claim and claim.identity:
+            names[str(held.target)] = str(claim.identity["name"])
+    return names
+
+
 def find_held_for_edits(held: Sequence[Held]) -> set[str]:
     """Return the ids of the nodes whose updates are said to undo a manual edit."""
     updates = [change for change in held if change.change.action == "update"]
@@ -152,6 +162,8 @@ def _has_run(change: HeldChange, writes: Writes, history: History) -> bool:
     fields = set(ATTRIBUTES).intersection(change.change.observed)
     if change.is_doubted_rename and change.approval.rejection is not None:
         fields &= {"name", "serial"}  # The node's own row is matched by key now, and may have the same other values.
+        if history.has_approved_name(new):
+            fields.discard("name")
     return any(old.values[name] != new.values[name] == operation.field_values[name] for name in fields)
 
 

@@ -20,7 +20,13 @@ from tests.schedules.month.invariants import AFTER_A_PASS, ON_WRITES, infrahub_e
 from tests.schedules.month.model import DEVICE_SOURCES, SOURCES, Model
 from tests.schedules.month.nodes import Nodes, find_pinned
 from tests.schedules.month.person import Held, Person, describe_change, group_by_request
-from tests.schedules.month.reports import Explanations, build_writes, find_held_for_edits, find_leaving
+from tests.schedules.month.reports import (
+    Explanations,
+    build_writes,
+    find_held_for_edits,
+    find_leaving,
+    find_unwritten_renames,
+)
 from tests.schedules.month.servers import Servers
 
 DAYS = 30
@@ -236,6 +242,8 @@ class Month:
                 self._unrepaired.discard(source)
         if _has_repair(self.person.approved):
             self.history.note_repair(source)
+        for node_id, name in find_unwritten_renames(self.person.approved).items():
+            self.history.note_approved_name(node_id, name)
         self._leaving[source] = find_leaving(await self.list_held(source))
 
     @asynccontextmanager
