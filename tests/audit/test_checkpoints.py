@@ -183,19 +183,19 @@ async def test_tampered_log_does_not_keep_others_from_being_signed(
     await edit(copy_dsns, EDIT_LAST_COMMIT)
 
     with pytest.raises(TamperingError):
-        await publish_checkpoints(Context(Settings(checkpoint_keys=keys.path), ledger=copy), tmp_path)
+        await publish_checkpoints(Context(Settings(checkpoint_keys=keys.path, cache_dir=keys.path.parent), ledger=copy), tmp_path)
     assert list_signed_positions(tmp_path) == [1]
 
     keys.retire(keys.get_key("audit"))  # That the other log cannot be signed must not hide the tampering.
     with pytest.raises(TamperingError):
-        await publish_checkpoints(Context(Settings(checkpoint_keys=keys.path), ledger=copy), tmp_path)
+        await publish_checkpoints(Context(Settings(checkpoint_keys=keys.path, cache_dir=keys.path.parent), ledger=copy), tmp_path)
 
 
 async def test_filter_that_leaves_out_a_checkpoint_is_not_tampering(copy: Ledger, keys: KeyFolder) -> None:
     published = await publish(copy, keys)
     await copy.register_binding(BINDING.model_copy(update={"branch": "other"}))
 
-    context = Context(Settings(checkpoint_keys=keys.path), ledger=copy)
+    context = Context(Settings(checkpoint_keys=keys.path, cache_dir=keys.path.parent), ledger=copy)
     with pytest.raises(UsageError, match="not among the bindings"):
         await verify(context, branch="other", checkpoints=[published.path])
 

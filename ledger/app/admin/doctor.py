@@ -21,7 +21,7 @@ from ledger.app.planning.inputs import ResolvedSource, Source, get_scheduled_sou
 from ledger.app.planning.scaffold import report_on_mapping
 from ledger.app.settings import DestinationSettings, NotificationSettings
 from ledger.app.worker.notifications import create_client
-from ledger.core.errors import ApplyLedgerError, SafeText, format_sentence
+from ledger.core.errors import ApplyLedgerError, Finding, SafeText, format_sentence
 from ledger.core.schema import DestinationSchema
 from ledger.core.text import format_count, with_close_match
 from ledger.database.errors import ACCEPT_LOSS
@@ -72,11 +72,18 @@ async def check_installation(context: Context, source: Source | None = None, *, 
         source: A sync to read in full, in order to report what its mapping leaves out.
         is_selected: Check ``source`` instead of the destinations, syncs and receivers in the settings, not beside them.
     """
+    first_subjects: dict[tuple[Finding, ...], str] = {}  # A wrong token stops a destination and each of its syncs.
     for subject, checks in _list_subjects(context, source, is_selected):
         try:
             async for result in checks:
                 yield result.model_copy(update={"subject": subject})
         except ApplyLedgerError as error:
+            first_subject = first_subjects.setdefault(error.findings, subject)
+            if first_subject != subject:
+                message = f"It has the same problem as {first_subject}."
+                advice = "Correct that, and check again."
+                yield CheckResult(subject=subject, status="warning", message=message, next_action=advice)
+                continue
             for finding in error.findings[:_MAX_FINDINGS]:
                 advice = format_sentence(finding.next_action)
                 yield CheckResult(subject=subject, status="failed", message=finding.message, next_action=advice)
