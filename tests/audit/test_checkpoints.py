@@ -181,14 +181,15 @@ async def test_tampered_log_does_not_keep_others_from_being_signed(
     commit = make_commit(make_plan("other")).model_copy(update={"binding": other})
     await copy.submit_commit(await copy.register_binding(other), commit)
     await edit(copy_dsns, EDIT_LAST_COMMIT)
+    context = Context(Settings(checkpoint_keys=keys.path, cache_dir=keys.path.parent), ledger=copy)
 
     with pytest.raises(TamperingError):
-        await publish_checkpoints(Context(Settings(checkpoint_keys=keys.path, cache_dir=keys.path.parent), ledger=copy), tmp_path)
+        await publish_checkpoints(context, tmp_path)
     assert list_signed_positions(tmp_path) == [1]
 
     keys.retire(keys.get_key("audit"))  # That the other log cannot be signed must not hide the tampering.
     with pytest.raises(TamperingError):
-        await publish_checkpoints(Context(Settings(checkpoint_keys=keys.path, cache_dir=keys.path.parent), ledger=copy), tmp_path)
+        await publish_checkpoints(context, tmp_path)
 
 
 async def test_filter_that_leaves_out_a_checkpoint_is_not_tampering(copy: Ledger, keys: KeyFolder) -> None:
