@@ -296,7 +296,7 @@ async def test_one_rejected_rename_binds_its_whole_chain_by_key(lab: Lab) -> Non
     await lab.sync("a", numbered(*"xyz"), config=TRACKED)
     rejected = await reject(lab, await lab.plan("a", numbered(*"yzx"), config=TRACKED))
     run = await lab.plan("a", numbered(*"yzx"), config=TRACKED, rejected=rejected[:1])
-    assert (count_changes(run), list_causes(run)) == ({}, ())
+    assert (count_changes(run), list_causes(run)) == ({}, [])
 
 
 @pytest.mark.slow

@@ -30,7 +30,7 @@ def build_writes(source: str, before: Nodes, after: Nodes, held: Sequence[Held],
 
 def find_leaving(changes: Sequence[Held]) -> set[str]:
     """Return the ids of the nodes that some changes rename or delete. To reject a doubted rename is to deny it."""
-    leaving = set()
+    leaving: set[str] = set()
     for held in changes:
         if held.is_doubted_rename and held.approval.rejection is not None:
             continue
