@@ -18,7 +18,7 @@ from producers.config.generated import CUSTOM_FIELDS, EXTENSION_FILE, INIT_SOURC
 from producers.config.model import LoadedConfiguration
 from producers.sources import Source
 from producers.sources.context import find_entry_paths
-from producers.sources.object_types import is_same_type
+from producers.sources.object_types import is_same_type, normalize_endpoint
 from producers.sources.rest import LoggedSource
 
 
@@ -101,8 +101,7 @@ def _is_left_out(loaded: LoadedConfiguration, name: str, object_type: str) -> bo
     """Return whether the mapping has entries for a type of object, and none of them reads a custom field."""
     entries = []
     for entry in loaded.config.schema_mapping:
-        endpoint = (entry.mapping or "").partition("?")[0].strip("/").replace("/", ".")
-        if is_same_type(object_type, endpoint):
+        if is_same_type(object_type, normalize_endpoint(entry.mapping or "")):
             entries.append(entry)
     paths = {path[:2] for entry in entries for path in find_entry_paths(entry)}
     return bool(entries) and ("custom_fields", name) not in paths

@@ -11,7 +11,7 @@ from producers.scaffold.catalog import Catalog
 from producers.scaffold.draft import Row
 from producers.scaffold.openapi import ApiDescription
 from producers.sources import Source
-from producers.sources.object_types import parse_url_type
+from producers.sources.object_types import normalize_endpoint, parse_url_type
 
 
 class Inventory:
@@ -88,9 +88,10 @@ class Inventory:
 
     def find_name(self, endpoint: str) -> str:
         """Return the listed name of an endpoint that a mapping may spell ``dcim/device_types?status=active``."""
-        resource = endpoint.partition("?")[0].strip("/")
-        spellings = (endpoint, resource.removesuffix(".csv"), resource.replace("/", ".").replace("_", "-"))
-        return next((name for name in spellings if name in self._endpoints), endpoint)
+        if endpoint in self._endpoints:  # Two files can have the same normal form.
+            return endpoint
+        normal = normalize_endpoint(endpoint)
+        return next((name for name in self._endpoints if normalize_endpoint(name) == normal), endpoint)
 
 
 def _require_expected_product(catalog: Catalog, endpoints: Sequence[str]) -> None:

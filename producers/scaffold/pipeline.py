@@ -23,8 +23,10 @@ from ledger.infrahub.gateway import InfrahubGateway
 from ledger.infrahub.nodes import FieldSelection, ObservedObject
 from ledger.infrahub.reader import InfrahubReader
 from ledger.plan.keys import get_candidate_keys
+from producers.config.generated import CUSTOM_FIELDS
 from producers.config.model import SyncConfiguration
 from producers.planner.extract.mapping import compile_mapping
+from producers.planner.outdated import list_custom_fields
 from producers.scaffold.catalog import Table
 from producers.scaffold.entries import MappingDraft, Trial, draft_entries, pair_tables
 from producers.scaffold.extension import Extension, complete_extension, propose_fields, propose_keys, propose_kinds
@@ -43,7 +45,8 @@ class Scaffold:
 
     ``extension`` is None if none is needed. ``made_up`` has the constants that mandatory fields get, by ``Kind.field``.
     ``pairs`` has the kind of each mapped table, and ``new_kinds`` those that the extension adds. ``rejected`` has the
-    schema's own kinds that were considered for the tables that have none of them.
+    schema's own kinds that were considered for the tables that have none of them. ``custom_fields`` has the object
+    types of each custom field of the source, whether it is mapped or not.
     """
 
     configuration: str
@@ -53,6 +56,7 @@ class Scaffold:
     pairs: Sequence[Pair]
     new_kinds: Set[str]
     rejected: Sequence[Pair]
+    custom_fields: dict[str, list[str]]
 
     @property
     def kinds(self) -> dict[str, dict[str, str]]:
@@ -108,6 +112,7 @@ async def build_scaffold(
     report = await asyncio.to_thread(
         build_report, config, compile_mapping(config, extended), inventory, destination, reasons
     )
+    custom_fields = await asyncio.to_thread(inventory.read_if_possible, CUSTOM_FIELDS)
     return Scaffold(
         configuration=text,
         extension=render_extension(extension) if extension else None,
@@ -116,6 +121,7 @@ async def build_scaffold(
         pairs=draft.pairs,
         new_kinds=extended.kinds.keys() - schema.parsed.kinds.keys(),
         rejected=draft.rejected,
+        custom_fields=list_custom_fields(custom_fields),
     )
 
 

@@ -12,6 +12,7 @@ from collections import defaultdict
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
+from producers.config.generated import CUSTOM_FIELDS
 from producers.scaffold.catalog import Catalog, Column, ColumnType, RowSelection, Table, is_secret, stem
 from producers.scaffold.draft import Row, has_data
 from producers.scaffold.inventory import Inventory
@@ -275,7 +276,7 @@ _CUSTOM_TYPES: dict[str, ColumnType] = {
 def _read_custom_fields(inventory: Inventory, endpoint: str, taken_stems: set[str]) -> Iterator[Column]:
     custom_fields = [row.get("custom_fields") for row in inventory.read(endpoint)]
     values = _collect_values(item for item in custom_fields if isinstance(item, Mapping))
-    for definition in sorted(inventory.read_if_possible("extras.custom-fields"), key=_get_custom_name):
+    for definition in sorted(inventory.read_if_possible(CUSTOM_FIELDS), key=_get_custom_name):
         name, custom_type = _get_custom_name(definition), definition["type"]["value"]
         object_types = definition.get("object_types") or definition.get("content_types") or ()
         is_for_endpoint = any(is_same_type(object_type, endpoint) for object_type in object_types)

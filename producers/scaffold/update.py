@@ -27,6 +27,7 @@ from typing import Any
 from ruamel.yaml.comments import CommentedMap, CommentedSeq
 
 from producers.scaffold.editing import YamlFile, remove_item, set_value
+from producers.sources.object_types import normalize_endpoint
 
 _Item = Mapping[str, Any]
 
@@ -55,11 +56,6 @@ def merge_extension(current: str, base: str, generated: str) -> Merged:
     if not current or not generated:
         return Merged(current or generated)
     return _ExtensionMerge(current, base, generated).run()
-
-
-def normalize_endpoint(mapping: str) -> str:
-    """Return ``dcim.device-types`` for an entry that reads ``dcim/device_types?status=active``."""
-    return mapping.partition("?")[0].strip("/").removesuffix(".csv").replace("/", ".").replace("_", "-")
 
 
 class _Merge:

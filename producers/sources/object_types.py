@@ -17,6 +17,12 @@ _QUALIFIED_NAME = re.compile(r"[a-z_-]+\.[a-z0-9_-]+")
 _IRREGULAR_TYPES = {"virtualization.vminterface": "virtualization.interfaces"}
 
 
+def normalize_endpoint(mapping: str) -> str:
+    """Return what the spellings of an endpoint share: ``dcim/device_types?status=active`` is ``dcim.device-types``."""
+    resource = mapping.partition("?")[0].strip("/").removesuffix(".csv")
+    return resource.replace("/", ".").replace("_", "-")
+
+
 def parse_url_type(row: Mapping[str, Any]) -> str | None:
     """Return the type in the ``url`` of a row or a nested peer, if it has one."""
     url = row.get("url")

@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 import itertools
 import os
-from collections.abc import Mapping
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -18,15 +19,15 @@ from ledger.app.settings import Settings
 from ledger.core.binding import DestinationBinding
 from ledger.core.connection import FILE_SETTINGS
 from ledger.core.errors import ConfigurationError, UsageError
-from ledger.infrahub.gateway import open_gateway
+from ledger.infrahub.gateway import InfrahubGateway, open_gateway
 from ledger.infrahub.reader import InfrahubReader
 from ledger.infrahub.server import check_schema_file
+from ledger.infrahub.settings import InfrahubSettings
 from ledger.plan.files import translate_write_errors
-from producers.config.generated import CUSTOM_FIELDS, EXTENSION_FILE, InitLock, get_lock_path
+from producers.config.generated import EXTENSION_FILE, InitLock, get_lock_path
 from producers.config.model import SyncConfiguration
 from producers.config.settings import find_secret_settings
 from producers.planner.extract.mapping import CompiledMapping
-from producers.planner.outdated import list_custom_fields
 from producers.scaffold.catalog import KNOWN_SOURCES, load_catalog
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.pipeline import Scaffold, build_scaffold
@@ -79,29 +80,17 @@ async def write_scaffold(settings: Settings, options: InitOptions, report_progre
     extension_file = options.config_file.with_name(EXTENSION_FILE)
     _require_new(options.config_file)
     destination = select_destination(settings, options.url, options.branch)
-    row_numbers = itertools.count(1)
-
-    def count_row() -> None:
-        report_progress("reading the source", next(row_numbers), None)
-
+    infrahub = build_infrahub_settings(settings, destination)
     source = _open_source(options)
-    try:
-        infrahub = build_infrahub_settings(settings, destination)
-        async with open_gateway(infrahub, timeout=infrahub.read_timeout) as gateway:
-            schema = Schema(await gateway.fetch_schema_document())
-            header = _build_header(options, source, destination.binding)
-            inventory = await asyncio.to_thread(Inventory, source, load_catalog(options.source), count_row)
-            scaffold = await build_scaffold(
-                header, inventory, schema, gateway, can_extend=options.can_extend, pairs=options.pairs
-            )
-            custom_fields = await asyncio.to_thread(list_source_custom_fields, inventory)
-            is_checked = False
-            if scaffold.extension is not None:
-                if not _has_text(extension_file, scaffold.extension):  # An identical file may be overwritten.
-                    _require_new(extension_file)
-                is_checked = await check_schema_file(gateway, yaml.safe_load(scaffold.extension))
-    finally:
-        close_source(source)
+    async with open_both_ends(source, options.source, infrahub, report_progress) as (inventory, schema, gateway):
+        header = _build_header(options, source, destination.binding)
+        scaffold = await build_scaffold(
+            header, inventory, schema, gateway, can_extend=options.can_extend, pairs=options.pairs
+        )
+        is_checked = False
+        if scaffold.extension is not None:
+            _require_no_other_extension(extension_file, scaffold.extension)
+            is_checked = await check_schema_file(gateway, yaml.safe_load(scaffold.extension))
 
     # The configuration comes last, because it would block the next attempt if the extension could not be written.
     if scaffold.extension is not None:
@@ -110,7 +99,7 @@ async def write_scaffold(settings: Settings, options: InitOptions, report_progre
         can_extend=options.can_extend,
         pairs=dict(options.pairs),
         kinds=scaffold.kinds,
-        custom_fields=custom_fields,
+        custom_fields=scaffold.custom_fields,
         configuration=scaffold.configuration,
         extension=scaffold.extension or "",
     )
@@ -119,9 +108,27 @@ async def write_scaffold(settings: Settings, options: InitOptions, report_progre
     return InitResult(destination.binding, extension_file if scaffold.extension else None, is_checked, scaffold)
 
 
-def list_source_custom_fields(inventory: Inventory) -> dict[str, list[str]]:
-    """Return the object types of each custom field of a source, for the lock. This blocks."""
-    return list_custom_fields(inventory.read_if_possible(CUSTOM_FIELDS))
+@asynccontextmanager
+async def open_both_ends(
+    source: Source, source_name: str, infrahub: InfrahubSettings, report_progress: ProgressCallback
+) -> AsyncIterator[tuple[Inventory, Schema, InfrahubGateway]]:
+    """Yield what scaffolding reads: the source's rows, and the destination with its schema. Both are closed on exit.
+
+    Raises:
+        ApplyLedgerError: The source or the destination cannot be read.
+    """
+    row_numbers = itertools.count(1)
+
+    def count_row() -> None:
+        report_progress("reading the source", next(row_numbers), None)
+
+    try:
+        async with open_gateway(infrahub, timeout=infrahub.read_timeout) as gateway:
+            schema = Schema(await gateway.fetch_schema_document())
+            inventory = await asyncio.to_thread(Inventory, source, load_catalog(source_name), count_row)
+            yield inventory, schema, gateway
+    finally:
+        close_source(source)
 
 
 def _write_file(path: Path, text: str) -> None:
@@ -130,8 +137,13 @@ def _write_file(path: Path, text: str) -> None:
         path.write_text(text, encoding="utf-8")
 
 
-def _has_text(path: Path, text: str) -> bool:
-    return path.is_file() and path.read_bytes() == text.encode()
+def _require_no_other_extension(path: Path, text: str) -> None:
+    is_identical = path.is_file() and path.read_bytes() == text.encode()
+    if os.path.lexists(path) and not is_identical:
+        raise ConfigurationError(
+            f"{path} already exists, and has other content.",
+            next_action="remove it if no configuration needs it, or choose another folder with --config-file",
+        )
 
 
 def _require_new(path: Path) -> None:

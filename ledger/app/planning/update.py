@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import difflib
-import itertools
 import os
 import stat
 from collections import Counter
@@ -17,27 +16,26 @@ import yaml
 
 from ledger.app.context import ProgressCallback
 from ledger.app.destinations import build_infrahub_settings, resolve_sync_destination
-from ledger.app.planning.scaffold import InitOptions, list_source_custom_fields
+from ledger.app.planning.scaffold import InitOptions, open_both_ends
 from ledger.app.settings import Settings
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError, UsageError
-from ledger.infrahub.gateway import open_gateway
 from ledger.infrahub.server import check_schema_file
 from ledger.plan.files import DurableFile, translate_write_errors
 from producers.config.generated import EXTENSION_FILE, INIT_SOURCES, InitLock, get_lock_path, read_lock
 from producers.config.model import LoadedConfiguration, SyncConfiguration
-from producers.config.settings import list_secrets, redact_secrets, resolve_file_token
+from producers.config.settings import expand_variables, list_secrets, redact_secrets, resolve_file_token
 from producers.config_loader import load_configuration, read_yaml_document
 from producers.planner.outdated import is_extension_loaded
-from producers.scaffold.catalog import load_catalog
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.pairing import NEW_KIND, NO_KIND
 from producers.scaffold.pipeline import Scaffold, build_scaffold
 from producers.scaffold.schema import Schema
 from producers.scaffold.tables import list_tables
-from producers.scaffold.update import merge_configuration, merge_extension, normalize_endpoint
-from producers.sources import close_source, open_configured_source
+from producers.scaffold.update import merge_configuration, merge_extension
+from producers.sources import Source, open_source
 from producers.sources.context import SourceContext
+from producers.sources.object_types import normalize_endpoint
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,26 +80,15 @@ async def update_scaffold(settings: Settings, options: InitOptions, report_progr
     destination = resolve_sync_destination(settings, loaded.config, options.branch)
     token = resolve_file_token(loaded.config, environ=os.environ)
     infrahub = build_infrahub_settings(settings, destination, fallback=token)
-    row_numbers = itertools.count(1)
-
-    def count_row() -> None:
-        report_progress("reading the source", next(row_numbers), None)
-
-    async with open_gateway(infrahub, timeout=infrahub.read_timeout) as gateway:
-        schema = Schema(await gateway.fetch_schema_document())
-        source = open_configured_source(loaded, SourceContext(os.environ), schema.parsed)
-        try:
-            name = loaded.config.source.name
-            inventory = await asyncio.to_thread(Inventory, source, load_catalog(name), count_row)
-            can_extend = options.can_extend and lock.can_extend
-            pairs = await asyncio.to_thread(_choose_pairs, inventory, loaded.config, lock, options.pairs)
-            pairs = {table: _fit_to_schema(kind, schema, can_extend=can_extend) for table, kind in pairs.items()}
-            pairs = {**pairs, **options.pairs}  # As they are, so that a misspelt one is reported.
-            header = {"name": loaded.config.name, "source": {"name": name}, "destination": {"name": "infrahub"}}
-            scaffold = await build_scaffold(header, inventory, schema, gateway, can_extend=can_extend, pairs=pairs)
-            custom_fields = await asyncio.to_thread(list_source_custom_fields, inventory)
-        finally:
-            close_source(source)
+    source_name = loaded.config.source.name
+    source = _open_source(loaded)
+    async with open_both_ends(source, source_name, infrahub, report_progress) as (inventory, schema, gateway):
+        can_extend = options.can_extend and lock.can_extend
+        pairs = await asyncio.to_thread(_choose_pairs, inventory, loaded.config, lock, options.pairs)
+        pairs = {table: _fit_to_schema(kind, schema, can_extend=can_extend) for table, kind in pairs.items()}
+        pairs = {**pairs, **options.pairs}  # As they are, so that a misspelt one is reported.
+        header = {"name": loaded.config.name, "source": {"name": source_name}, "destination": {"name": "infrahub"}}
+        scaffold = await build_scaffold(header, inventory, schema, gateway, can_extend=can_extend, pairs=pairs)
 
         # The files are read only now, because somebody may have edited them while the source was read.
         old = {path: _read_text(path) for path in (extension_file, config_file)}
@@ -112,7 +99,7 @@ async def update_scaffold(settings: Settings, options: InitOptions, report_progr
         is_checked = extension_file not in changed or await check_schema_file(gateway, yaml.safe_load(extension.text))
 
     # The lock comes last. If it stays behind, the next update finds the same changes, and that the files have them.
-    new_lock = _advance_lock(lock, scaffold, custom_fields)
+    new_lock = _advance_lock(lock, scaffold)
     _replace_files(changed if new_lock == earlier else {**changed, get_lock_path(config_file): new_lock.render()})
     return UpdateResult(
         binding=destination.binding,
@@ -130,6 +117,17 @@ def _require_known_source(config: SyncConfiguration) -> None:
             f"init reads only the built-in sources {', '.join(INIT_SOURCES)}, so it cannot update {config.name}.",
             next_action="edit the file by hand",
         )
+
+
+def _open_source(loaded: LoadedConfiguration) -> Source:
+    """Open the source without telling it the entries, so that it also sends the columns that they do not read."""
+    return open_source(
+        loaded.config.source.name,
+        settings=expand_variables(loaded.config.source.settings, os.environ),
+        base_directory=loaded.base_directory,
+        overridden=loaded.source_settings,
+        context=SourceContext(os.environ),
+    )
 
 
 # The existing entries as pairs
@@ -179,7 +177,7 @@ def _fit_to_schema(kind: str, schema: Schema, *, can_extend: bool) -> str:
 # The files
 
 
-def _advance_lock(lock: InitLock, scaffold: Scaffold, custom_fields: Mapping[str, list[str]]) -> InitLock:
+def _advance_lock(lock: InitLock, scaffold: Scaffold) -> InitLock:
     """Return the lock with what has been generated. It forgets nothing, so that what was removed stays away."""
     configuration = scaffold.configuration
     if lock.configuration:
@@ -189,7 +187,7 @@ def _advance_lock(lock: InitLock, scaffold: Scaffold, custom_fields: Mapping[str
         kinds.setdefault(endpoint, {}).update(tables)
     changes = {
         "kinds": kinds,
-        "custom_fields": {**lock.custom_fields, **custom_fields},
+        "custom_fields": {**lock.custom_fields, **scaffold.custom_fields},
         "configuration": configuration,
         "extension": merge_extension(lock.extension, lock.extension, scaffold.extension or "").text,
     }
