@@ -112,8 +112,8 @@ def _update(context: typer.Context, options: InitOptions) -> None:
         print_line(line, _DIFF_STYLES.get(line[0], ""))
     if result.conflicts and not result.had_lock:
         print_warning(f"{get_lock_path(options.config_file)} was missing, so all that the files had counts as yours.")
-    for conflict in result.conflicts:
-        print_warning(conflict)
+    for warning in (*result.conflicts, *result.omissions):
+        print_warning(warning)
     if not result.is_checked:
         print_warning(_NOT_CHECKED)
     print_line("Updated. Review the changes above." if result.diff else "Nothing is new.", "bold")

@@ -40,6 +40,15 @@ from producers.scaffold.twins import prepare_for_twins
 
 
 @dataclass(frozen=True, slots=True)
+class Ends:
+    """The two ends of a sync: the source's rows, and the destination with its schema. Both are only read."""
+
+    inventory: Inventory
+    schema: Schema
+    gateway: InfrahubGateway
+
+
+@dataclass(frozen=True, slots=True)
 class Scaffold:
     """The text of the two files, and what a sync with them would do.
 
@@ -68,21 +77,13 @@ class Scaffold:
 
 
 async def build_scaffold(
-    header: Mapping[str, Any],
-    inventory: Inventory,
-    schema: Schema,
-    gateway: InfrahubGateway,
-    *,
-    can_extend: bool,
-    pairs: Mapping[str, str] | None = None,
+    header: Mapping[str, Any], ends: Ends, *, can_extend: bool, pairs: Mapping[str, str]
 ) -> Scaffold:
     """Return the configuration for a source and a destination. The same rows and schema give the same text.
 
     Args:
         header: The configuration's keys ``name``, ``source`` and ``destination``.
-        inventory: The source.
-        schema: The destination's schema.
-        gateway: The destination. It is only read.
+        ends: The source and the destination.
         can_extend: Whether the configuration may depend on a schema extension.
         pairs: The kinds that the user has chosen, by table. See ``pairing.Overrides``.
 
@@ -91,11 +92,12 @@ async def build_scaffold(
         ConfigurationError: Nothing in the source fits the schema.
         ApplyLedgerError: One of the two cannot be read.
     """
+    inventory, schema, gateway = ends.inventory, ends.schema, ends.gateway
     # Only a kind without objects gets a key, because existing objects might violate it.
     keyless = [kind.kind for kind in schema.kinds if not get_candidate_keys(kind)]
     counts = await InfrahubReader(gateway, schema=schema.parsed).counts(keyless)
     keyable = {kind for kind in keyless if not counts[kind]}
-    draft, extension = await asyncio.to_thread(_draft, inventory, schema, keyable, pairs or {}, can_extend=can_extend)
+    draft, extension = await asyncio.to_thread(_draft, inventory, schema, keyable, pairs, can_extend=can_extend)
     extended = _extend(schema, extension).parsed
 
     # Names do not decide which objects are read, so the draft serves before its twins are qualified.

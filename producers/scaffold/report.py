@@ -87,13 +87,18 @@ class MappingReport:
         sentences = []
         for reason, counts in self.left_out.items():
             sentences.append(f"Left out, because {reason}: {format_counts(counts)}.")
+        return [*sentences, *self.list_unreadable(), *self.losses]
+
+    def list_unreadable(self) -> list[str]:
+        """Return a sentence for each reason why endpoints could not be read."""
+        sentences = []
         # Each message names its own endpoint, but errors with one cause have the same next action.
         groups: dict[str, list[str]] = defaultdict(list)
         for endpoint, error in self.unreadable.items():
             groups[error.next_action].append(endpoint)
         for group in groups.values():
             sentences.append(f"Not counted: {', '.join(group)}. {self.unreadable[group[0]]}")
-        return [*sentences, *self.losses]
+        return sentences
 
 
 def format_counts(counts: Mapping[str, int]) -> str:

@@ -31,7 +31,7 @@ from producers.sources.object_types import normalize_endpoint
 
 _Item = Mapping[str, Any]
 
-_VALUE_KEYS = ("mapping", "static", "reference", "create_only")
+_VALUE_KEYS = ("mapping", "static", "reference", "reference_by", "create_only")
 """The keys of a field that only make sense together."""
 
 _NAMED_LISTS = ("generics", "nodes", "attributes", "relationships", "choices")
@@ -112,7 +112,9 @@ def _index(parent: _Item, section: str, identify: Callable[[_Item], Hashable]) -
 class _ConfigurationMerge(_Merge):
     def _merge(self) -> None:
         root = self._current.root
-        current, base = list(root["schema_mapping"]), self._base.get("schema_mapping", [])
+        # init writes no entry for nested rows or only for peers, so these stand for none of its own.
+        current = [entry for entry in root["schema_mapping"] if entry.get("mapping") and not entry.get("for_each")]
+        base = self._base.get("schema_mapping", [])
         generated = self._generated.root["schema_mapping"]
         in_base, base_in_current = _match_entries(generated, base), _match_entries(base, current)
         own = [entry for index, entry in enumerate(current) if index not in base_in_current.values()]
@@ -214,7 +216,7 @@ def _remove_items(parent: CommentedMap, section: str, items: Sequence[_Item]) ->
 
 def _extend_order(order: CommentedSeq, kinds: Sequence[str], root: _Item) -> None:
     """Add each mapped kind that ``order`` lacks, after all those that precede it in ``kinds``."""
-    mapped = {entry["name"] for entry in root["schema_mapping"]}
+    mapped = {entry["name"] for entry in root["schema_mapping"] if entry.get("mapping")}
     position = 0
     for kind in dict.fromkeys(kinds):
         if kind in mapped and kind not in order:
@@ -224,6 +226,25 @@ def _extend_order(order: CommentedSeq, kinds: Sequence[str], root: _Item) -> Non
 
 
 # The extension
+
+
+def find_malformed_list(definition: _Item) -> str | None:
+    """Return the key of a list in a schema file that is no list of named items, so that it cannot be merged."""
+    extensions = definition.get("extensions") or {}
+    if not isinstance(extensions, Mapping):
+        return "extensions"
+    if extensions and (below := find_malformed_list(extensions)):
+        return f"extensions.{below}"
+    for section in _NAMED_LISTS:
+        items = definition.get(section) or []
+        if not isinstance(items, list):
+            return section
+        for item in items:
+            if not isinstance(item, Mapping) or not (item.get("name") or item.get("kind")):
+                return section
+            if below := find_malformed_list(item):
+                return f"{section}.{_get_name(item)}.{below}"
+    return None
 
 
 class _ExtensionMerge(_Merge):

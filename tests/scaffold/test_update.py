@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import httpx
 import pytest
 import yaml
 
 from ledger.plan.files import DurableFile
 from tests.scaffold.conftest import Row, Trial, choice, dropdown, kind, row
-from tests.support.plans.lab_schema import relationship
+from tests.support.plans.lab_schema import attribute, relationship
+from tests.support.servers.rest_source import RestServer
 
 pytestmark = pytest.mark.slow
 
@@ -199,3 +201,40 @@ def test_plan_names_each_next_step(trial: Trial, cli_database: Path) -> None:
     assert load in plan(3)
     trial.load_extension()
     assert "init --update" not in plan(0)
+
+
+def test_entries_for_peers_and_nested_rows_stay_as_they_are(trial: Trial) -> None:
+    devices = trial.folder / "devices.jsonl"
+    devices.write_text('{"name": "sw1", "members": [{"name": "sw1b"}]}\n')
+    trial.serve_kinds(kind("Site"), kind("Device", attribute("serial", optional=True)))
+    trial.run("init", "--no-extension", "--source", "jsonl", "--source-setting", "directory=.")
+    own = "  - {name: AcmeSite, identifiers: [name]}\n  - name: AcmeDevice\n    mapping: devices\n"
+    own += "    for_each: members\n    identifiers: [name]\n    fields:\n      - {name: name, mapping: name}\n"
+    edit(trial, "schema_mapping:\n", f"order: [AcmeDevice]\nschema_mapping:\n{own}")
+    devices.write_text('{"name": "sw1", "serial": "A1", "members": [{"name": "sw1b", "serial": "B1"}]}\n')
+    (trial.folder / "sites.jsonl").write_text('{"name": "AMS"}\n')
+    output = trial.run(*UPDATE)
+
+    assert "sites is left out, because the entry of AcmeSite only describes peers." in output
+    assert f"order: [AcmeDevice]\nschema_mapping:\n{own}" in trial.read()
+    assert trial.list_creates("AcmeDevice") == {"sw1": {"serial": "A1"}, "sw1b": {}}
+
+
+def test_unreadable_endpoint_stops_the_update_if_it_is_mapped(trial: Trial, monkeypatch: pytest.MonkeyPatch) -> None:
+    start(trial)
+    respond, forbidden = RestServer.respond, ["tenants"]
+
+    def forbid(server: RestServer, request: httpx.Request) -> httpx.Response:
+        is_forbidden = any(name in request.url.path for name in forbidden)
+        return httpx.Response(403, json={}) if is_forbidden else respond(server, request)
+
+    monkeypatch.setattr(RestServer, "respond", forbid)
+    assert "Not counted: tenancy.tenants" in trial.run(*UPDATE)
+    forbidden.append("sites")
+    assert "dcim/sites" in trial.run(*UPDATE, code=3)
+
+
+def test_item_of_the_extension_without_a_name_is_refused(trial: Trial) -> None:
+    start(trial)
+    edit(trial, "- {name: rank, kind: Text, optional: true}", "- rank", "schema-extension.yml")
+    assert "extensions.nodes.AcmeDevice.attributes is not a list of items" in trial.run(*UPDATE, code=1)

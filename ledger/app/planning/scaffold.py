@@ -19,7 +19,7 @@ from ledger.app.settings import Settings
 from ledger.core.binding import DestinationBinding
 from ledger.core.connection import FILE_SETTINGS
 from ledger.core.errors import ConfigurationError, UsageError
-from ledger.infrahub.gateway import InfrahubGateway, open_gateway
+from ledger.infrahub.gateway import open_gateway
 from ledger.infrahub.reader import InfrahubReader
 from ledger.infrahub.server import check_schema_file
 from ledger.infrahub.settings import InfrahubSettings
@@ -30,7 +30,7 @@ from producers.config.settings import find_secret_settings
 from producers.planner.extract.mapping import CompiledMapping
 from producers.scaffold.catalog import KNOWN_SOURCES, load_catalog
 from producers.scaffold.inventory import Inventory
-from producers.scaffold.pipeline import Scaffold, build_scaffold
+from producers.scaffold.pipeline import Ends, Scaffold, build_scaffold
 from producers.scaffold.report import MappingReport, build_report, read_objects
 from producers.scaffold.schema import Schema
 from producers.sources import Source, close_source, get_location, open_source
@@ -82,15 +82,13 @@ async def write_scaffold(settings: Settings, options: InitOptions, report_progre
     destination = select_destination(settings, options.url, options.branch)
     infrahub = build_infrahub_settings(settings, destination)
     source = _open_source(options)
-    async with open_both_ends(source, options.source, infrahub, report_progress) as (inventory, schema, gateway):
+    async with open_both_ends(source, options.source, infrahub, report_progress) as ends:
         header = _build_header(options, source, destination.binding)
-        scaffold = await build_scaffold(
-            header, inventory, schema, gateway, can_extend=options.can_extend, pairs=options.pairs
-        )
+        scaffold = await build_scaffold(header, ends, can_extend=options.can_extend, pairs=options.pairs)
         is_checked = False
         if scaffold.extension is not None:
             _require_no_other_extension(extension_file, scaffold.extension)
-            is_checked = await check_schema_file(gateway, yaml.safe_load(scaffold.extension))
+            is_checked = await check_schema_file(ends.gateway, yaml.safe_load(scaffold.extension))
 
     # The configuration comes last, because it would block the next attempt if the extension could not be written.
     if scaffold.extension is not None:
@@ -111,8 +109,8 @@ async def write_scaffold(settings: Settings, options: InitOptions, report_progre
 @asynccontextmanager
 async def open_both_ends(
     source: Source, source_name: str, infrahub: InfrahubSettings, report_progress: ProgressCallback
-) -> AsyncIterator[tuple[Inventory, Schema, InfrahubGateway]]:
-    """Yield what scaffolding reads: the source's rows, and the destination with its schema. Both are closed on exit.
+) -> AsyncIterator[Ends]:
+    """Yield the source and the destination as scaffolding reads them, and close both on exit.
 
     Raises:
         ApplyLedgerError: The source or the destination cannot be read.
@@ -126,7 +124,7 @@ async def open_both_ends(
         async with open_gateway(infrahub, timeout=infrahub.read_timeout) as gateway:
             schema = Schema(await gateway.fetch_schema_document())
             inventory = await asyncio.to_thread(Inventory, source, load_catalog(source_name), count_row)
-            yield inventory, schema, gateway
+            yield Ends(inventory, schema, gateway)
     finally:
         close_source(source)
 

@@ -20,6 +20,7 @@ from ledger.app.planning.scaffold import InitOptions, open_both_ends
 from ledger.app.settings import Settings
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError, UsageError
+from ledger.core.text import escape_text
 from ledger.infrahub.server import check_schema_file
 from ledger.plan.files import DurableFile, translate_write_errors
 from producers.config.generated import EXTENSION_FILE, INIT_SOURCES, InitLock, get_lock_path, read_lock
@@ -29,10 +30,10 @@ from producers.config_loader import load_configuration, read_yaml_document
 from producers.planner.outdated import is_extension_loaded
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.pairing import NEW_KIND, NO_KIND
-from producers.scaffold.pipeline import Scaffold, build_scaffold
+from producers.scaffold.pipeline import Ends, Scaffold, build_scaffold
 from producers.scaffold.schema import Schema
 from producers.scaffold.tables import list_tables
-from producers.scaffold.update import merge_configuration, merge_extension
+from producers.scaffold.update import find_malformed_list, merge_configuration, merge_extension
 from producers.sources import Source, open_source
 from producers.sources.context import SourceContext
 from producers.sources.object_types import normalize_endpoint
@@ -47,6 +48,7 @@ class UpdateResult:
         conflicts: A sentence for each edit that has kept a change out.
         extension_file: The extension, if Infrahub has yet to load it.
         is_checked: False if Infrahub could not check the changes to the extension.
+        omissions: A sentence for each table that the update had to leave out.
         had_lock: Whether the user's edits could be told from what ``init`` wrote.
     """
 
@@ -55,6 +57,7 @@ class UpdateResult:
     conflicts: Sequence[str]
     extension_file: Path | None
     is_checked: bool
+    omissions: Sequence[str]
     had_lock: bool
 
 
@@ -71,8 +74,7 @@ async def update_scaffold(settings: Settings, options: InitOptions, report_progr
     config_file, extension_file = options.config_file, options.config_file.with_name(EXTENSION_FILE)
     loaded = load_configuration(config_file, source_settings=options.settings)
     _require_known_source(loaded.config)
-    if extension_file.exists():
-        read_yaml_document(extension_file)  # Fails early, and with the line.
+    _require_valid_extension(extension_file)
     earlier = read_lock(config_file)
     lock = earlier or InitLock(can_extend=options.can_extend)
     lock = lock.model_copy(update={"pairs": {**lock.pairs, **options.pairs}})
@@ -80,15 +82,8 @@ async def update_scaffold(settings: Settings, options: InitOptions, report_progr
     destination = resolve_sync_destination(settings, loaded.config, options.branch)
     token = resolve_file_token(loaded.config, environ=os.environ)
     infrahub = build_infrahub_settings(settings, destination, fallback=token)
-    source_name = loaded.config.source.name
-    source = _open_source(loaded)
-    async with open_both_ends(source, source_name, infrahub, report_progress) as (inventory, schema, gateway):
-        can_extend = options.can_extend and lock.can_extend
-        pairs = await asyncio.to_thread(_choose_pairs, inventory, loaded.config, lock, options.pairs)
-        pairs = {table: _fit_to_schema(kind, schema, can_extend=can_extend) for table, kind in pairs.items()}
-        pairs = {**pairs, **options.pairs}  # As they are, so that a misspelt one is reported.
-        header = {"name": loaded.config.name, "source": {"name": source_name}, "destination": {"name": "infrahub"}}
-        scaffold = await build_scaffold(header, inventory, schema, gateway, can_extend=can_extend, pairs=pairs)
+    async with open_both_ends(_open_source(loaded), loaded.config.source.name, infrahub, report_progress) as ends:
+        scaffold, omissions = await _scaffold_again(ends, loaded.config, lock, options)
 
         # The files are read only now, because somebody may have edited them while the source was read.
         old = {path: _read_text(path) for path in (extension_file, config_file)}
@@ -96,7 +91,9 @@ async def update_scaffold(settings: Settings, options: InitOptions, report_progr
         configuration = merge_configuration(old[config_file], lock.configuration, scaffold.configuration)
         new = {extension_file: extension.text, config_file: configuration.text}
         changed = {path: text for path, text in new.items() if text != old[path]}
-        is_checked = extension_file not in changed or await check_schema_file(gateway, yaml.safe_load(extension.text))
+        is_checked = True
+        if extension_file in changed:
+            is_checked = await check_schema_file(ends.gateway, yaml.safe_load(extension.text))
 
     # The lock comes last. If it stays behind, the next update finds the same changes, and that the files have them.
     new_lock = _advance_lock(lock, scaffold)
@@ -105,8 +102,9 @@ async def update_scaffold(settings: Settings, options: InitOptions, report_progr
         binding=destination.binding,
         diff="".join(_build_diff(path, old[path], text, loaded) for path, text in reversed(changed.items())),
         conflicts=[*configuration.conflicts, *extension.conflicts],
-        extension_file=None if is_extension_loaded(extension_file, schema.parsed) else extension_file,
+        extension_file=None if is_extension_loaded(extension_file, ends.schema.parsed) else extension_file,
         is_checked=is_checked,
+        omissions=omissions,
         had_lock=earlier is not None,
     )
 
@@ -116,6 +114,15 @@ def _require_known_source(config: SyncConfiguration) -> None:
         raise ConfigurationError(
             f"init reads only the built-in sources {', '.join(INIT_SOURCES)}, so it cannot update {config.name}.",
             next_action="edit the file by hand",
+        )
+
+
+def _require_valid_extension(path: Path) -> None:
+    key = find_malformed_list(read_yaml_document(path)) if path.exists() else None
+    if key is not None:
+        raise ConfigurationError(
+            f"In {path}, {escape_text(key)} is not a list of items that each have a name or a kind.",
+            next_action="correct the file, or restore it from version control",
         )
 
 
@@ -130,6 +137,36 @@ def _open_source(loaded: LoadedConfiguration) -> Source:
     )
 
 
+async def _scaffold_again(
+    ends: Ends, config: SyncConfiguration, lock: InitLock, options: InitOptions
+) -> tuple[Scaffold, list[str]]:
+    """Return what ``init`` would write today with the pairs that the file has, and what it has to leave out."""
+    can_extend = options.can_extend and lock.can_extend
+    chosen = await asyncio.to_thread(_choose_pairs, ends.inventory, config, lock, options.pairs)
+    pairs = {table: _fit_to_schema(kind, ends.schema, can_extend=can_extend) for table, kind in chosen.items()}
+    pairs |= options.pairs  # As they are, so that a misspelt one is reported.
+    header = {"name": config.name, "source": {"name": config.source.name}, "destination": {"name": "infrahub"}}
+    scaffold = await build_scaffold(header, ends, can_extend=can_extend, pairs=pairs)
+
+    omissions = []
+    peer_kinds = {entry.name for entry in config.schema_mapping if config.is_peer_entry(entry)}
+    while blocked := [pair for pair in scaffold.pairs if pair.kind.kind in peer_kinds]:
+        for pair in blocked:
+            pairs[pair.table.name] = NO_KIND
+            omissions.append(
+                f"{pair.table.endpoint} is left out, because the entry of {pair.kind.kind} only describes peers. "
+                "To map it, remove that entry and update again."
+            )
+        scaffold = await build_scaffold(header, ends, can_extend=can_extend, pairs=pairs)
+
+    # Without these rows, the links to them would look unmappable, and the update would narrow their expressions.
+    mapped = {ends.inventory.find_name(entry.mapping or "") for entry in config.schema_mapping}
+    for endpoint, error in ends.inventory.unreadable.items():
+        if endpoint in mapped:
+            raise error
+    return scaffold, [*omissions, *scaffold.report.list_unreadable()]
+
+
 # The existing entries as pairs
 
 
@@ -137,7 +174,10 @@ def _choose_pairs(
     inventory: Inventory, config: SyncConfiguration, lock: InitLock, requested: Mapping[str, str]
 ) -> dict[str, str]:
     """Return the kind of each table that has an entry, and ``NO_KIND`` for each one whose entry was removed."""
-    entries = {(normalize_endpoint(entry.mapping or ""), entry.name) for entry in config.schema_mapping}
+    entries = set()
+    for entry in config.schema_mapping:
+        if entry.mapping and not entry.for_each:  # The items of a nested list are not the table's rows.
+            entries.add((normalize_endpoint(entry.mapping), entry.name))
     generated = yaml.safe_load(lock.configuration)["schema_mapping"] if lock.configuration else ()
     own_entries = entries - {(normalize_endpoint(entry["mapping"]), entry["name"]) for entry in generated}
     tables = list_tables(inventory)
