@@ -30,7 +30,9 @@ from producers.errors import InvalidRowError
 
 FILTER_ENTRY_POINT_GROUP = "apply_ledger.jinja_filters"
 ROW_VARIABLE = "row"
-_ROW_VARIABLES = (ROW_VARIABLE, "_row")
+UNAMBIGUOUS_ROW_VARIABLE = "_row"
+_ROW_VARIABLES = (ROW_VARIABLE, UNAMBIGUOUS_ROW_VARIABLE)
+_JINJA_WORDS = ("and", "else", "false", "if", "in", "is", "none", "not", "or", "self", "true")
 
 
 def _join_output(values: Iterable[Any]) -> Any:
@@ -190,6 +192,11 @@ def apply_transforms(transforms: tuple[CompiledTransform, ...], row: Mapping[str
             ) from exc
         changed[transform.field] = result
     return changed
+
+
+def is_variable(column: str) -> bool:
+    """Return whether an expression can read a column by its bare name."""
+    return column.isidentifier() and column.lower() not in _JINJA_WORDS
 
 
 # What an expression reads, as far as its text shows

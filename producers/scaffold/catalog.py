@@ -20,7 +20,8 @@ KNOWN_SOURCES = ("netbox", "nautobot")
 ColumnType = Literal["text", "longtext", "integer", "decimal", "boolean", "datetime", "url", "json", "host", "network"]
 
 _SECRET = re.compile(
-    r"pass(word|wd|phrase)|secret|token|credential|(?<![a-z])(psk|pwd|pass|pin)(?![a-z])|snmp.*community"
+    r"pass(word|wd|phrase)|secret|token|credential|(?<![a-z])(psk|pwd|pass|pin)(?![a-z])"
+    r"|snmp.*community|(?<![a-z])r[ow].?community|community.?string|snmp.?r[ow]$|(bgp|ospf|isis|auth).?md5"
     r"|(auth|api|access|private|shared|encryption|licen[cs]e|md5).?key|(?<![a-z])keys?$|plaintext|ciphertext"
 )
 
@@ -66,7 +67,8 @@ class Column(_Data):
         fractional: Whether a number can have a fraction.
         sparse: Whether some rows lack it altogether.
         guess: What the value is, if it is only a guess.
-        custom_type, label: The type and label of a custom field.
+        custom_type: The type of a custom field.
+        label: What people call it, if the name of its field cannot show that.
     """
 
     name: str

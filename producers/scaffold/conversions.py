@@ -97,7 +97,7 @@ def _name_peers(candidate: Candidate) -> Expression:
     sample = find_sample_peer(candidate.inventory, candidate.entry, candidate.column)
     keys = ("slug", *_PEER_NAMES) if candidate.attribute.choices is not None else _PEER_NAMES
     key = next((key for key in keys if key in sample), "display")
-    return Expression.parse(f"{link.text}.{key}" if link.is_path else f"{link} and {link}.{key}")
+    return link.get_key(key)
 
 
 def find_sample_peer(inventory: Inventory, entry: DraftEntry, column: Column) -> Any:

@@ -21,17 +21,18 @@ from typing import Any
 
 from ledger.core.errors import ApplyLedgerError
 from producers.config.model import EntryTable, SyncConfiguration
-from producers.config.paths import get_path_value
+from producers.config.paths import find_keys, get_path_value, split_path
 from producers.config.transforms import CompiledTransform, apply_transforms, can_see_whole_row, find_transform_paths
 from producers.planner.extract.mapping import CompiledMapping, EntryMapping, FieldMapping
 from producers.planner.extract.records import SourceRecord
 from producers.planner.extract.references import PlainValues, Reference, RowId, parse_references
 from producers.planner.model import ComputedPlan
-from producers.scaffold.catalog import Catalog
-from producers.scaffold.draft import Row, has_data
+from producers.scaffold.draft import Row, has_data, list_cells
+from producers.scaffold.inventory import Inventory
+from producers.sources.context import resolve_path
 
 ColumnPath = tuple[str, ...]
-"""A column's name or, for a custom field, ``("custom_fields", name)``."""
+"""The keys that lead to a value: a column's name, ``("custom_fields", name)``, or those of a nested CSV column."""
 
 _CUSTOM_FIELDS = "custom_fields"
 _ANY_COLUMN: ColumnPath = ()
@@ -68,10 +69,16 @@ class Delivery:
 
 @dataclass(frozen=True, slots=True)
 class _Reader:
-    """A field, and those transforms of its entry that it needs."""
+    """A field, the paths in a row of the endpoint that it reads, and those transforms of its entry that it needs."""
 
     mapped: FieldMapping
+    paths: frozenset[ColumnPath]
     transforms: tuple[CompiledTransform, ...]
+
+    def reads(self, column: ColumnPath) -> bool:
+        """Return whether a path leads into a column, or to an object around it. A column's name may have dots."""
+        parts = split_path(".".join(column))
+        return any(path[: len(parts)] == parts or path == column[: len(path)] for path in self.paths)
 
     def evaluate(self, row: Row) -> Any:
         return get_path_value(apply_transforms(self.transforms, row), self.mapped.path)
@@ -81,10 +88,11 @@ class DeliveryCounter:
     """Compares rows with what a plan makes of their records, and adds the result to ``delivery``."""
 
     def __init__(
-        self, config: SyncConfiguration, mapping: CompiledMapping, computed: ComputedPlan, catalog: Catalog
+        self, config: SyncConfiguration, mapping: CompiledMapping, computed: ComputedPlan, inventory: Inventory
     ) -> None:
         self.delivery = Delivery()
-        self._is_counted = cache(catalog.is_counted)
+        self._is_counted = cache(inventory.catalog.is_counted)
+        self._has_cells = inventory.yields_text
         self._problems = computed.problems
         self._planned = {row.record: row for row in computed.matches.rows}
         self._arriving_ids = {
@@ -95,8 +103,9 @@ class DeliveryCounter:
             self._identify(record): record for record in self._planned if record.entry.merges_duplicates
         }
         self._readers = {
-            entry.index: _index_readers(entry, config.schema_mapping[entry.index]) for entry in mapping.entries
+            entry.index: _list_readers(entry, config.schema_mapping[entry.index]) for entry in mapping.entries
         }
+        self._find_readers = cache(self._select_readers)
 
     def count(self, endpoint: str, row: Row, records: Sequence[SourceRecord]) -> None:
         """Count the values of a row. ``records`` is empty if the row does not arrive."""
@@ -108,9 +117,18 @@ class DeliveryCounter:
             if not records:
                 continue
 
-            readers = [(record, reader) for record in records for reader in self._find_readers(record, column)]
+            readers, items = [], []
+            for record in records:
+                found = self._find_readers(record.entry.index, column)
+                if not record.entry.for_each:
+                    readers += [(record, reader) for reader in found]
+                elif found:
+                    items.append(record)
             filled = [(record, reader) for record, reader in readers if self._is_filled(record, reader.mapped)]
-            if peers:
+            if items and not filled:  # A nested list counts as one value, which is delivered if no item has a problem.
+                is_delivered = not any(map(self._problems.is_skipped, items))
+                delivery.links.arriving += len(peers) if is_delivered else 0
+            elif peers:
                 linked = [peer for peer in peers if any(self._holds(*item, peer, row, column) for item in filled)]
                 delivery.links.arriving += len(linked)
                 is_delivered = len(linked) == len(peers)
@@ -120,20 +138,22 @@ class DeliveryCounter:
             if is_delivered:
                 delivery.values.arriving += 1
             else:
-                losses = delivery.discarded if readers else delivery.unmapped
+                losses = delivery.discarded if readers or items else delivery.unmapped
                 losses[endpoint][".".join(column)] += 1
 
     def _list_values(self, endpoint: str, row: Row) -> Iterator[tuple[ColumnPath, Any]]:
+        if self._has_cells:
+            cells = list_cells(row)
+            yield from ((path, cell) for path, cell in cells if _is_set(cell) and self._is_counted(endpoint, path[0]))
+            return
         for name, value in row.items():
             if name == _CUSTOM_FIELDS and isinstance(value, Mapping):
                 yield from (((name, key), item) for key, item in value.items() if _is_set(item))
             elif _is_set(value) and self._is_counted(endpoint, name):
                 yield (name,), value
 
-    def _find_readers(self, record: SourceRecord, column: ColumnPath) -> list[_Reader]:
-        readers = self._readers[record.entry.index]
-        paths = dict.fromkeys([column, column[:1], _ANY_COLUMN])
-        return [reader for path in paths for reader in readers.get(path, ())]
+    def _select_readers(self, entry_index: int, column: ColumnPath) -> list[_Reader]:
+        return [reader for reader in self._readers[entry_index] if reader.reads(column)]
 
     def _is_filled(self, record: SourceRecord, mapped: FieldMapping) -> bool:
         if record.entry.merges_duplicates and self._is_overruled(record, mapped):
@@ -206,42 +226,40 @@ def _is_name_of(value: Any, peer: Row) -> bool:
 # The mapping's side
 
 
-def _index_readers(entry: EntryMapping, table: EntryTable) -> dict[ColumnPath, list[_Reader]]:
-    """Return the fields that read each column, directly or through transforms."""
-    # For the result of each transform so far: the columns behind it, and the positions of the transforms that it needs.
+def _list_readers(entry: EntryMapping, table: EntryTable) -> list[_Reader]:
+    """Return the fields of an entry that read the row, directly or through transforms."""
+    # For the result of each transform so far: the paths behind it, and the positions of the transforms that it needs.
     origins: dict[str, tuple[set[ColumnPath], set[int]]] = {}
 
     def trace(path: ColumnPath) -> tuple[set[ColumnPath], set[int]]:
-        column = path[:2] if path[0] == _CUSTOM_FIELDS else path[:1]
-        return origins.get(path[0], ({column}, set()))
+        resolved = resolve_path(table, path)  # It is empty for ``_parent``, which is a link and no column.
+        return origins.get(path[0], ({resolved} if resolved else set(), set()))
 
     for position, transform in enumerate(table.transforms):
-        columns, positions = set(), {position}
+        paths, positions = set(), {position}
         if can_see_whole_row(transform):
-            columns, positions = {_ANY_COLUMN}, set(range(position + 1))
-        paths = find_transform_paths(transform)
-        if any(path[0] == _CUSTOM_FIELDS and len(path) > 1 for path in paths):
-            paths -= {(_CUSTOM_FIELDS,)}  # It is only the start of those paths.
-        for further_columns, further_positions in map(trace, paths):
-            columns |= further_columns
+            paths, positions = {resolve_path(table, _ANY_COLUMN)}, set(range(position + 1))
+        named = find_transform_paths(transform)
+        starts = {path[:length] for path in named for length in range(1, len(path))}  # Such as ``custom_fields``.
+        for further_paths, further_positions in map(trace, named - starts):
+            paths |= further_paths
             positions |= further_positions
-        origins[transform.field] = (columns, positions)
+        origins[transform.field] = (paths, positions)
 
-    readers: dict[ColumnPath, list[_Reader]] = defaultdict(list)
+    readers = []
     for mapped in entry.fields:
-        if mapped.is_static:
-            continue
-        columns, positions = trace(mapped.path)
-        transforms = tuple(entry.transforms[position] for position in sorted(positions))
-        for column in columns:
-            readers[column].append(_Reader(mapped, transforms))
+        if not mapped.is_static:
+            paths, positions = trace(mapped.path)
+            transforms = tuple(entry.transforms[position] for position in sorted(positions))
+            readers.append(_Reader(mapped, frozenset(paths), transforms))
     return readers
 
 
 def _depends_on(reader: _Reader, row: Row, column: ColumnPath) -> bool:
     """Return whether a field that reads a column would be different without its value."""
     if not reader.transforms:
-        return True
+        keys = find_keys(row, reader.mapped.path)  # The path ``site.name`` may mean a column beside ``site``.
+        return keys is None or keys[0] == column[0]
     result = reader.evaluate(row)
     if result == get_path_value(row, column):  # As for most values, which saves a second evaluation.
         return True

@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from ledger.core.schema import Kind
 from ledger.plan.keys import get_candidate_keys
 from producers.config.filters import compile_filter
-from producers.config.model import FilterTable, TransformTable
-from producers.config.paths import ABSENT, get_path_value
-from producers.config.transforms import apply_transforms, compile_transform
+from producers.config.model import FilterTable, ReferenceBy, TransformTable
+from producers.config.paths import ABSENT, ColumnPath, get_path_value
+from producers.config.transforms import UNAMBIGUOUS_ROW_VARIABLE, apply_transforms, compile_transform, is_variable
 from producers.scaffold.catalog import Column, Table
 
 Row = Mapping[str, Any]
@@ -24,11 +24,14 @@ class UnmappableError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Expression:
-    """A dotted path in a row, or a Jinja expression without its braces. Some rows lack a sparse path's column."""
+    """A dotted path in a row, or a Jinja expression without its braces.
+
+    A path ``needs_lookup`` if its column is no variable in Jinja: it has a name like ``Serial No.``, or rows lack it.
+    """
 
     text: str
     is_path: bool = False
-    is_sparse: bool = False
+    needs_lookup: bool = False
 
     @classmethod
     def parse(cls, text: str) -> Expression:
@@ -38,12 +41,21 @@ class Expression:
     @classmethod
     def from_column(cls, column: Column) -> Expression:
         """Return the value of a column."""
-        if column.value:
+        if column.custom_type:
+            return cls(column.value, is_path=True)
+        if column.value not in ("", f"{column.name}.value"):  # The catalog computes it.
             return cls.parse(column.value)
-        return cls(column.name, is_path=True, is_sparse=column.sparse)
+        needs_lookup = column.sparse or not is_variable(column.name)
+        return cls(column.value or column.name, is_path=True, needs_lookup=needs_lookup)
+
+    def get_key(self, key: str) -> Expression:
+        """Return the value at a key of this one, which is an object or null."""
+        if self.is_path:
+            return replace(self, text=f"{self.text}.{key}")
+        return Expression(f"{self} and {self}.{key}")
 
     def __str__(self) -> str:
-        """Return Jinja that can be a part of another expression, or raise ``UnmappableError``."""
+        """Return Jinja that can be a part of another expression."""
         guard, operand = self.split_guard()
         return f"({guard}{operand})" if guard else operand
 
@@ -51,11 +63,10 @@ class Expression:
         """Return ``("site and ", "site.name")`` for ``site.name``. Unlike a path, Jinja fails below a null."""
         if not self.is_path:
             return "", f"({self.text})"
-        column, *keys = self.text.split(".")
-        if not column.isidentifier():
-            raise UnmappableError("it needs a transform, which cannot read a column of that name")
+        if self.needs_lookup:
+            return "", f"{UNAMBIGUOUS_ROW_VARIABLE}.get({self.text!r})"
+        operand, *keys = self.text.split(".")
         guard = ""
-        operand = f"({column} | default(none))" if self.is_sparse else column
         for key in keys:
             is_never_null = operand == "custom_fields"
             if not is_never_null:
@@ -103,6 +114,7 @@ class Field:
         peers: The endpoints of a link whose peers all arrive.
         is_relaxed: Whether the extension must make a mandatory relationship optional.
         reference: The kind of a relationship's peers.
+        reference_by: What its plain values are, unless a sync would assume that anyway.
         comments: What the reader of the file should know, such as a guess.
         new_choices: The choices that the extension must add to the attribute.
         qualify: Whether twins get qualified names, or the expression for such a name.
@@ -112,6 +124,7 @@ class Field:
     value: Expression | Constant
     column: Column | None = None
     reference: str | None = None
+    reference_by: ReferenceBy | None = None
     comments: list[str] = field(default_factory=list)
     new_choices: Sequence[str] = ()
     qualify: Expression | bool = False
@@ -134,6 +147,7 @@ class DraftEntry:
     filters: list[FilterTable] = field(default_factory=list)
     fields: dict[str, Field] = field(default_factory=dict)
     identifiers: tuple[str, ...] = ()
+    id_columns: tuple[str, ...] = ()
     merges_duplicates: bool = False
     comments: list[str] = field(default_factory=list)
     is_derived: bool = False
@@ -161,6 +175,15 @@ class DraftEntry:
     def is_filled(self, name: str) -> bool:
         """Return whether a field is mapped, and has data in every row."""
         return name in self.fields and all(map(has_data, self.evaluate(name)))
+
+
+def list_cells(row: Row) -> Iterator[tuple[ColumnPath, Any]]:
+    """Yield the cells of a CSV row, which has a column such as ``mgmt.ip`` nested. A peer with an id stays whole."""
+    for name, value in row.items():
+        if isinstance(value, Mapping) and "id" not in value:
+            yield from (((name, *path), cell) for path, cell in list_cells(value))
+        else:
+            yield (name,), value
 
 
 def has_data(value: Any) -> bool:

@@ -211,6 +211,8 @@ def draft_entries(inventory: Inventory, pairs: Sequence[Pair], schema: Schema, *
         except UnmappableError as reason:
             reasons.setdefault(pair.table.endpoint, []).append(str(reason))
         else:
+            if inventory.has_repeated_ids(pair.table.endpoint):
+                _replace_row_ids(entry, derived)
             entries += [*derived, entry]
             mappable.append(pair)
     if not reasons:
@@ -229,6 +231,13 @@ def _fill_entry(entry: DraftEntry, attributes: AttributeMapper, links: LinkMappe
     derived = links.map_relationships(entry)
     attributes.fill_mandatory(entry)
     return derived
+
+
+def _replace_row_ids(entry: DraftEntry, derived: Sequence[DraftEntry]) -> None:
+    """Identify the rows by the columns of their key. A sync would refuse the endpoint if any entry read ``id``."""
+    columns = [entry.fields[name].column for name in entry.identifiers]
+    for reader in (entry, *derived):
+        reader.id_columns = tuple(dict.fromkeys(column.name for column in columns if column is not None))
 
 
 def _start_entry(inventory: Inventory, pair: Pair, pairs: Sequence[Pair]) -> DraftEntry:

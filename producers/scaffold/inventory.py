@@ -7,6 +7,7 @@ from functools import cached_property
 
 from ledger.core.errors import ConfigurationError
 from producers.errors import SourceUnreadableError
+from producers.planner.extract.references import format_row_id
 from producers.scaffold.catalog import Catalog
 from producers.scaffold.draft import Row
 from producers.scaffold.openapi import ApiDescription
@@ -72,6 +73,11 @@ class Inventory:
         except SourceUnreadableError as error:
             self.unreadable[endpoint] = error
             return []
+
+    def has_repeated_ids(self, endpoint: str) -> bool:
+        """Return whether the column ``id`` is no row id. In a file of VLANs, it may be their number."""
+        ids = [row_id for row in self.read(endpoint) if (row_id := format_row_id(row.get("id")))]
+        return len(set(ids)) < len(ids)
 
     @cached_property
     def description(self) -> ApiDescription:

@@ -2,7 +2,7 @@
 
 A relationship takes the links that have its name and whose peers are mapped to a kind that it allows. A device's
 ``location``, for example, becomes ``rack or location or site``: the catalog lists links from the narrowest to the
-widest, and the first with a peer wins. In a file, a column of text can name the peer instead.
+widest, and the first with a peer wins. In a file, a column has the peer's name or id instead.
 
 If the relationship is mandatory and some rows can have no peer, the extension makes it optional. Where that is not
 possible, those rows get a placeholder, or are left out.
@@ -13,13 +13,16 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from itertools import chain
 from typing import Any
 
 from ledger.core.schema import Kind, Relationship
 from ledger.plan.keys import get_candidate_keys, is_unique_by
 from producers.config.model import FilterTable
 from producers.config.paths import ABSENT, get_path_value
-from producers.scaffold.catalog import Column, find_synonyms
+from producers.planner.extract.cells import parse_list_cell
+from producers.planner.extract.references import format_row_id
+from producers.scaffold.catalog import Column, find_synonyms, stem
 from producers.scaffold.derived import Deriver, link_to_placeholder
 from producers.scaffold.draft import DraftEntry, Expression, Field, UnmappableError, has_data
 from producers.scaffold.naming import name_content_type, name_field_for_peer
@@ -42,6 +45,19 @@ class _Link:
     endpoints: frozenset[str]
     types: list[str] | None = None
     guess: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class _Matches:
+    """How many distinct values of a file's column are the id of a peer's row, and how many are in a peer's key."""
+
+    ids: int
+    keys: int
+
+    @property
+    def are_ids(self) -> bool:
+        """Whether ids clearly prevail. Any small number is some row's id, so one unknown VLAN must not decide it."""
+        return self.ids > 2 * self.keys
 
 
 class LinkMapper:
@@ -174,23 +190,65 @@ class LinkMapper:
     def _map_by_name(self, entry: DraftEntry, relationship: Relationship) -> list[DraftEntry]:
         """Map a column that has a relationship's name. If no table has its peers, return the entries that make them."""
         kind, columns = entry.kind, entry.table.columns
-        column = next((item for item in columns if self._schema.is_named_after(item, kind, relationship.name)), None)
-        if column is None:
+        named = [item for item in columns if self._schema.is_named_after(item, kind, relationship.name)]
+        if not named:
+            self._map_id_column(entry, relationship)
             return []
+        column = named[0]
         value = Expression.from_column(column)
+        matches = self._count_matches(entry, relationship, column)
+        if matches.are_ids:
+            _link_by_id(entry, relationship, column, matches)
+            return []
         sample = next(filter(has_data, value.evaluate(entry.rows)), "")
         holds_names = isinstance(sample[0] if isinstance(sample, list) else sample, str)  # As opposed to ids.
         has_table = self._has_mapped_peers(relationship)
 
+        if not holds_names and not has_table:
+            return []
+        field = entry.fields[relationship.name] = Field(relationship.name, value, column, reference=relationship.peer)
+        if matches.keys and not holds_names:  # A sync might take a number for an id.
+            field.reference_by = "key"
+        if matches.ids >= matches.keys > 0:
+            field.comments.append(f"Guess: {column.name} holds keys. If it holds row ids, set reference_by: id.")
+
         peer = self._schema.parsed.node(relationship.peer)  # None for a generic.
         if holds_names and peer is not None and relationship.cardinality == "one":
-            is_bare_name = isinstance(sample, str) and "__" not in sample
-            identity = _complete_identity(entry, peer, column) if is_bare_name else value
-            entry.fields[relationship.name] = Field(relationship.name, identity, column, reference=relationship.peer)
-            return [] if has_table else self._derive_named_peers(entry, peer, column)
-        if holds_names or has_table:
-            entry.fields[relationship.name] = Field(relationship.name, value, column, reference=relationship.peer)
+            if isinstance(sample, str) and "__" not in sample:
+                field.value = _complete_identity(entry, peer, column)
+            if not has_table:
+                return self._derive_named_peers(entry, peer, column)
         return []
+
+    def _map_id_column(self, entry: DraftEntry, relationship: Relationship) -> None:
+        """Map a column such as ``rack_id``, if it holds the ids of the peers' rows rather than their keys."""
+        for column in entry.table.columns:
+            if stem(column.name) == stem(f"{relationship.name}_id") and not column.derived:
+                matches = self._count_matches(entry, relationship, column)
+                if matches.are_ids:
+                    _link_by_id(entry, relationship, column, matches)
+
+    def _count_matches(self, entry: DraftEntry, relationship: Relationship, column: Column) -> _Matches:
+        values = set()
+        for value in Expression.from_column(column).evaluate(entry.rows):
+            is_list_cell = isinstance(value, str) and relationship.cardinality == "many"
+            items = parse_list_cell(value) if is_list_cell else value
+            values.update(map(format_row_id, items if isinstance(items, list) else [items]))
+        values.discard(None)
+
+        ids: set[str | None] = set()
+        keys: set[str | None] = set()
+        allowed = self._schema.parsed.concrete_kinds(relationship.peer)
+        for peers in chain.from_iterable(self._entries_by_endpoint.values()):
+            if peers.kind.kind not in allowed:
+                continue
+            if any(item.value == "id" for item in peers.table.columns):  # Each row has its own.
+                ids.update(format_row_id(row["id"]) for row in peers.rows)
+            for name in peers.key_fields.intersection(peers.kind.attributes):
+                for item in peers.table.columns:
+                    if self._schema.is_named_after(item, peers.kind, name):
+                        keys.update(map(format_row_id, Expression.from_column(item).evaluate(peers.rows)))
+        return _Matches(ids=len(values & ids), keys=len(values & keys))
 
     def _derive_named_peers(self, entry: DraftEntry, peer: Kind, column: Column) -> list[DraftEntry]:
         derived = self._deriver.derive(entry, peer, Expression.from_column(column), f"One for each {column.name}.")
@@ -210,7 +268,9 @@ class LinkMapper:
         if entry.is_filled(relationship.name):
             return []
 
-        if _allows_placeholder(entry, relationship, links):
+        field = entry.fields.get(relationship.name)
+        is_by_id = field is not None and field.reference_by == "id"  # A placeholder's name would be taken for an id.
+        if not is_by_id and _allows_placeholder(entry, relationship, links):
             # Of a generic's kinds, only one that the source links to will do: that of the widest link, such as a site.
             kinds = links[-1].kinds if links else {relationship.peer}
             placeholder = self._deriver.derive_placeholder(entry, relationship, kinds)
@@ -311,6 +371,14 @@ def _select_peers(relationship: Relationship, link: _Link, parent: str | None) -
     return value, comments
 
 
+def _link_by_id(entry: DraftEntry, relationship: Relationship, column: Column, matches: _Matches) -> None:
+    value = Expression.from_column(column)
+    field = Field(relationship.name, value, column, reference=relationship.peer, reference_by="id")
+    if matches.keys:
+        field.comments.append(f"Guess: {column.name} holds row ids. If it holds keys, set reference_by: key.")
+    entry.fields[relationship.name] = field
+
+
 def _complete_identity(entry: DraftEntry, peer: Kind, name_column: Column) -> Expression:
     """Return the identity of a peer that a column names, as far as the row has it.
 
@@ -321,7 +389,7 @@ def _complete_identity(entry: DraftEntry, peer: Kind, name_column: Column) -> Ex
     parts = []
     for field in dict.fromkeys(path.field for path in key):
         column = _find_column(entry, field) if field in peer.relationships else name_column
-        if column is None or not column.name.isidentifier():
+        if column is None:
             return value
         parts.append(column)
     is_name_and_peers = len(parts) > 1 and parts.count(name_column) == 1

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import keyword
 import re
+import unicodedata
 import zlib
 
 from producers.scaffold.catalog import MAX_NAME_LENGTH, Catalog, Table
@@ -16,6 +17,9 @@ _MAX_KIND_LENGTH = 32
 """With the namespace, because a kind becomes the name of its profile and of its object template."""
 
 _MAX_KIND_LABEL_LENGTH = MAX_NAME_LENGTH - len("Generic object template ")
+_MAX_FIELD_LENGTH = MAX_NAME_LENGTH - len("_from_resource_pool")
+"""An object template gets a relationship of that name for each number and each link to an address."""
+
 _MAX_NAMESPACE_LENGTH = 16
 _MIN_NAME_LENGTH = 3
 _DEFAULT_NAMESPACE = "Inventory"
@@ -37,8 +41,10 @@ _IRREGULAR_TYPES = {"virtualization.interfaces": "virtualization.vminterface"}
 
 
 def split_words(name: str) -> list[str]:
-    """Return the words of a name in lower case. Only ASCII letters and digits count, as in Infrahub's names."""
-    return re.findall(r"[a-z0-9]+", name.lower())
+    """Return the words of a name in lower case. Accents are dropped, because Infrahub's names are ASCII."""
+    letters = unicodedata.normalize("NFKD", name.casefold())
+    unaccented = "".join(letter for letter in letters if not unicodedata.combining(letter))
+    return re.findall(r"[a-z0-9]+", unaccented)
 
 
 def split_camel_case(name: str) -> list[str]:
@@ -135,8 +141,12 @@ def _shorten(name: str, length: int) -> str:
     """Return a name of at most some length. A checksum keeps names with the same start apart."""
     if len(name) <= length:
         return name
-    checksum = f"{zlib.crc32(name.encode()):08x}"[:4]
+    checksum = _compute_checksum(name)
     return name[: length - len(checksum)] + checksum
+
+
+def _compute_checksum(name: str) -> str:
+    return f"{zlib.crc32(name.encode(errors='replace')):08x}"[:4]
 
 
 # Fields
@@ -144,15 +154,24 @@ def _shorten(name: str, length: int) -> str:
 
 def name_fields(name: str, prefix: str, *alternatives: str) -> tuple[str, ...]:
     """Return the names that Infrahub accepts for a column's field, best first. The last one has the prefix."""
-    plain = ["_".join(split_words(item))[:MAX_NAME_LENGTH] for item in (name, *alternatives)]
-    prefixed = "_".join([prefix, *split_words(name)])[:MAX_NAME_LENGTH]
-    return tuple(dict.fromkeys([*filter(_is_valid_field, plain), prefixed]))
+    plain = [_join_field(split_words(item)) for item in (name, *alternatives)]
+    words = split_words(name) or [_compute_checksum(name)]  # A name in another script has no words.
+    return tuple(dict.fromkeys([*filter(_is_valid_field, plain), _join_field([prefix, *words])]))
+
+
+def name_field_apart(field: str, column: str) -> str:
+    """Return the name for a column whose field is that of another one, as for ``Cost $`` and ``Cost €``."""
+    return _join_field([field, _compute_checksum(column)])
 
 
 def name_field_for_peer(field: str, peer: str) -> str:
     """Return the relationship for one of the kinds that a link can refer to: ``scope`` gives ``scope_rack``."""
     _namespace, *words = split_camel_case(peer)
-    return _shorten("_".join([field, *words]), MAX_NAME_LENGTH)
+    return _join_field([field, *words])
+
+
+def _join_field(words: list[str]) -> str:
+    return _shorten("_".join(words), _MAX_FIELD_LENGTH)
 
 
 def _is_valid_field(name: str) -> bool:

@@ -39,6 +39,8 @@ def _render_entry(entry: DraftEntry) -> Iterator[str]:
     yield from _render_comments(entry.comments, indent=2)
     yield f"  - name: {entry.kind.kind}"
     yield f"    mapping: {_render_scalar(entry.table.endpoint)}"
+    if entry.id_columns:
+        yield f"    id_column: {_render_inline(list(entry.id_columns))}  # Guess, because the column id repeats."
     yield f"    identifiers: {_render_inline(list(entry.identifiers))}"
     if entry.merges_duplicates:
         yield "    merge_duplicates: true  # An address that several rows have arrives once."
@@ -99,6 +101,8 @@ def _describe_field(field: Field, entry: DraftEntry) -> dict[str, Any]:
         description["qualify"] = field.qualify is True or f"qualified_{field.name}"
     if field.reference is not None:
         description["reference"] = field.reference
+    if field.reference_by is not None:
+        description["reference_by"] = field.reference_by
     if isinstance(field.value, Constant) and field.name not in entry.identifiers:
         description["create_only"] = True  # A made-up value must not replace a real one.
     return description

@@ -167,7 +167,7 @@ def build_report(
         records = load_source(_InventorySource(inventory), mapping, snapshots, _ignore_progress).records
     computed = compute_plan(_build_context(config, mapping, destination), records)
 
-    counter = DeliveryCounter(config, mapping, computed, inventory.catalog)
+    counter = DeliveryCounter(config, mapping, computed, inventory)
     objects = Share()
     left_out: dict[str, dict[str, int]] = defaultdict(Counter)
     for name, rows in sorted(_collect_rows(inventory, mapping, records).items()):
@@ -227,9 +227,11 @@ def _collect_rows(
 
     def add(endpoint: str, read: Sequence[Row], *, is_outside_query: bool = False) -> list[_SourceRow]:
         known = rows[inventory.find_name(endpoint)]
+        ids = [format_row_id(row.get("id")) for row in read]
+        occurrences = Counter(ids)  # With an ``id_column``, the column ``id`` may repeat.
         added = []
-        for index, row in enumerate(read):
-            key = format_row_id(row.get("id")) or (endpoint, index)
+        for index, (row, row_id) in enumerate(zip(read, ids, strict=True)):
+            key = row_id if row_id and occurrences[row_id] == 1 else (endpoint, index)
             added.append(known.setdefault(key, _SourceRow(row, is_outside_query)))
         return added
 
@@ -247,9 +249,11 @@ def _explain_absence(item: _SourceRow, computed: ComputedPlan, unselected: str) 
     """Return why a row does not arrive, or None if it does. To give a placeholder is not to arrive."""
     if item.is_outside_query:
         return "the endpoint's query excludes them"
-    if any(map(computed.problems.is_skipped, item.records)):
+    # An item of a nested list is a value of its row, unless the row gives nothing but such items.
+    records = [record for record in item.records if not record.entry.for_each] or item.records
+    if any(map(computed.problems.is_skipped, records)):
         return "of the problems below"
-    is_placeholder_only = all(record.entry.is_constant for record in item.records)
+    is_placeholder_only = all(record.entry.is_constant for record in records)
     return unselected if is_placeholder_only else None
 
 

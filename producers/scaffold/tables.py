@@ -14,9 +14,9 @@ from typing import Any
 
 from producers.config.generated import CUSTOM_FIELDS
 from producers.scaffold.catalog import Catalog, Column, ColumnType, RowSelection, Table, is_secret, stem
-from producers.scaffold.draft import Row, has_data
+from producers.scaffold.draft import Row, has_data, list_cells
 from producers.scaffold.inventory import Inventory
-from producers.scaffold.naming import name_fields, name_object
+from producers.scaffold.naming import name_field_apart, name_fields, name_object
 from producers.scaffold.openapi import ColumnDescription
 from producers.sources.object_types import is_same_type, parse_type_name
 
@@ -64,7 +64,10 @@ def describe_columns(inventory: Inventory, table: Table) -> Table:
     if any(column.homes for column in table.columns):  # It is described already.
         return table
     rows = inventory.read(table.endpoint)
+    if inventory.yields_text:
+        rows = [{".".join(path): cell for path, cell in list_cells(row)} for row in rows]
     values = _collect_values(rows)
+    has_repeated_ids = inventory.has_repeated_ids(table.endpoint)
     descriptions = inventory.description.describe(table.endpoint)
     known = {column.name: column for column in table.columns}
     catalog = inventory.catalog
@@ -76,7 +79,9 @@ def describe_columns(inventory: Inventory, table: Table) -> Table:
             is_computed = known[name].value not in ("", name)
             is_missing = rows and not is_computed and name not in values  # As in another version of the source.
             column = None if is_missing else _complete_column(known[name], observed)
-        elif name == "custom_fields" or catalog.is_ignored(name):
+        elif name == "id" and has_repeated_ids:
+            column = observed
+        elif name in ("", "custom_fields") or catalog.is_ignored(name):
             column = None
         else:
             column = _apply_shared_definition(_find_shared_definition(catalog, name, values), observed)
@@ -84,7 +89,8 @@ def describe_columns(inventory: Inventory, table: Table) -> Table:
             columns.append(column.model_copy(update={"homes": _name_homes(column, catalog.prefix, values)}))
 
     columns += _read_custom_fields(inventory, table.endpoint, {stem(column.name) for column in columns})
-    if rows and len(values.get("id", ())) == len(rows):
+    columns = _separate_homes(columns)
+    if rows and len(values.get("id", ())) == len(rows) and not has_repeated_ids:
         name = catalog.id_field
         columns.append(Column(name=name, value="id", type=_infer_type(values["id"]), derived=True, homes=(name,)))
     return table.model_copy(update={"columns": tuple(columns)})
@@ -122,6 +128,21 @@ def _name_homes(column: Column, prefix: str, names: Container[str]) -> tuple[str
     return homes[-1:] if is_made_up else homes
 
 
+def _separate_homes(columns: Sequence[Column]) -> list[Column]:
+    """Return the columns with a field for each. Of several that ask for one name, that which is spelt so gets it."""
+    owners: dict[str, Column] = {}
+    for column in sorted(columns, key=lambda column: column.name != column.homes[0]):
+        owners.setdefault(column.homes[0], column)
+    separated = []
+    for column in columns:
+        if owners[column.homes[0]] is column:
+            separated.append(column)
+        else:
+            home = name_field_apart(column.homes[0], column.name)
+            separated.append(column.model_copy(update={"homes": (home,), "label": column.label or column.name}))
+    return separated
+
+
 def _is_reverse(inventory: Inventory, table: Table, column: Column) -> bool:
     """Return whether a list of peers only repeats their own links, as the ``accounts`` of a provider do.
 
@@ -155,6 +176,8 @@ def _observe_column(
     has_type_column = f"{name}_type" in values and f"{name}_id" in values  # As a generic relation of Django has.
     settings: dict[str, Any] = {
         "name": name,
+        "label": "" if name.isascii() else name,
+        "fields": (name.removesuffix(".name"),) if name.endswith(".name") else (),  # ``site.name`` is the site.
         "many": is_list,
         "sparse": any(name not in row for row in rows),
         "mandatory": bool(rows) and len(found) == len(rows) and (description is None or description.is_mandatory),

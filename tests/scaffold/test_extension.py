@@ -324,5 +324,6 @@ def test_secrets_and_users_are_never_mapped(trial: Trial) -> None:
 
 def test_secrets_are_recognised_by_name() -> None:
     secrets = ["auth_key", "preshared_key", "Password", "snmp_community", "bgp_md5key", "key", "client_secret"]
-    others = ["keyboard", "auth_type", "bypass", "community", "mapping", "monkey"]
+    secrets += ["ro_community", "community_string", "snmp_rw", "bgp_md5"]
+    others = ["keyboard", "auth_type", "bypass", "community", "mapping", "monkey", "image_md5", "snmp_role"]
     assert list(filter(is_secret, secrets + others)) == secrets

@@ -399,7 +399,8 @@ def test_long_name_of_a_custom_field_is_shortened_for_infrahub(trial: Trial) -> 
     trial.run("init")
     trial.load_extension()
 
-    assert trial.list_creates("AcmeSite")["AMS"] == {"n" * 64: "x"}
+    [(field, value)] = trial.list_creates("AcmeSite")["AMS"].items()
+    assert (len(f"{field}_from_resource_pool"), value) == (64, "x")  # As an object template would name it.
 
 
 def test_custom_field_with_predefined_choices_takes_values_that_are_not_in_use_yet(trial: Trial) -> None:

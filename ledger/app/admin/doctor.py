@@ -251,9 +251,7 @@ def _judge_report(report: MappingReport) -> Iterator[CheckResult]:
     for problem in report.problems:
         yield _warn(f"{problem.message} {problem.extent}".rstrip(), format_sentence(problem.next_action))
     for heading, lines in report.list_lost_values().items():
-        advice = (
-            "Map those that you need. For a mapping from init, `apply-ledger init --update` adds new columns."
-        )
+        advice = "Map those that you need. For a mapping from init, `apply-ledger init --update` adds new columns."
         yield _warn(f"{heading}: {'; '.join(lines)}.", advice)
 
 
