@@ -138,8 +138,7 @@ class Trial:
         for pair, entry in zip(pairs, started, strict=True):
             if pair.is_settled:
                 continue
-            peers = _list_peer_endpoints(pair.table)
-            peer_kinds = [(other.table.name, other.kind.kind) for other in pairs if other.table.endpoint in peers]
+            peer_kinds = _list_peer_kinds(pair, pairs, schema)
             key = (pair.table.endpoint, pair.table.name, pair.kind.kind, len(entry.rows), *peer_kinds)
             if key not in self._faults:
                 self._faults[key] = self._find_fault(entry, attributes, links)
@@ -166,6 +165,17 @@ class Trial:
             if made_up > offered / 2:
                 return f"{entry.kind.kind} would need a placeholder for {name}"
         return ""
+
+
+def _list_peer_kinds(pair: Pair, pairs: Sequence[Pair], schema: Schema) -> list[tuple[str, str]]:
+    """Return the tables and kinds on which a pair depends. A file has no links, so the schema must tell too."""
+    endpoints = _list_peer_endpoints(pair.table)
+    needed: set[str] = set()
+    for relationship in pair.kind.relationships.values():
+        if not relationship.optional:
+            needed.update(schema.parsed.concrete_kinds(relationship.peer))
+    peers = [other for other in pairs if other.table.endpoint in endpoints or other.kind.kind in needed]
+    return [(other.table.name, other.kind.kind) for other in peers]
 
 
 def _count_complete_rows(entry: DraftEntry) -> int:

@@ -114,3 +114,13 @@ def test_doctor_counts_a_nested_list_and_not_the_namesakes_of_its_columns(trial:
 
     assert "2 of 3 values (66%) and 1 of 1 link" in output
     assert "not mapped: devices: speed (1)." in output
+
+
+def test_file_whose_peers_get_a_new_kind_gets_one_too(trial: Trial) -> None:
+    write_rows(trial, "devices", {"id": 1, "name": "sw1"})
+    write_rows(trial, "ports", {"id": 1, "name": "eth0", "device": {"id": 1}})
+    device = kind("Device", attribute("enable", "Password"))
+    trial.serve_kinds(device, kind("Port", relationship("device", "AcmeDevice", optional=False)))
+
+    assert "2 of 2 objects" in init(trial, "jsonl")
+    assert "Nothing is new." in trial.run("init", "--update")
