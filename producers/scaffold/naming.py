@@ -171,7 +171,11 @@ def name_field_for_peer(field: str, peer: str) -> str:
 
 
 def _join_field(words: list[str]) -> str:
-    return _shorten("_".join(words), _MAX_FIELD_LENGTH)
+    name = "_".join(words)
+    if len(name) <= _MAX_FIELD_LENGTH:
+        return name
+    suffix = f"_{_compute_checksum(name)}"
+    return name[: _MAX_FIELD_LENGTH - len(suffix)].rstrip("_") + suffix
 
 
 def _is_valid_field(name: str) -> bool:

@@ -11,6 +11,7 @@ import yaml
 from ledger.plan.files import DurableFile
 from tests.scaffold.conftest import Row, Trial, choice, dropdown, kind, row
 from tests.support.plans.lab_schema import attribute, relationship
+from tests.support.proxies.tls import serve_tls, write_certificates
 from tests.support.servers.rest_source import RestServer
 
 pytestmark = pytest.mark.slow
@@ -238,3 +239,17 @@ def test_item_of_the_extension_without_a_name_is_refused(trial: Trial) -> None:
     start(trial)
     edit(trial, "- {name: rank, kind: Text, optional: true}", "- rank", "schema-extension.yml")
     assert "extensions.nodes.AcmeDevice.attributes is not a list of items" in trial.run(*UPDATE, code=1)
+
+
+def test_connection_settings_of_init_serve_the_update_and_each_request(trial: Trial) -> None:
+    write_certificates(trial.folder)
+    server = trial.serve_source({"dcim.sites": [AMS]})
+    trial.serve_kinds(kind("Site"))
+    settings = ["ca_file=ca.pem", "cert_file=client.pem", "key_file=client.key"]
+    with serve_tls(server.url, trial.folder) as url:
+        trial.environment["NETBOX_URL"] = url
+        trial.run("init", "--config-file", "etc/config.yml", *(f"--source-setting={item}" for item in settings))
+        trial.run(*UPDATE, "--config-file", "etc/config.yml")
+
+    # A description that cannot be fetched is no error, so only the server can tell.
+    assert [request.url.path for request in server.requests].count("/api/schema/") == 2
