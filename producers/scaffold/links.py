@@ -229,7 +229,7 @@ class LinkMapper:
                     _link_by_id(entry, relationship, column, matches)
 
     def _count_matches(self, entry: DraftEntry, relationship: Relationship, column: Column) -> _Matches:
-        values = set()
+        values: set[str | None] = set()
         for value in Expression.from_column(column).evaluate(entry.rows):
             is_list_cell = isinstance(value, str) and relationship.cardinality == "many"
             items = parse_list_cell(value) if is_list_cell else value
