@@ -23,8 +23,10 @@ from ledger.infrahub.gateway import InfrahubGateway
 from ledger.infrahub.nodes import FieldSelection, ObservedObject
 from ledger.infrahub.reader import InfrahubReader
 from ledger.plan.keys import get_candidate_keys
+from producers.config.generated import CUSTOM_FIELDS
 from producers.config.model import SyncConfiguration
 from producers.planner.extract.mapping import compile_mapping
+from producers.planner.outdated import list_custom_fields
 from producers.scaffold.catalog import Table
 from producers.scaffold.entries import MappingDraft, Trial, draft_entries, pair_tables
 from producers.scaffold.extension import Extension, complete_extension, propose_fields, propose_keys, propose_kinds
@@ -38,12 +40,22 @@ from producers.scaffold.twins import prepare_for_twins
 
 
 @dataclass(frozen=True, slots=True)
+class Ends:
+    """The two ends of a sync: the source's rows, and the destination with its schema. Both are only read."""
+
+    inventory: Inventory
+    schema: Schema
+    gateway: InfrahubGateway
+
+
+@dataclass(frozen=True, slots=True)
 class Scaffold:
     """The text of the two files, and what a sync with them would do.
 
     ``extension`` is None if none is needed. ``made_up`` has the constants that mandatory fields get, by ``Kind.field``.
     ``pairs`` has the kind of each mapped table, and ``new_kinds`` those that the extension adds. ``rejected`` has the
-    schema's own kinds that were considered for the tables that have none of them.
+    schema's own kinds that were considered for the tables that have none of them. ``custom_fields`` has the object
+    types of each custom field of the source, whether it is mapped or not.
     """
 
     configuration: str
@@ -53,6 +65,7 @@ class Scaffold:
     pairs: Sequence[Pair]
     new_kinds: Set[str]
     rejected: Sequence[Pair]
+    custom_fields: dict[str, list[str]]
 
     @property
     def kinds(self) -> dict[str, dict[str, str]]:
@@ -64,21 +77,13 @@ class Scaffold:
 
 
 async def build_scaffold(
-    header: Mapping[str, Any],
-    inventory: Inventory,
-    schema: Schema,
-    gateway: InfrahubGateway,
-    *,
-    can_extend: bool,
-    pairs: Mapping[str, str] | None = None,
+    header: Mapping[str, Any], ends: Ends, *, can_extend: bool, pairs: Mapping[str, str]
 ) -> Scaffold:
     """Return the configuration for a source and a destination. The same rows and schema give the same text.
 
     Args:
         header: The configuration's keys ``name``, ``source`` and ``destination``.
-        inventory: The source.
-        schema: The destination's schema.
-        gateway: The destination. It is only read.
+        ends: The source and the destination.
         can_extend: Whether the configuration may depend on a schema extension.
         pairs: The kinds that the user has chosen, by table. See ``pairing.Overrides``.
 
@@ -87,11 +92,12 @@ async def build_scaffold(
         ConfigurationError: Nothing in the source fits the schema.
         ApplyLedgerError: One of the two cannot be read.
     """
+    inventory, schema, gateway = ends.inventory, ends.schema, ends.gateway
     # Only a kind without objects gets a key, because existing objects might violate it.
     keyless = [kind.kind for kind in schema.kinds if not get_candidate_keys(kind)]
     counts = await InfrahubReader(gateway, schema=schema.parsed).counts(keyless)
     keyable = {kind for kind in keyless if not counts[kind]}
-    draft, extension = await asyncio.to_thread(_draft, inventory, schema, keyable, pairs or {}, can_extend=can_extend)
+    draft, extension = await asyncio.to_thread(_draft, inventory, schema, keyable, pairs, can_extend=can_extend)
     extended = _extend(schema, extension).parsed
 
     # Names do not decide which objects are read, so the draft serves before its twins are qualified.
@@ -108,6 +114,7 @@ async def build_scaffold(
     report = await asyncio.to_thread(
         build_report, config, compile_mapping(config, extended), inventory, destination, reasons
     )
+    custom_fields = await asyncio.to_thread(inventory.read_if_possible, CUSTOM_FIELDS)
     return Scaffold(
         configuration=text,
         extension=render_extension(extension) if extension else None,
@@ -116,6 +123,7 @@ async def build_scaffold(
         pairs=draft.pairs,
         new_kinds=extended.kinds.keys() - schema.parsed.kinds.keys(),
         rejected=draft.rejected,
+        custom_fields=list_custom_fields(custom_fields),
     )
 
 
