@@ -140,12 +140,13 @@ def test_address_in_the_environment_overrides_the_file_with_a_warning(cli: Comma
 
 @pytest.mark.slow
 def test_audit_report_lists_a_guard_that_an_option_has_waived(cli: CommandLine) -> None:
+    history = ("history", "--output", "html", "--url", cli.sandbox.url, "--branch", cli.branch)
     cli.source(*make_tags("abc"))
     cli.sync("--allow-rowcount-drop")
-    assert "--allow-rowcount-drop" not in cli.expect(0, "history", "--output", "html")
+    assert "--allow-rowcount-drop" not in cli.expect(0, *history)
     cli.source(*make_tags("a"))
     cli.sync("--prune", "--allow-rowcount-drop")
-    report = cli.expect(0, "history", "--output", "html")
+    report = cli.expect(0, *history)
     assert "more than half of its BuiltinTag objects (2 of 3)" in report
     assert "--allow-rowcount-drop" in report
 

@@ -20,6 +20,12 @@ PASSWORD = "canary-proxy-password"
 FILES = {"ca_file": "ca.pem", "cert_file": "client.pem", "key_file": "client.key"}
 
 
+@pytest.fixture(autouse=True)
+def _use_own_ledger(cli: CommandLine, private_cli_database: Path) -> None:
+    """Avoid the shared ledger, which may know the sandbox by its plain address."""
+    cli.variables["APPLY_LEDGER_DATA_DIR"] = str(private_cli_database)
+
+
 def test_variables_of_the_sdk_are_honoured_and_errors_name_the_setting(cli: CommandLine) -> None:
     write_certificates(cli.folder)
     cli.source(*make_tags("a"))

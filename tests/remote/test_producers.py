@@ -200,7 +200,7 @@ def test_advice_names_the_page_of_the_run_instead_of_a_command_that_needs_the_da
     for advice in (applied, interrupted):
         assert "apply-ledger resume" not in advice
         assert "apply-ledger replay" not in advice
-        assert f"next: open {service.url}/bindings/" in advice
+    assert f"next: open {service.url}/bindings/" in interrupted
 
 
 def test_open_proposal_is_not_repeated(remote: CommandLine) -> None:

@@ -179,10 +179,11 @@ def _judge_full_plan(
 def _find_holds(wanted: WantedPlan, earlier: EarlierChanges, content: PlanContent) -> tuple[_Holds, _Holds]:
     """Return the holds in force, and those that an option waives. Some are of changes that are already skipped."""
     context = wanted.context
+    stage_holds = list(_collect_stage_holds(wanted.computed))
     holds = [
         *hold_mass_losses(context, wanted.computed.matches, content, wanted.losses),
         *find_guard_holds(context, content),
-        *_collect_stage_holds(wanted.computed),
+        *stage_holds,
         *_find_rule_holds(context, content),
     ]
     if context.ledger.deliver == "proposed_change":
@@ -190,9 +191,11 @@ def _find_holds(wanted: WantedPlan, earlier: EarlierChanges, content: PlanConten
         holds += [(target, AGNOSTIC_HOLD) for target in agnostic]
     holds += find_lasting_holds(wanted, earlier, new_holds=holds)
 
+    # The stages have considered the options. ``--prune`` does not confirm the replacement of an adopted node.
+    unwaivable = set(stage_holds)
     in_force, waived = defaultdict(list), defaultdict(list)
     for target, hold in holds:
-        if context.options.waives(hold.cause):
+        if context.options.waives(hold.cause) and (target, hold) not in unwaivable:
             waived[target].append(hold)
         else:
             in_force[target].append(hold)
