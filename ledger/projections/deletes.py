@@ -3,12 +3,16 @@
 For example, deleting the device ``sw1`` also removes its interface ``eth0``. Both nodes are marked as deleted, and each
 of their fields gets a row that sets it to null. An address that was linked to ``eth0`` remains, and gets an ``unlink``
 row. An unknown outcome gives only the rows of ``sw1`` and ``eth0``, unconfirmed. A failed one gives none.
+
+A link that the ledger once wrote may be long gone, because somebody has changed or deleted the address. So it counts
+only if the plan has observed it on ``eth0``. The writer refuses a delete that would remove any other reference.
 """
 
 from __future__ import annotations
 
 import json
-from collections.abc import Collection, Iterable
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Mapping
 
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.model import RemovedObject, get_node_id
@@ -32,10 +36,23 @@ async def fold_delete(tx: Transaction, outcome: Outcome) -> None:
     for item in cascade.values():
         rows += _build_removal_rows(outcome, item, last_writes[item.id])
     if outcome.is_applied:
+        lost_peers = _find_lost_peers(cascade)
         for link in await tx.session.fetch_all("fold_read_links", tx.binding_id, list(cascade)):
-            if link["node_id"] not in cascade:
-                rows.append(_build_unlink_row(outcome, FieldWriteRow(**link), cascade))
+            lost = lost_peers.get(link["node_id"], set())
+            if not lost.isdisjoint(link["peer_ids"]):
+                rows.append(_build_unlink_row(outcome, FieldWriteRow(**link), lost))
     await tx.insert("field_write", rows)
+
+
+def _find_lost_peers(cascade: Mapping[str, RemovedObject]) -> dict[str, set[str]]:
+    """Return the ids of the deleted nodes that each remaining node was linked to, as the plan observed it."""
+    lost_peers = defaultdict(set)
+    for item in cascade.values():
+        for peers in item.links.values():
+            for peer_id in peers:
+                if peer_id not in cascade:
+                    lost_peers[peer_id].add(item.id)
+    return lost_peers
 
 
 async def _record_nodes(tx: Transaction, outcome: Outcome, cascade: Collection[RemovedObject]) -> None:

@@ -103,10 +103,14 @@ async def scene(private_dsns: dict[str, str], sandbox: RunningSandbox, tmp_path:
         ids = {node.values["name"]: node.id for node in branch.nodes.values()}
         fields = {"name": "manual", "note": "by hand", "key": "hunter2", "host": ids["sw1"]}
         ids["manual"] = sandbox.store.create("LabPort", fields, branch=name)
-        async with open_reader(real.destination) as reader:
-            graph = await read_graph_for_review(reader, parse_schema(SCHEMA), [PeerPointer("LabHost", ids["sw1"])])
-        yield Scene(real, ids, executed_delete(*(graph.objects[node] for node in graph.get_cascade(ids["sw1"]))))
+        yield Scene(real, ids, await plan_delete(real, ids["sw1"]))
     sandbox.faults.clear()
+
+
+async def plan_delete(real: RealWriter, host_id: str) -> PlannedOperation:
+    async with open_reader(real.destination) as reader:
+        graph = await read_graph_for_review(reader, parse_schema(SCHEMA), [PeerPointer("LabHost", host_id)])
+    return executed_delete(*(graph.objects[node] for node in graph.get_cascade(host_id)))
 
 
 @pytest.mark.rules("G12")
@@ -148,6 +152,18 @@ async def test_delete_is_in_the_history_of_each_removed_object(scene: Scene) -> 
     assert await scene.diff(before, after) == dict.fromkeys(removed, "removed") | {"ams": "changed"}
     assert await scene.diff(after, before) == dict.fromkeys(removed, "added") | {"ams": "changed"}
     assert await scene.diff(0, after) == {"ams": "added", "manual": "removed"}
+
+
+@pytest.mark.parametrize("by_hand", ["deleted", "unlinked"])
+async def test_delete_is_not_blamed_for_a_link_that_was_gone_before(scene: Scene, by_hand: str) -> None:
+    real, store = scene.real, scene.real.sandbox.store
+    if by_hand == "deleted":
+        store.delete(scene.ids["ams"], branch=real.branch)
+    else:
+        store.update(scene.ids["ams"], {"hosts": []}, branch=real.branch)
+    assert await scene.apply("second", await plan_delete(real, scene.ids["sw1"])) == "run.applied"
+    (campus,) = await scene.find("ams")
+    assert [entry.action for entry in campus.entries] == ["create"]
 
 
 async def test_delete_drops_claims_on_removed_nodes_and_on_links_to_them(scene: Scene) -> None:

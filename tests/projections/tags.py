@@ -23,12 +23,13 @@ def claim(name: str, *, node: str = "", forced: Sequence[str] = (), links: Any =
     return ClaimChange(kind=TAG, node=TargetId(node or f"node-{name}"), claim=asserted, forced=list(forced))
 
 
-def delete_tags(*names: str) -> PlannedOperation:
-    """Return the executed delete of the first tag, whose cascade has the others."""
-    cascade = [
-        RemovedObject(id=f"node-{name}", kind=TAG, identity={"name": name}, values={"name": name}, links={}, secrets=[])
-        for name in names
-    ]
+def delete_tags(*names: str, linked_to: str | None = None) -> PlannedOperation:
+    """Return the executed delete of the first tag, whose cascade has the others. ``linked_to`` is a peer of each."""
+    links = {"peers": {linked_to: TAG}} if linked_to else {}
+    cascade = []
+    for name in names:
+        key = {"name": name}
+        cascade.append(RemovedObject(id=f"node-{name}", kind=TAG, identity=key, values=key, links=links, secrets=[]))
     return executed_delete(*cascade)
 
 

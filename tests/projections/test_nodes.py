@@ -94,7 +94,7 @@ async def test_delete_empties_its_cascade_and_removes_links_to_it(tags: Tags) ->
     peers = many("related", TAG, {"name": "blue"}, {"name": "grey"}, {"name": "unknown"})
     red = create(TAG, {"name": "red"}, {"name": "red"}, one("parent", TAG, name="green"), peers)
     await tags.run("a", red, claims=[claim("grey")])
-    plan = await tags.run("b", delete_tags("green", "blue"), last="unknown")
+    plan = await tags.run("b", delete_tags("green", "blue", linked_to=RED), last="unknown")
     assert await find_nodes(tags, "blue") == [BLUE]
 
     await tags.resume(plan, 0, attempt=2)
