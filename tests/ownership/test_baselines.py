@@ -113,6 +113,18 @@ async def test_next_pass_restores_the_links_of_an_approved_replacement_that_was_
     assert (get_links(example), example.count("LabRoom")) == (({"p"}, {"c", "p"}), 2)
 
 
+async def test_replacement_does_not_wait_for_links_that_would_be_held_too(app: Application, example: Pipeline) -> None:
+    await sync_place(app, example, "Campus")
+    example.sandbox.faults.add(FaultRule(answer=DENIED, mutation="LabCampusDelete"))
+    assert await approve_request(app, await sync_place(app, example, "Room", prune=False)) is not ExitCode.DONE
+    example.sandbox.store.deployment_id = "another"  # This holds every change.
+
+    held_again = await sync_place(app, example, "Room", prune=False)
+    assert (await sync_place(app, example, "Room", prune=False)).outcome == "duplicate"
+    assert await approve_request(app, held_again) is ExitCode.DONE
+    assert (get_links(example), example.count("LabRoom")) == (({"p"}, {"c", "p"}), 2)
+
+
 async def test_next_pass_restores_the_links_of_an_applied_replacement_that_is_denied_again(
     app: Application, example: Pipeline
 ) -> None:

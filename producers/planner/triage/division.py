@@ -160,8 +160,12 @@ def _judge_full_plan(
     content = restore_links(wanted, content, attempted, retries.skipped)
     content = order_retries_last(content, retries.due)
 
+    def find_held(other: PlanContent) -> _Holds:
+        in_force, _ = _find_holds(wanted, earlier, other)
+        return in_force
+
     holds, waived = _find_holds(wanted, earlier, content)
-    relinked = restore_links_before_holding(wanted, content, holds.keys())
+    relinked = restore_links_before_holding(wanted, content, holds.keys(), find_held)
     if relinked is not None:
         content = relinked
         holds, waived = _find_holds(wanted, earlier, content)

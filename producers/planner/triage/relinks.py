@@ -5,13 +5,14 @@ room and links the hosts to that. If Infrahub denies the delete, the hosts are l
 the delete, they therefore link the hosts to the campus again, which their source still claims.
 
 The same is done before the delete is held again, as after a failure under ``approve`` or ``apply``. A decision can take
-days, and the hosts would be without a place for all that time.
+days, and the hosts would be without a place for all that time. If the links would be held as well, as after a restore
+of Infrahub, that gains nothing, and the one decision is about the replacement.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Mapping, Sequence, Set
+from collections.abc import Callable, Collection, Container, Mapping, Sequence, Set
 
 from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.changes import Change, PlanContent
@@ -39,10 +40,16 @@ def restore_links(
     return _add_repairs(content, _build_repairs(wanted, content, attempted, failed))
 
 
-def restore_links_before_holding(wanted: WantedPlan, content: PlanContent, held: Set[TargetId]) -> PlanContent | None:
-    """Return ``content`` with the links to the nodes of its held deletes in place of those, or None if none is missing.
+def restore_links_before_holding(
+    wanted: WantedPlan,
+    content: PlanContent,
+    held: Set[TargetId],
+    find_held: Callable[[PlanContent], Container[TargetId]],
+) -> PlanContent | None:
+    """Return ``content`` with the links to the nodes of its held deletes in place of those, or None if it can add none.
 
-    The next plan holds the deletes, with the steps that remove the links once more.
+    ``held`` has the targets with a hold in ``content``, and ``find_held`` returns those of another plan. The next plan
+    holds the deletes, with the steps that remove the links once more.
     """
     if not content.deletes:
         return None
@@ -50,7 +57,11 @@ def restore_links_before_holding(wanted: WantedPlan, content: PlanContent, held:
     reasons = {delete.target: _POSTPONED for delete in content.deletes if delete.target in waiting}
     without_deletes = skip_with_dependants(content, reasons)
     repairs = _build_repairs(wanted, without_deletes, content, failed=())
-    return _add_repairs(without_deletes, repairs) if repairs else None
+    if not repairs:
+        return None
+    held_with_repairs = find_held(_add_repairs(without_deletes, repairs))
+    safe_repairs = [repair for repair in repairs if repair.target not in held_with_repairs]
+    return _add_repairs(without_deletes, safe_repairs) if safe_repairs else None
 
 
 def _build_repairs(
