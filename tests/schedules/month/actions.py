@@ -32,6 +32,8 @@ from tests.schedules.month.servers import Servers
 _MIN_OBJECTS = 2
 
 DENIED_DELETES = FaultRule(answer=FaultAnswer.PERMISSION_DENIED, action="Delete", contains="Lab", count=None)
+_REFUSED_VALUES = FaultRule(answer=FaultAnswer.INVALID_VALUE, contains='{"value": "forbidden', count=None)
+"""It refuses to store such a description. The text of a Proposed Change may still quote one."""
 
 
 class Event(NamedTuple):
@@ -351,7 +353,7 @@ def refuse_value(scene: Scene) -> Event | None:
     if item is None:
         return None
     item.description = scene.model.invent("forbidden")
-    scene.servers.infrahub.faults.add(FaultRule(answer=FaultAnswer.INVALID_VALUE, contains="forbidden", count=None))
+    scene.servers.infrahub.faults.add(_REFUSED_VALUES)
     return Event(f"{item} is described as {item.description}, which Infrahub refuses")
 
 

@@ -270,10 +270,13 @@ class History:
 
     def _has_key(self, node: Node, item: Item, nodes: Nodes) -> bool:
         """Return whether a node has the key of a row, or would have it if nobody had renamed it by hand."""
-        names = {node.name}
+        return item.name in self.list_names(item.source, node) and self._has_parent(node, item, nodes)
+
+    def list_names(self, source: str, node: Node) -> set[str]:
+        """Return the name of a node and, if somebody has set that by hand, those by which a source knows it."""
         if self.is_edited(node, "name"):
-            names |= self._said[item.source, node.identity, "name"]
-        return item.name in names and self._has_parent(node, item, nodes)
+            return {node.name, *self._said[source, node.identity, "name"]}
+        return {node.name}
 
     def _has_parent(self, node: Node, item: Item, nodes: Nodes) -> bool:
         """Return whether a node has an object's parent. It is the parent's own difference if that is out of date."""

@@ -56,15 +56,18 @@ class _Unapproved:
 class Explanations:
     """What the product says after a pass: its held and proposed changes, its problems and its skipped objects."""
 
-    def __init__(self, report: PassReport, held: Sequence[Held], rows: Sequence[Item]) -> None:
+    def __init__(self, source: str, report: PassReport, held: Sequence[Held], history: History, nodes: Nodes) -> None:
+        self._source = source
+        self._history = history
+        self._nodes = nodes
         self._coverage = report.coverage
         self._problems = report.status.problems
         self._held = held
         self._proposed = report.proposed
-        self._has_nameless_row = any(item.exported_values["name"] is None for item in rows)
+        self._has_nameless_row = any(item.exported_values["name"] is None for item in history.model.export(source))
 
     def explains(self, difference: Difference) -> bool:
-        if any(_resolves(change, difference) for change in [*self._held, *self._proposed]):
+        if any(_resolves(change, difference, self._nodes) for change in [*self._held, *self._proposed]):
             return True
         if any(map(self._is_skipped_for_listed_reason, self._find_lines(difference))):
             return True
@@ -93,7 +96,8 @@ class Explanations:
         """Return whether a row with a listed problem has the name of a node, or has none. The node then stays."""
         lines = [line for line in self._coverage if line.kind == node.kind and line.problem is not None]
         names = {line.identity.get("name") for line in lines if self._is_skipped_for_listed_reason(line)}
-        return node.name in names or (self._has_nameless_row and bool(self._problems))
+        has_name = not names.isdisjoint(self._history.list_names(self._source, node))
+        return has_name or (self._has_nameless_row and bool(self._problems))
 
     def quote(self, difference: Difference) -> str:
         lines = [f"{line.action}: {line.reason}" for line in self._find_lines(difference)]
@@ -148,7 +152,7 @@ def _has_run(change: HeldChange, writes: Writes, history: History) -> bool:
     return any(old.values[name] != new.values[name] == operation.field_values[name] for name in fields)
 
 
-def _resolves(change: Held, difference: Difference) -> bool:
+def _resolves(change: Held, difference: Difference, nodes: Nodes) -> bool:
     """Return whether a held or proposed change would remove a difference."""
     if isinstance(change, HeldClaim):
         if change.is_doubted_rename and difference.item is not None:
@@ -157,6 +161,8 @@ def _resolves(change: Held, difference: Difference) -> bool:
         return difference.item is None and difference.node is not None and difference.node.id == change.target
     operation, item, node, field = change.operation, difference.item, difference.node, difference.field
     written = operation.field_values
+    if item is not None and _completes_other_node(change, difference, item, nodes):
+        return True
     # With reassigned ids, the change that has a row's values is one to another node.
     is_from_row = item is not None and (operation.kind, written.get("serial")) == item.identity
     if node is None:
@@ -168,6 +174,21 @@ def _resolves(change: Held, difference: Difference) -> bool:
     if field in ATTRIBUTES:
         return field in written and bool(written[field] == item.exported_values[field])
     return ("tags" if field in TAGS else field) in written
+
+
+def _completes_other_node(change: HeldChange, difference: Difference, item: Item, nodes: Nodes) -> bool:
+    """Return whether an update leaves a row with another node than the present one, which lacks the difference.
+
+    An update omits the values that its node has already, so it is judged by its result.
+    """
+    target = nodes.get(change.target)
+    if change.operation.action != "update" or target is None or target == difference.node:
+        return False
+    result = {**target.values, **change.operation.field_values}
+    if (target.kind, result["serial"]) != item.identity or result["name"] != item.name:
+        return False
+    field = difference.field
+    return field is None or (field in item.exported_values and result.get(field) == item.exported_values[field])
 
 
 def _has_planned_key(node: Node, identity: Mapping[str, Any], nodes: Nodes) -> bool:

@@ -173,14 +173,15 @@ class Month:
             if _has_repair(await self.person.list_waiting(source)):
                 self._unrepaired.add(source)
             self._note_pass(source, report, held)
+        nodes = self.servers.read_nodes()
         outcome = Outcome(
             source,
-            self.servers.read_nodes(),
+            nodes,
             status.state,
             status.error,
             had_fault=any(fault.fired for fault in self.servers.infrahub.faults.active()),
             held_for_edits=find_held_for_edits(held),
-            report=Explanations(report, held, self.model.export(source)),
+            report=Explanations(source, report, held, self.history, nodes),
         )
         require(AFTER_A_PASS, self.history, outcome)
         self.history.note_outcome(outcome)
