@@ -35,6 +35,11 @@ class _NodeWrite(NamedTuple):
     was_indexed: bool
     peer_ids: dict[str, list[str | None]]
 
+    @property
+    def action(self) -> str:
+        """What it did. A create is an upsert, and only updates an object that another run has made since planning."""
+        return "update" if self.outcome.is_applied and self.was_indexed else self.outcome.operation.action
+
 
 class _Run(NamedTuple):
     """What the rows need to know about the run and its plan.
@@ -182,7 +187,8 @@ def _build_node_rows(write: _NodeWrite, run: _Run, last_writes: _LastWrites) -> 
         old = _find_old_value(outcome, field, new, observation, last)
         repeats = _count_repeats(outcome, new, last, run) if outcome.is_applied and has_differed else 1
         peer_ids = write.peer_ids.get(field)
-        rows.append(outcome.build_row(write.node_id, field, old=old, new=new, peer_ids=peer_ids, repeats=repeats))
+        row = outcome.build_row(write.node_id, field, old=old, new=new, peer_ids=peer_ids, repeats=repeats)
+        rows.append(row._replace(action=write.action))
     return rows
 
 

@@ -24,7 +24,8 @@ class FieldWriteRow(NamedTuple):
 
     Attributes:
         position, branch_position: As in :class:`Outcome`.
-        action: The operation's action, or ``unlink`` if a delete removed a peer from this relationship.
+        action: The operation's action, or ``unlink`` if a delete removed a peer from this relationship. A create
+            that has hit a known node is an ``update``.
         old: The value before the write, as JSON text, or None if it is not known. An empty field is ``"null"``.
         new: The value that was written, as JSON text.
         peer_ids: The node id of each peer in ``new``, in the same order, with None for a peer whose id the ledger does

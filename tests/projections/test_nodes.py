@@ -69,6 +69,10 @@ async def test_create_that_hits_a_known_node_does_not_create_it(tags: Tags) -> N
     await tags.run("b", tag("red"), tag("blue"))
     assert await tags.select("node_id", "node", "node_id", "created_position is not null") == [(BLUE,)]
     assert [owned.created_by for owned in (await tags.read_owned()).values()] == ["b", None]
+    assert await tags.select("node_id, action, old", "field_write", "node_id") == [
+        (BLUE, "create", None),
+        (RED, "update", None),
+    ]
 
 
 async def test_node_is_found_by_every_name_and_shown_under_that_of_its_owner(tags: Tags) -> None:

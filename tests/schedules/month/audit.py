@@ -101,9 +101,11 @@ def _read_values(nodes: Mapping[str, Node]) -> Values:
 
 def _iter_writes(node_id: str, sent: Mapping[str, Any], before: Values, after: Values) -> Iterator[Row]:
     action = "update" if node_id in before else "create"
+    # A request without an id was planned as a create. If it hits a node, no plan has seen the old values.
+    observed = before.get(node_id, {}) if "id" in sent else {}
     for field, new in after[node_id].items():
         if field in sent:
-            yield _build_row(action, node_id, field, before.get(node_id, {}).get(field), new)
+            yield _build_row(action, node_id, field, observed.get(field), new)
 
 
 def _iter_removals(before: Values, after: Values) -> Iterator[Row]:
