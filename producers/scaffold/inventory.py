@@ -7,11 +7,12 @@ from functools import cached_property
 
 from ledger.core.errors import ConfigurationError
 from producers.errors import SourceUnreadableError
+from producers.planner.extract.references import format_row_id
 from producers.scaffold.catalog import Catalog
 from producers.scaffold.draft import Row
 from producers.scaffold.openapi import ApiDescription
 from producers.sources import Source
-from producers.sources.object_types import parse_url_type
+from producers.sources.object_types import normalize_endpoint, parse_url_type
 
 
 class Inventory:
@@ -73,6 +74,11 @@ class Inventory:
             self.unreadable[endpoint] = error
             return []
 
+    def has_repeated_ids(self, endpoint: str) -> bool:
+        """Return whether the column ``id`` is no row id. In a file of VLANs, it may be their number."""
+        ids = [row_id for row in self.read(endpoint) if (row_id := format_row_id(row.get("id")))]
+        return len(set(ids)) < len(ids)
+
     @cached_property
     def description(self) -> ApiDescription:
         """The source's own description. It is empty if the source has none, or fails to send it."""
@@ -88,9 +94,10 @@ class Inventory:
 
     def find_name(self, endpoint: str) -> str:
         """Return the listed name of an endpoint that a mapping may spell ``dcim/device_types?status=active``."""
-        resource = endpoint.partition("?")[0].strip("/")
-        spellings = (endpoint, resource.removesuffix(".csv"), resource.replace("/", ".").replace("_", "-"))
-        return next((name for name in spellings if name in self._endpoints), endpoint)
+        if endpoint in self._endpoints:  # Two files can have the same normal form.
+            return endpoint
+        normal = normalize_endpoint(endpoint)
+        return next((name for name in self._endpoints if normalize_endpoint(name) == normal), endpoint)
 
 
 def _require_expected_product(catalog: Catalog, endpoints: Sequence[str]) -> None:
