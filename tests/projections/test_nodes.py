@@ -69,6 +69,10 @@ async def test_create_that_hits_a_known_node_does_not_create_it(tags: Tags) -> N
     await tags.run("b", tag("red"), tag("blue"))
     assert await tags.select("node_id", "node", "node_id", "created_position is not null") == [(BLUE,)]
     assert [owned.created_by for owned in (await tags.read_owned()).values()] == ["b", None]
+    assert await tags.select("node_id, action, old", "field_write", "node_id") == [
+        (BLUE, "create", None),
+        (RED, "update", None),
+    ]
 
 
 async def test_node_is_found_by_every_name_and_shown_under_that_of_its_owner(tags: Tags) -> None:
@@ -94,7 +98,7 @@ async def test_delete_empties_its_cascade_and_removes_links_to_it(tags: Tags) ->
     peers = many("related", TAG, {"name": "blue"}, {"name": "grey"}, {"name": "unknown"})
     red = create(TAG, {"name": "red"}, {"name": "red"}, one("parent", TAG, name="green"), peers)
     await tags.run("a", red, claims=[claim("grey")])
-    plan = await tags.run("b", delete_tags("green", "blue"), last="unknown")
+    plan = await tags.run("b", delete_tags("green", "blue", linked_to=RED), last="unknown")
     assert await find_nodes(tags, "blue") == [BLUE]
 
     await tags.resume(plan, 0, attempt=2)
