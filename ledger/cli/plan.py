@@ -243,12 +243,12 @@ class PlanView:
     verbose: bool = False
 
     def print(self, review: Review, console: Console) -> None:
-        """Print the changes, or the whole review on request. Planning has already printed its warnings."""
+        """Print the changes, or the whole review if verbose. Planning has already printed its warnings."""
         origin = replace(review.origin, warnings=())
-        if self.detail or self.verbose:
+        if self.verbose:
             render_review(review.plan, console, detail=self.detail, ledger=review.ledger, origin=origin)
         else:
-            render_changes(review.plan, console, ledger=review.ledger, origin=origin)
+            render_changes(review.plan, console, detail=self.detail, ledger=review.ledger, origin=origin)
 
 
 SourceOptions = Annotated[SourceSelection, OptionGroup(SourceSelection)]

@@ -18,6 +18,7 @@ from ledger.cli.output import (
     OutputFormat,
     get_stdout_console,
     print_line,
+    print_next,
     print_problem,
     print_table,
     print_warning,
@@ -67,6 +68,10 @@ def show_status(context: typer.Context, output: OutputOption = OutputFormat.TABL
     if output is not OutputFormat.TABLE:
         write_rows([status.model_dump(mode="json") for status in statuses], output, stream="syncs")
         return
+    if not statuses:
+        print_line("No sync has run yet.")
+        print_next("apply-ledger sync")
+        return
     _print_statuses(statuses)
     tasks, notes = [], []
     for status in statuses:
@@ -111,7 +116,12 @@ def _require_schedule_or_ledger(settings: Settings) -> None:
 
 def _print_statuses(statuses: Sequence[SyncStatus]) -> None:
     rows = [{column: _format_value(getattr(status, column)) for column in COLUMNS} for status in statuses]
-    print_table(rows, COLUMNS, spare=("url", "schedule", "branch", "next_pass"))
+    columns = [column for column in COLUMNS if any(row[column] for row in rows)]
+    destinations = {(status.url, status.branch) for status in statuses}
+    if len(destinations) == 1 and statuses[0].url:
+        print_line(f"On {statuses[0].url} [{statuses[0].branch}]")
+        columns = [column for column in columns if column not in ("url", "branch")]
+    print_table(rows, columns, spare=("url", "schedule", "branch", "next_pass"))
 
 
 def _format_value(value: object) -> object:

@@ -24,6 +24,7 @@ from ledger.review.resources import (
     print_change_groups,
     print_changes,
     print_conflicts,
+    print_deletes,
     print_executed_deletes,
     print_holds,
     print_objects_without_row,
@@ -51,27 +52,35 @@ from ledger.review.summary import (
 
 
 def render_changes(
-    saved: SavedPlan, console: Console, *, ledger: ReviewContext = NO_LEDGER, origin: PlanOrigin | None = None
+    saved: SavedPlan,
+    console: Console,
+    *,
+    detail: bool = False,
+    ledger: ReviewContext = NO_LEDGER,
+    origin: PlanOrigin | None = None,
 ) -> None:
-    """Print what a plan changes, what needs attention, and one line of totals. It leaves out how the plan works."""
+    """Print what a plan changes, what needs attention, and one line of totals. It leaves out how the plan works.
+
+    With ``detail``, no list is shortened, and deleted objects show their values.
+    """
     printer = Printer(console)
     resources = saved.resources(unchanged=False)
-    print_writes(printer, resources)
-    print_executed_deletes(printer, resources, detail=False)
-    print_objects_without_row(printer, resources)
+    print_writes(printer, resources, detail=detail)
+    print_deletes(printer, resources, detail=detail)
+    print_objects_without_row(printer, resources, detail=detail)
     print_released(printer, saved, kind=None)
 
     print_verification_failures(printer, saved)
     print_stale(printer, ledger.stale)
-    print_branch_agnostic(printer, resources, detail=False)
-    print_conflicts(printer, add_forced_claims(resources, saved.claims, None), detail=False)
+    print_branch_agnostic(printer, resources, detail=detail)
+    print_conflicts(printer, add_forced_claims(resources, saved.claims, None), detail=detail)
     print_protected(printer, resources)
-    print_undone_edits(printer, resources, detail=False)
-    print_blocked_deletes(printer, resources, detail=False)
-    print_skipped(printer, resources)
+    print_undone_edits(printer, resources, detail=detail)
+    print_blocked_deletes(printer, resources, detail=detail)
+    print_skipped(printer, resources, detail=detail)
     print_problems(printer, origin.problems if origin else ())
     print_selected(printer, origin.selected if origin else ())
-    print_holds(printer, saved, resources, ledger, detail=False)
+    print_holds(printer, saved, resources, ledger, detail=detail)
     print_withdrawals(printer, saved)
     printer.finish(Text(describe_totals(saved), style="bold"))
 

@@ -63,11 +63,11 @@ _CONFLICT_HEADINGS: Mapping[ConflictStatus, tuple[str, str]] = {
 _MAX_HOLD_TEXT_LENGTH = 1000
 
 
-def print_writes(printer: Printer, resources: Sequence[Resource]) -> None:
+def print_writes(printer: Printer, resources: Sequence[Resource], *, detail: bool) -> None:
     """Print the creates and the updates with their fields if they are few, and otherwise their numbers by kind."""
     for action in ("create", "update"):
         writes = [resource for resource in resources if resource.action == action]
-        if len(writes) > SUMMARY_LIMIT:
+        if len(writes) > SUMMARY_LIMIT and not detail:
             counts = Counter(resource.kind for resource in writes)
             for kind, count in sorted(counts.items()):
                 printer.add_line(Text(f"{SIGNS[action]} {count:,} {escape_name(kind)}", style=STYLES[action]))
@@ -88,25 +88,39 @@ def _print_write(printer: Printer, resource: Resource) -> None:
     _print_field_changes(printer, resource, indent=4)
 
 
-def print_skipped(printer: Printer, resources: Sequence[Resource]) -> None:
+def print_deletes(printer: Printer, resources: Sequence[Resource], *, detail: bool) -> None:
+    """Print every object that disappears, in the form of the writes. A long list ends with its numbers by kind."""
+    deletes = [resource for resource in resources if resource.cascade]
+    if not deletes:
+        return
+    for resource in deletes:
+        _print_cascade(printer, resource, indent=0, detail=detail, with_ids=False)
+    counts = _count_removed(deletes)
+    if counts.total() > SUMMARY_LIMIT:
+        printer.add_line(Text(f"To delete: {_format_kinds(counts)}", style="bold red"))
+    printer.add_blank()
+
+
+def print_skipped(printer: Printer, resources: Sequence[Resource], *, detail: bool) -> None:
     """Print the skipped objects with their reasons, apart from those that another section explains."""
     lines = []
     for resource in resources:
-        is_explained = resource.has_problem or resource.blocker or resource.conflicts
+        is_counted_in_problem = resource.has_problem and not detail
+        is_explained = is_counted_in_problem or resource.blocker or resource.conflicts
         if resource.action == "skip" and not is_explained:
             reason = shorten_text(resource.reason or "no reason is recorded", _MAX_REASON_LENGTH)
             lines.append(f"{format_object(resource.kind, resource.identity)}: {reason}")
-    bullets = _format_bullets(sorted(lines, key=split_numbers), detail=False, sign="!")
+    bullets = _format_bullets(sorted(lines, key=split_numbers), detail=detail, sign="!")
     printer.add_section(f"Skipped ({len(lines):,})", "bold yellow", bullets)
 
 
-def print_objects_without_row(printer: Printer, resources: Sequence[Resource]) -> None:
+def print_objects_without_row(printer: Printer, resources: Sequence[Resource], *, detail: bool) -> None:
     """Print the objects whose deletes are only recorded. Nothing happens to them, so this does not say "delete"."""
     names = []
     for resource in resources:
         if resource.action == "remove" and not resource.cascade:
             names.append(format_object(resource.kind, resource.identity))
-    bullets = _format_bullets(sorted(names, key=split_numbers), detail=False)
+    bullets = _format_bullets(sorted(names, key=split_numbers), detail=detail)
     printer.add_section(f"Not in the source ({len(names):,}). These objects stay in Infrahub.", "bold", bullets)
 
 
@@ -284,25 +298,37 @@ def print_executed_deletes(printer: Printer, resources: Sequence[Resource], *, d
     deletes = [resource for resource in resources if resource.cascade]
     if not deletes:
         return
-    counts = Counter(item.kind for resource in deletes for item in resource.cascade)
+    counts = _count_removed(deletes)
     title = f"Objects to delete ({counts.total():,}): removed from the destination."
     printer.add_line(Text(title, style="bold red"))
-    by_kind = ", ".join(f"{count:,} {escape_name(kind)}" for kind, count in sorted(counts.items()))
-    printer.add_line(Text(by_kind, style="bold"), 2)
+    printer.add_line(Text(_format_kinds(counts), style="bold"), 2)
     for resource in deletes:
-        target, *dependants = resource.cascade
-        origin = resource.line.origin if resource.line else None
-        _print_removed_object(printer, target, cause=resource.reason or origin, indent=4, detail=detail)
-        for dependant in dependants:
-            _print_removed_object(printer, dependant, cause="by cascade", indent=6, detail=detail)
+        _print_cascade(printer, resource, indent=4, detail=detail, with_ids=True)
     printer.add_blank()
 
 
+def _count_removed(deletes: Sequence[Resource]) -> Counter[str]:
+    return Counter(item.kind for resource in deletes for item in resource.cascade)
+
+
+def _format_kinds(counts: Counter[str]) -> str:
+    return ", ".join(f"{count:,} {escape_name(kind)}" for kind, count in sorted(counts.items()))
+
+
+def _print_cascade(printer: Printer, resource: Resource, *, indent: int, detail: bool, with_ids: bool) -> None:
+    target, *dependants = resource.cascade
+    cause = resource.reason or (resource.line.origin if resource.line else None)
+    _print_removed_object(printer, target, cause=cause, indent=indent, detail=detail, with_id=with_ids)
+    for item in dependants:
+        _print_removed_object(printer, item, cause="by cascade", indent=indent + 2, detail=detail, with_id=with_ids)
+
+
 def _print_removed_object(
-    printer: Printer, item: RemovedObject, *, cause: str | None, indent: int, detail: bool
+    printer: Printer, item: RemovedObject, *, cause: str | None, indent: int, detail: bool, with_id: bool
 ) -> None:
     text = Text(f"- {format_object(item.kind, item.identity)}", style="red")
-    text.append(f"  id {escape_name(item.id)}", style="dim")
+    if with_id:
+        text.append(f"  id {escape_name(item.id)}", style="dim")
     if cause:
         text.append(f"  {escape_name(cause)}", style="italic")
     printer.add_line(text, indent)

@@ -394,7 +394,7 @@ def _describe_failure(run: Run) -> str:
         description += f" {finding.message} {format_sentence(finding.next_action)}"
     elif run.failure is not None:
         description += f" {run.failure.message}"
-    return description
+    return f"{description} See `apply-ledger runs show {run.run_id}`."
 
 
 def _add_state(status: SyncStatus, *, has_arrived: bool) -> SyncStatus:

@@ -15,8 +15,10 @@ from diffsync.enum import DiffSyncFlags
 from pydantic import SecretStr
 
 from ledger.core.schema import DestinationSchema
+from ledger.core.text import format_count
 from ledger.infrahub.cascades import read_graph_for_review
 from ledger.plan.coverage import Providers
+from ledger.plan.errors import SchemaMismatchError
 from producers.config.model import IncrementalTable, LoadedConfiguration, SyncConfiguration
 from producers.config.settings import expand_variables
 from producers.errors import PlanningError, PlanRefusedError
@@ -40,6 +42,8 @@ from producers.sources import Source, close_source, get_location, open_configure
 from producers.sources.cache import CachingSource
 from producers.sources.context import InfrahubConnector, SourceContext
 from producers.sources.rest import LoggedSource
+
+_MAX_EXAMPLES = 3
 
 
 async def make_plan(
@@ -138,14 +142,21 @@ async def _plan(run: PlanningRun, loaded: LoadedConfiguration, source: Source, e
 
 
 def _compile(config: SyncConfiguration, schema: DestinationSchema, advice: str | None) -> CompiledMapping:
-    """Compile the mapping. ``advice`` replaces the next step if it does not fit the schema."""
+    """Compile the mapping. ``advice`` is given if the schema lacks a part of the extension."""
     try:
         return compile_mapping(config, schema)
     except PlanRefusedError as error:
         if advice is None:
             raise
-        findings = [finding.model_copy(update={"next_action": advice}) for finding in error.findings]
-        raise PlanRefusedError(error.message, findings=findings, next_action=advice) from error
+        # Every kind and field of the extension has a finding of its own, but they share one cause.
+        examples = [finding.message for finding in error.findings[:_MAX_EXAMPLES]]
+        raise SchemaMismatchError(
+            "Infrahub lacks a part of the schema extension.",
+            checked=f"the mapping of {config.name}",
+            expected="kinds and fields that the destination's schema has",
+            found=f"{format_count(len(error.findings), 'problem')}, such as: {' '.join(examples)}",
+            next_action=advice,
+        ) from error
 
 
 def _require_prunable(ledger: LedgerState, config: SyncConfiguration) -> None:

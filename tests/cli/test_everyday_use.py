@@ -48,6 +48,24 @@ def test_many_changes_are_counted_by_kind(cli: CommandLine) -> None:
     assert " --detail" in result.stderr
 
 
+def test_detail_lists_many_changes_without_the_internals(cli: CommandLine) -> None:
+    cli.source(*({"name": f"tag{number}"} for number in range(SUMMARY_LIMIT + 1)))
+    output = cli.run("plan", "--detail").stdout
+    assert output.count("+ BuiltinTag 'tag") == SUMMARY_LIMIT + 1
+    assert [word for word in INTERNALS if word in output] == []
+
+
+def test_delete_is_listed_like_any_other_change(cli: CommandLine) -> None:
+    cli.source(*make_tags("abc"))
+    cli.sync()
+    cli.source(*make_tags("ab"))
+    assert cli.run("plan", "--prune").stdout.splitlines() == [
+        "- BuiltinTag 'c'",
+        "",
+        f"Plan for {cli.sandbox.url} [{cli.branch}]: 1 to delete, 2 unchanged.",
+    ]
+
+
 def test_dry_run_saves_a_plan_that_can_be_applied(cli: CommandLine) -> None:
     cli.source(*make_tags("a"))
     planned = cli.read(0, "sync", "--dry-run")
@@ -121,3 +139,10 @@ def test_status_lists_what_waits_for_a_person(cli: CommandLine) -> None:
     run_id = cli.sync("--prune", code=7)["held_run"]["run_id"]
     _, tasks = cli.expect(0, "status").split("Waiting for a person:")
     assert f"waiting: Changes wait for a decision. See `apply-ledger show {run_id}`" in tasks
+
+
+def test_status_names_the_run_that_has_failed(cli: CommandLine) -> None:
+    cli.source(*make_tags("a"), name="broken")
+    cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.UNAUTHORISED_401, count=None))
+    failed = json.loads(cli.run("sync", "--yes", "--output", "json").stdout)["run"]["run_id"]
+    assert f"See `apply-ledger runs show {failed}`." in cli.expect(0, "status")

@@ -176,6 +176,15 @@ def test_private_file_stays_private_and_its_token_is_not_shown(trial: Trial) -> 
     assert (trial.folder / "config.yml").stat().st_mode & 0o777 == 0o600
 
 
+def test_extension_that_is_not_loaded_is_one_error(trial: Trial, cli_database: Path) -> None:
+    trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
+    start(trial)
+    output = trial.run(*PLAN, code=3)
+
+    assert output.count("error: ") == 1
+    assert "error: Infrahub lacks a part of the schema extension." in output
+
+
 def test_plan_names_each_next_step(trial: Trial, cli_database: Path) -> None:
     trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
     update = "`apply-ledger init --update --config-file config.yml`"
