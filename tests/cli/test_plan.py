@@ -163,7 +163,8 @@ def test_tutorial_on_documents_prints_what_it_shows(cli: CommandLine) -> None:
     tutorial = (ROOT / "docs/tutorials/documents.md").read_text(encoding="utf-8")
     for excerpt in re.findall(r"```yaml\n(.*?)```", tutorial, re.DOTALL):
         assert any(excerpt in path.read_text() for path in cli.folder.rglob("*.yml"))
-    for line, expected in re.findall(r"^\$ (.*)\n([^`\n]*)", tutorial, re.MULTILINE):
+    tutorial = tutorial.replace("http://127.0.0.1:8000 [main]", f"{cli.sandbox.url} [{cli.branch}]")
+    for line, shown in re.findall(r"^\$ (.*)\n([^`$]*)", tutorial, re.MULTILINE):
         command, _, target = line.partition(" > ")
         program, *arguments = shlex.split(command)
         if program == "apply-ledger":
@@ -171,7 +172,8 @@ def test_tutorial_on_documents_prints_what_it_shows(cli: CommandLine) -> None:
         else:
             result = subprocess.run([program, *arguments], cwd=cli.folder, capture_output=True, text=True, check=False)
         assert result.returncode == 0, result.stdout + result.stderr
-        assert expected in result.stdout, command
+        for excerpt in re.split(r"\.\.\.|(?<=  run )\S+", shown):  # Each run has another ID.
+            assert excerpt.strip() in result.stdout, command
         if target:
             (cli.folder / target).write_text(result.stdout)
     assert cli.sandbox.store.count("IpamVRF", branch=cli.branch) == 3
