@@ -65,6 +65,9 @@ def render_changes(
     """
     printer = Printer(console)
     resources = saved.resources(unchanged=False)
+    problems = origin.problems if origin else ()
+    # Open conflicts and blocked deletes are problems too. The section on problems stands for them.
+    lists_each_object = detail or not problems
     print_writes(printer, resources, detail=detail)
     print_deletes(printer, resources, detail=detail)
     print_objects_without_row(printer, resources, detail=detail)
@@ -73,12 +76,14 @@ def render_changes(
     print_verification_failures(printer, saved)
     print_stale(printer, ledger.stale)
     print_branch_agnostic(printer, resources, detail=detail)
-    print_conflicts(printer, add_forced_claims(resources, saved.claims, None), detail=detail)
+    with_forced = add_forced_claims(resources, saved.claims, None)
+    print_conflicts(printer, with_forced, detail=detail, with_open=lists_each_object)
     print_protected(printer, resources)
     print_undone_edits(printer, resources, detail=detail)
-    print_blocked_deletes(printer, resources, detail=detail)
+    if lists_each_object:
+        print_blocked_deletes(printer, resources, detail=detail)
     print_skipped(printer, resources, detail=detail)
-    print_problems(printer, origin.problems if origin else ())
+    print_problems(printer, problems)
     print_selected(printer, origin.selected if origin else ())
     print_holds(printer, saved, resources, ledger, detail=detail)
     print_withdrawals(printer, saved)

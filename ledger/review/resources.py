@@ -342,12 +342,13 @@ def _print_removed_object(
         printer.add_line(Text(warning, style="yellow"), indent + 4)
 
 
-def print_conflicts(printer: Printer, resources: Sequence[Resource], *, detail: bool) -> None:
+def print_conflicts(printer: Printer, resources: Sequence[Resource], *, detail: bool, with_open: bool = True) -> None:
     """Print the conflicts by status, with both values and the owner."""
     descriptions: dict[ConflictStatus, list[str]] = {}
     for resource in resources:
         for conflict in resource.conflicts:
-            descriptions.setdefault(conflict.status, []).append(describe_conflict(resource, conflict))
+            if with_open or conflict.status != "open":
+                descriptions.setdefault(conflict.status, []).append(describe_conflict(resource, conflict))
     for status, (heading, style) in _CONFLICT_HEADINGS.items():
         lines = sorted(descriptions.get(status, ()))
         bullets = _format_bullets(lines, detail=detail)

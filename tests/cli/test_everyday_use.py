@@ -66,6 +66,13 @@ def test_delete_is_listed_like_any_other_change(cli: CommandLine) -> None:
     ]
 
 
+def test_conflict_is_reported_once(cli: CommandLine) -> None:
+    cli.source(*make_tags("a"), name="owner")
+    cli.sync()
+    cli.source(*make_tags("a", "new"), name="rival")
+    assert cli.run("plan").stdout.count("BuiltinTag 'a'") == 1
+
+
 def test_dry_run_saves_a_plan_that_can_be_applied(cli: CommandLine) -> None:
     cli.source(*make_tags("a"))
     planned = cli.read(0, "sync", "--dry-run")
