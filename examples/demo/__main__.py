@@ -113,11 +113,11 @@ async def apply_with_expiring_token(app: Application, sandbox: Sandbox) -> None:
     print_step("5. Add a second source, the community's device-type library. Its token expires midway")
     plan = await app.plan(LIBRARY)
     print_plan(plan)
-    with sandbox.reject_writes(nth=21):
+    with sandbox.reject_writes(nth=11):
         run = await app.acting_as("grace").apply(
             plan.run, expected_checksum=plan.plan_checksum, reason="CHG-1003 Add device types"
         )
-    require((run.applied, run.failed) == (20, 1), f"run {run.run_id} did not stop at the refused write.")
+    require((run.applied, run.failed) == (10, 1), f"run {run.run_id} did not stop at the refused write.")
     print_line(
         f"Stopped at a write that Infrahub refused: {run.applied} applied, {run.not_attempted:,} not attempted", "red"
     )

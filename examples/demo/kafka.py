@@ -34,7 +34,7 @@ LIBRARY_CONFIG = Path(__file__).with_name("library.config.yml")
 NETBOX_CONFIG = CONFIGS / "overlap-netbox-demo.config.yml"
 # Shorter than the defaults, so that the takeover happens quickly.
 WRITER_SETTINGS = {"LEASE_TTL": "15", "REQUEST_TIMEOUT": "10", "MARGIN": "1", "SETTLE_SECONDS": "1"}
-FATAL_WRITE = 100
+FATAL_WRITE = 10
 TIMEOUT_SECONDS = 600
 
 

@@ -1,5 +1,5 @@
 ---
-# The device types of three manufacturers, from the community's library.
+# Some of Juniper's device types, from the community's library.
 name: devicetype-library
 
 source:
@@ -16,6 +16,8 @@ schema_mapping:
   - name: OrganizationManufacturer
     mapping: dcim.manufacturers
     identifiers: ["name"]
+    filters:
+      - {field: name, operation: "==", value: Juniper}
     fields:
       - {name: name, mapping: name}
 
@@ -23,7 +25,8 @@ schema_mapping:
     mapping: dcim.device-types
     identifiers: ["manufacturer", "name"]
     filters:
-      - {field: manufacturer.name, operation: in, value: [APC, Arista, Juniper]}
+      - {field: manufacturer.name, operation: "==", value: Juniper}
+      - {field: model, operation: regex, value: "EX42|EX9|MX|QFX10|QFX5100"}
     fields:
       - {name: name, mapping: model}
       - {name: manufacturer, mapping: manufacturer, reference: OrganizationManufacturer}

@@ -1,5 +1,5 @@
 ---
-# The sites, racks, devices and AS numbers of NetBox's demo data.
+# The sites and AS numbers of NetBox's demo data, and the racks and devices of four sites.
 name: from-netbox-demo
 
 source:
@@ -41,15 +41,6 @@ schema_mapping:
       - {name: description, mapping: description}
       - {name: is_private, mapping: is_private}
 
-  - name: LocationRegion
-    mapping: dcim.regions
-    identifiers: ["slug"]
-    fields:
-      - {name: slug, mapping: slug}
-      - {name: name, mapping: name}
-      - {name: description, mapping: description}
-      - {name: parent, mapping: parent, reference: LocationRegion}
-
   - name: IpamASN
     mapping: ipam.asns
     identifiers: ["asn"]
@@ -68,13 +59,14 @@ schema_mapping:
       - {name: facility, mapping: facility}
       - {name: physical_address, mapping: physical_address}
       - {name: timezone, mapping: time_zone}
-      - {name: parent, mapping: region, reference: LocationRegion}
       - {name: tenant, mapping: tenant, reference: OrganizationTenant}
       - {name: asns, mapping: asns, reference: IpamASN}
 
   - name: LocationRack
     mapping: dcim.racks
     identifiers: ["site", "name"]
+    filters:
+      - &four_sites {field: site.slug, operation: in, value: [dm-akron, dm-albany, dm-binghamton, dm-buffalo]}
     fields:
       - {name: name, mapping: name}
       - {name: site, mapping: site, reference: LocationSite}
@@ -120,12 +112,9 @@ schema_mapping:
     identifiers: ["name"]
     filters:
       - {field: name, operation: is_not_empty}
-      - {field: rack, operation: is_not_empty}
-    transforms: &device_transforms
-      - field: unique_name
-        expression: "{{ site.slug ~ '/' ~ name if name == 'PP:MDF' else name }}"
+      - *four_sites
     fields:
-      - {name: name, mapping: unique_name}
+      - {name: name, mapping: name}
       - {name: device_type, mapping: device_type, reference: DcimDeviceType}
       - {name: platform, mapping: platform, reference: DcimPlatform}
       - {name: role, mapping: role, reference: DcimDeviceRole}
@@ -137,19 +126,3 @@ schema_mapping:
       - {name: serial, mapping: serial}
       - {name: asset_tag, mapping: asset_tag}
       - {name: comments, mapping: comments}
-
-  - name: DcimDevice
-    mapping: dcim.devices
-    identifiers: ["name"]
-    filters:
-      - {field: name, operation: is_not_empty}
-      - {field: rack, operation: is_empty}
-    transforms: *device_transforms
-    fields:
-      - {name: name, mapping: unique_name}
-      - {name: device_type, mapping: device_type, reference: DcimDeviceType}
-      - {name: role, mapping: role, reference: DcimDeviceRole}
-      - {name: tenant, mapping: tenant, reference: OrganizationTenant}
-      - {name: location, mapping: site, reference: LocationSite}
-      - {name: status, mapping: status.value}
-      - {name: serial, mapping: serial}
