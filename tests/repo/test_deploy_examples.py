@@ -125,7 +125,8 @@ def test_unit_has_valid_environment_and_stops_gracefully(path: Path) -> None:
     if path.name == "apply-ledger.service":
         settings = load_settings(config=FOLDER / "apply-ledger.toml.example")
         assert float(service["TimeoutStopSec"]) > settings.writer.request_timeout + settings.writer.margin
-        assert str(settings.destination[0].token_file).startswith(f"/run/credentials/{path.name}/")
+        # Both units read these settings, and neither can read the other's folder in /run/credentials.
+        assert str(settings.destination[0].token_file).startswith("/etc/apply-ledger/")
 
 
 def test_unit_files_exist() -> None:

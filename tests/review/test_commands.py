@@ -103,8 +103,9 @@ def test_review_shows_conflicts(cli: CommandLine) -> None:
     planning = cli.run(*PLAN)
     second = cli.plan()
     short, detail = cli.run("show", second["run"]), cli.run("show", second["run"], "--detail")
+    conflict = """tags owns description of BuiltinTag 'a' with "ours", but others has "theirs"."""
     for output in (planning, short, detail):
-        assert 'this source has "theirs", the owner tags has "ours"' in " ".join(output.stdout.split())
+        assert conflict in " ".join(output.stdout.split())
     assert (second["conflicts"], second["counts"]["remove"]) == ({"open": 1}, 0)
     assert cli.run(*PLAN, "--on-conflict", "fail").returncode == 3
     assert cli.plan("--force-conflicts")["conflicts"] == {"forced": 1}
