@@ -32,6 +32,7 @@ from tests.support.servers.sandbox import RunningSandbox
 _EVENTS = "select e.* from ledger.event e join ledger.binding b on b.id = binding_id where url = $1 order by position"
 _APPLIED = "select 1 from ledger.event where kind = 'run.applied' and run_id = any($1)"
 _REQUESTED = "select body::json ->> 'plan_checksum' from ledger.event where kind = 'approval.requested' and run_id = $1"
+_DAMAGED = "select url from ledger.event e join ledger.binding b on b.id = binding_id where kind = 'loss.accepted'"
 _UNRELAYED = """select 1 from ledger.binding b left join ledger.relay r on r.binding_id = b.id
                 where r.position is distinct from b.head_position"""
 
@@ -90,13 +91,17 @@ class Drill:
         self._check(may_fork=True)
 
     def _release_held_passes(self) -> None:
-        say("The first pass of each producer is held, and is released.")
+        say("Where events were lost, the first pass of each producer is held, and is released.")
+        # The runs of the other destinations may have ended before the standby stopped.
+        damaged = [row["url"] for row in self._database.query(_DAMAGED)]
+        assert self._site.sandboxes[0].url in damaged
         self._rows += 1
         for producer in self._site.producers:
             run_id = producer.commit(self._rows)
-            wait_until("the run waits", partial(self._database.query, _REQUESTED, run_id))
-            [[checksum]] = self._database.query(_REQUESTED, run_id)
-            self._site.administer("approve", run_id, "--expected-checksum", checksum, "--reason", "drill")
+            if producer.environment["INFRAHUB_ADDRESS"] in damaged:
+                wait_until("the run waits", partial(self._database.query, _REQUESTED, run_id))
+                [[checksum]] = self._database.query(_REQUESTED, run_id)
+                self._site.administer("approve", run_id, "--expected-checksum", checksum, "--reason", "drill")
             wait_until("the run is applied", partial(self._database.query, _APPLIED, [run_id]))
             self._acknowledged.append(run_id)
 
