@@ -24,7 +24,7 @@ from ledger.infrahub.gateway import InfrahubGateway, TransportFactory, open_gate
 from ledger.infrahub.nodes import FieldSelection, ObservedObject, Protection, iter_batches
 from ledger.infrahub.queries import ProtectionQuery
 from ledger.infrahub.responses import FailedExchange, RequestEnd
-from ledger.infrahub.revisions import Watch
+from ledger.infrahub.revisions import Revision, Watch
 from ledger.infrahub.server import SchemaCache, fetch_schema
 from ledger.infrahub.settings import InfrahubSettings
 from ledger.plan.errors import SchemaMismatchError, SecretValueRefusedError
@@ -83,6 +83,10 @@ class InfrahubReader:
         """Add some kinds to the watch, if there is one."""
         if self._watch is not None:
             await self._watch.add(self._gateway, kinds)
+
+    def get_kind_revision(self, kind: str) -> Revision | None:
+        """Return the revision that a kind had before it was first read, or None if no watch has it."""
+        return None if self._watch is None else self._watch.get_kind_revision(kind)
 
     async def counts(self, kinds: Sequence[str]) -> Mapping[str, int]:
         """Return the current number of objects of each kind."""

@@ -13,6 +13,7 @@ a delete lowers the number. Infrahub moves no time for some changes, so a revisi
 
 from __future__ import annotations
 
+import heapq
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Self
@@ -46,6 +47,12 @@ class Revision(BaseModel):
     branches: dict[str, str]
     kinds: dict[str, tuple[int, list[str]]] = {}
     links: dict[str, int] = {}
+
+    def agrees_with(self, kind: str, times: Mapping[str, str | None]) -> bool:
+        """Return whether a listing of a kind's update times, by id, has this number of objects and these newest."""
+        count, newest = self.kinds[kind]
+        newest_listed = heapq.nlargest(_NEWEST, filter(None, times.values()))
+        return len(times) == count and newest_listed == sorted(newest, reverse=True)
 
 
 @dataclass
@@ -90,6 +97,19 @@ class Watch:
             raise
         except DestinationReadError:  # For example, an object has no update time, or the account may not view it.
             self.revision = None
+
+    def get_kind_revision(self, name: str) -> Revision | None:
+        """Return the part of the revision that concerns one kind, or None if there is none."""
+        if self.revision is None or name not in self.revision.kinds:
+            return None
+        identifiers = _list_removable_links([self.schema.kinds[name]])
+        links = {identifier: count for identifier, count in self.revision.links.items() if identifier in identifiers}
+        return self.revision.model_copy(update={"kinds": {name: self.revision.kinds[name]}, "links": links})
+
+    def forget_kinds(self) -> None:
+        """Have the revision of each kind read again when that kind is next read."""
+        if self.revision is not None:
+            self.revision = self.revision.model_copy(update={"kinds": {}, "links": {}})
 
     async def _read(self, gateway: InfrahubGateway, kinds: Sequence[Kind], revision: Revision) -> None:
         identifiers = [] if self.branch.is_default else sorted(_list_removable_links(kinds) - revision.links.keys())

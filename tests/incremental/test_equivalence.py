@@ -8,8 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from scripts.servers.sandbox.faults import FaultRule
 from tests.live.infrahub import LiveBranch, LiveInfrahub
-from tests.support.harness.hand_edits import TAG, HandEdits
+from tests.support.harness.hand_edits import SITE, TAG, HandEdits
 from tests.support.harness.real_writer import REAL_SCHEMA, TOKEN
 from tests.support.servers.sandbox import RunningSandbox
 
@@ -25,8 +26,10 @@ def main() -> Iterator[LiveBranch]:
 @pytest.mark.parametrize("on_main", [True, False])
 async def test_plans_agree_after_random_edits(main: LiveBranch, tmp_path: Path, on_main: bool) -> None:
     hand = HandEdits(main if on_main else main.infrahub.new_branch(), tmp_path, is_sandbox=True)
+    edits = hand.prepare_edits()
 
-    await hand.check(hand.prepare_edits(), seed=on_main, rounds=3)
+    await hand.check(edits, seed=on_main, rounds=len(edits))  # No edit can end the reuse of a listing for another.
+    await hand.check_reuse()
 
 
 @pytest.mark.slow
@@ -67,6 +70,43 @@ async def test_merge_and_rebase_move_the_revision_even_without_a_new_time(
     main.query(f'mutation {{ Branch{action}(data: {{name: "{branch.name}"}}) {{ ok }} }}')
 
     assert await hand.read_revision(before) != before
+
+
+async def test_listing_is_not_reused_if_it_has_a_write_that_its_revision_lacks(tmp_path: Path) -> None:
+    with RunningSandbox(REAL_SCHEMA, token=TOKEN) as sandbox:
+        hand = HandEdits(LiveBranch(LiveInfrahub(sandbox.url, TOKEN), "main"), tmp_path, is_sandbox=True)
+        site = hand.create(SITE)
+        backup = sandbox.store.back_up()
+        listing = FaultRule(operation="query", kind=SITE, contains="query Timestamps")
+        edit = sandbox.faults.add(listing, before=lambda: sandbox.store.update(site, {"facility": "undone"}))
+        await hand.plan()
+        assert edit.fired == 1
+
+        sandbox.store.restore(backup)
+
+        await hand.assert_plans_agree()
+
+
+async def test_listing_is_not_reused_after_a_merge(tmp_path: Path) -> None:
+    now = datetime.now(UTC)
+    with RunningSandbox(REAL_SCHEMA, token=TOKEN, clock=lambda: now) as sandbox:
+        main = LiveBranch(LiveInfrahub(sandbox.url, TOKEN), "main")
+        hand = HandEdits(main, tmp_path, is_sandbox=True)
+        site = hand.create(SITE)
+        now += timedelta(seconds=1)
+        branch = main.infrahub.new_branch()
+        now += timedelta(seconds=1)
+        sandbox.store.update(site, {"facility": "merged"}, branch=branch.name)
+        now += timedelta(seconds=2)
+        for _ in range(10):
+            hand.create(SITE)
+        await hand.plan()
+
+        now -= timedelta(seconds=1)  # The merge began earlier, so the ten newest times stay the same.
+        main.query(f'mutation {{ BranchMerge(data: {{name: "{branch.name}"}}) {{ ok }} }}')
+
+        await hand.assert_plans_agree()
+        assert SITE in hand.listed_kinds
 
 
 async def test_write_that_is_overtaken_by_a_later_one_moves_the_revision(tmp_path: Path) -> None:

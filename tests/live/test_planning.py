@@ -97,7 +97,9 @@ async def test_incremental_plan_equals_full_plan_after_random_edits(
     is_ours = live_infrahub.is_disposable
     hand = HandEdits(LiveBranch(live_infrahub, "main") if is_ours else request.getfixturevalue("live_branch"), tmp_path)
     try:
-        await hand.check([*hand.prepare_edits(), *hand.prepare_profile_edits()], seed=1, rounds=1)
+        edits = [*hand.prepare_edits(), *hand.prepare_profile_edits()]
+        await hand.check(edits, seed=1, rounds=len(edits))  # No edit can end the reuse of a listing for another.
+        await hand.check_reuse()
     finally:
         for node_id in reversed(list(hand.kinds)):
             hand.delete(node_id)
@@ -105,8 +107,10 @@ async def test_incremental_plan_equals_full_plan_after_random_edits(
 
 async def test_plans_agree_after_edits_of_objects_made_on_a_branch(live_branch: LiveBranch, tmp_path: Path) -> None:
     hand = HandEdits(live_branch, tmp_path)
+    edits = hand.prepare_edits()
 
-    await hand.check(hand.prepare_edits(), seed=2, rounds=1)
+    await hand.check(edits, seed=2, rounds=len(edits))
+    await hand.check_reuse()
 
 
 @pytest.mark.parametrize("on_main", [True, False])

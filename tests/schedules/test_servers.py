@@ -96,6 +96,20 @@ async def test_update_times_show_a_restore(site: Installation, store: SandboxSto
     await assert_edits_are_kept(site, "ab", "new")
 
 
+async def test_restore_to_the_last_listing_is_noticed(site: Installation, store: SandboxStore) -> None:
+    for _ in range(2):
+        await sync(site, "ab")
+    backup = store.back_up()
+    await sync(site, "ab", "new")
+    store.restore(backup)
+    listings = site.cli.sandbox.faults.add(FaultRule(operation="query", contains="query Timestamps", count=None))
+
+    held = await sync(site, "ab", "new")
+
+    assert listings.fired == 1  # The reused listing has shown the restore, which then calls for a full read.
+    await repair(site, held)
+
+
 @pytest.mark.parametrize("names", ["ab", "a"], ids=["with other writes", "alone"])
 @pytest.mark.parametrize("deliver", ["direct", "proposed_change"])
 async def test_row_that_is_invalid_during_the_repair_is_written_once_it_is_corrected(

@@ -146,6 +146,36 @@ def test_command_says_which_pass_it_made_and_does_not_import_the_planner(cli: Co
     assert "Planning, because the source has changed." in cli.expect(0, *SYNC)
 
 
+@pytest.mark.slow
+async def test_pass_with_a_change_lists_only_a_kind_that_was_written(site: Installation) -> None:
+    await settle(site)
+    listings = site.cli.sandbox.faults.add(FaultRule(operation="query", contains="query Timestamps", count=None))
+
+    site.write(description="new")
+    await site.app.sync("config.yml", PRUNE)
+    assert (site.read()["a"], listings.fired) == ("new", 0)
+
+    await site.app.sync("config.yml", PRUNE)
+    assert listings.fired == 1
+
+
+@pytest.mark.slow
+async def test_write_between_the_comparison_and_the_plan_is_read(site: Installation) -> None:
+    await settle(site)
+    original = shortcut.Shortcut._find_change
+
+    async def find_change_and_edit(*arguments: Any) -> str:
+        assert await original(*arguments) is None
+        site.edit("a", "by hand")
+        return "another kind has changed"
+
+    with pytest.MonkeyPatch.context() as patched:
+        patched.setattr(shortcut.Shortcut, "_find_change", find_change_and_edit)
+        await site.app.sync("config.yml", PRUNE)
+
+    assert site.read()["a"] == "old"
+
+
 # What ends the shortcut
 
 

@@ -177,6 +177,9 @@ class Shortcut:
                     saved.model_copy(update={"revisions": revisions}).write(path)
                 return saved.plan
             self.context.reporter.info(f"Planning, because {reason}.")
+        # The planner reuses listings by these revisions. If they were older than its view of the ledger, the writes of
+        # a run in between would seem to have been undone.
+        watch.forget_kinds()
         return PendingShortcut(path, revisions, await self._list_skipped_retries(), watch)
 
     async def _read_revisions(self, source_revision: str, branch: Branch, deployment_id: str | None) -> _Revisions:

@@ -4,6 +4,8 @@ Listing the ids and update times of a kind is much cheaper than fetching its obj
 the objects that may have changed, and takes the others from a file that the previous read left. Times are listed before
 objects are fetched, so an object that is written in between is at worst fetched again next time.
 
+If the reader has a watch, as in a pass, a kind whose revision is unchanged is not even listed (ADR 0059).
+
 Infrahub does not move an object's update time for every change. Each known gap has a function here: ``_is_trackable``,
 ``_find_peers_of_new_objects`` and ``_find_unlinked``. Against unknown ones, a full read recurs regularly and precedes
 every delete.
@@ -25,6 +27,7 @@ from ledger.core.schema import DestinationSchema, Kind
 from ledger.infrahub.errors import DestinationUnavailableError
 from ledger.infrahub.nodes import FieldSelection, ObservedObject, PeerPointer
 from ledger.infrahub.reader import InfrahubReader
+from ledger.infrahub.revisions import Revision
 from producers.cache import CacheFile, CachePolicy, FullReadRequiredError, ReadMode
 from producers.planner.extract.mapping import CompiledMapping, compute_schema_hash
 
@@ -39,6 +42,7 @@ class _Cache(CacheFile):
     Attributes:
         revision: Changes when the branch is rebased or replaced.
         timestamps: Update times by kind and id. This includes the kinds that are only watched for new peers.
+        kind_revisions: The revision that each kind had before it was listed, if its listing can be reused.
         selections: The fields that were read, by kind.
         objects: The objects by kind and id. They stay encoded until they are needed, to save memory.
     """
@@ -50,6 +54,7 @@ class _Cache(CacheFile):
     schema_hash: str | None
     mapping_hash: str
     timestamps: dict[str, dict[str, str | None]] = Field(default_factory=dict)
+    kind_revisions: dict[str, Revision] = Field(default_factory=dict)
     selections: dict[str, str] = Field(default_factory=dict)
     objects: dict[str, dict[str, str]] = Field(default_factory=dict)
 
@@ -150,7 +155,7 @@ class CachingReader:
         try:
             counts = await self.counts(sorted(watched - current.timestamps.keys()))
             for name, count in counts.items():
-                timestamps = await self._reader.read_timestamps(name) if count else {}
+                timestamps = await self._list_kind(current, name) if count else {}
                 current.timestamps[name] = timestamps
                 self.cursors[name] = max((time for time in timestamps.values() if time), default=None)
         except DestinationUnavailableError:
@@ -158,6 +163,18 @@ class CachingReader:
         except ApplyLedgerError:  # For example, the account may not view a peer kind that a full read does not need.
             return False
         return True
+
+    async def _list_kind(self, current: _Cache, kind: str) -> dict[str, str | None]:
+        """Return the update times of a kind by id. They are those of the last read if its revision is unchanged."""
+        revision, previous = self._reader.get_kind_revision(kind), self._previous
+        if revision is not None and previous is not None and previous.kind_revisions.get(kind) == revision:
+            timestamps = previous.timestamps[kind]
+        else:
+            timestamps = await self._reader.read_timestamps(kind)
+        # They disagree if somebody wrote between the two reads. Undoing that write would bring back the revision.
+        if revision is not None and revision.agrees_with(kind, timestamps):
+            current.kind_revisions[kind] = revision
+        return timestamps
 
     async def _read_and_cache(
         self, current: _Cache, kind: str, fields: FieldSelection

@@ -53,6 +53,7 @@ class FakeDestination(InfrahubReader):
     ) -> None:
         self._schema: DestinationSchema = schema or real_schema()
         self._binding = binding or DestinationBinding(url="http://infrahub.example:8000", branch="main")
+        self._watch = None
         self.objects: dict[str, dict[str, StoredObject]] = {}
         self.accounts: set[str] = set()
         self.groups: set[str] = set()

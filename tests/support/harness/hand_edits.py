@@ -7,6 +7,7 @@ from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 from pydantic import SecretStr
 
@@ -38,6 +39,7 @@ class HandEdits:
         self.branch = branch
         self._is_sandbox = is_sandbox
         self.kinds: dict[str, str] = {}
+        self.listed_kinds: set[str] = set()  # Those whose update times the last incremental plan has listed.
         self._folder = folder
         self._rows: dict[str, list[dict[str, Any]]] = {item["name"]: [] for item in _MAPPING}
         self._number = 0
@@ -119,12 +121,18 @@ class HandEdits:
     async def plan(self, watch: Watch | None = None, **options: Any) -> Plan:
         loaded = write_config(self._folder, self._rows, _MAPPING, incremental={"full_resync_every": 0})
         async with self._open_reader(watch) as reader:
+            if watch is None:
+                await reader.start_watch()  # As in a pass, so that listings are reused.
             # A device type cannot lose its manufacturer.
             request = build_request(reader, self._folder, continue_on_error=True, **options)
             return await make_plan(loaded, request)
 
     async def assert_plans_agree(self, expected_read: str = "incremental") -> None:
-        cached, full = await self.plan(), await self.plan(use_cache=False)
+        original = InfrahubReader.read_timestamps
+        with mock.patch.object(InfrahubReader, "read_timestamps", autospec=True, side_effect=original) as listings:
+            cached = await self.plan()
+        self.listed_kinds = {call.args[1] for call in listings.call_args_list}
+        full = await self.plan(use_cache=False)
         assert (cached.destination_read, full.destination_read) == (expected_read, "full")
         assert operations(cached) == operations(full)
         first, second = (list(read_raw_artifact(run.run_dir).iter_coverage()) for run in (cached, full))
@@ -139,6 +147,18 @@ class HandEdits:
             for edit in edits[number::rounds]:
                 edit()
             await self.assert_plans_agree()
+
+    async def check_reuse(self) -> None:
+        """After :meth:`check`, compare the plans with all listings reused, and after a delete beside a create."""
+        await self.assert_plans_agree()
+        assert self.listed_kinds == set()
+
+        oldest_tag = next(node_id for node_id, kind in self.kinds.items() if kind == TAG)
+        self.delete(oldest_tag)
+        self.create(TAG)
+        await self.assert_plans_agree()
+        assert TAG in self.listed_kinds
+        assert MAKER not in self.listed_kinds
 
     async def plan_and_watch(self) -> Revision:
         """Plan, and return the revision of all that the planner has read."""
