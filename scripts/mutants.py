@@ -409,8 +409,8 @@ MUTANTS = (
     Mutant(
         "the ledger stores only the changed coverage lines",
         "ledger/plan/read.py",
-        "tuple(filter(is_changed, self.iter_coverage()))",
-        "tuple(self.iter_coverage())",
+        "return filter(is_changed, self.iter_coverage())",
+        "return self.iter_coverage()",
         "tests/plans/test_storage.py::test_plan_round_trips_exactly_without_its_unchanged_lines",
     ),
     Mutant(

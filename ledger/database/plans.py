@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import io
 import json
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -44,10 +45,10 @@ class PlanQueries:
         await self.store_plan_content(
             checksum=manifest.plan_checksum,
             body=encode_checksum_body(artifact.manifest_document),
-            lines=artifact.lines,
+            lines=io.BytesIO(raw.operations_bytes),
             object_keys=keys,
-            coverage=raw.coverage_lines,
-            claims=raw.claims_lines,
+            coverage=raw.iter_changed_coverage(),
+            claims=io.BytesIO(raw.files.get(CLAIMS_FILE, b"")),
         )
         await self.store_artifact(
             binding_id=binding_id,
@@ -63,10 +64,10 @@ class PlanQueries:
         *,
         checksum: str,
         body: bytes,
-        lines: Sequence[bytes],
+        lines: Iterable[bytes],
         object_keys: Sequence[bytes],
-        coverage: Sequence[bytes] | None,
-        claims: Sequence[bytes] | None = None,
+        coverage: Iterable[bytes] | None,
+        claims: Iterable[bytes] | None = None,
     ) -> None:
         """Store the part of a plan that runs with the same checksum share, unless it is already stored.
 

@@ -8,7 +8,7 @@ operation.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import chain, pairwise
 from typing import Any
 
@@ -197,9 +197,13 @@ class ClaimChange(StrictModel):
         return canonical_json_bytes(self.model_dump(exclude_defaults=True)) + b"\n"
 
 
-def summarise_claims(lines: Sequence[bytes]) -> ClaimsRecord:
+def summarise_claims(lines: Iterable[bytes]) -> ClaimsRecord:
     """Return what the manifest records about these lines."""
-    return ClaimsRecord(digest=hashlib.sha256(b"".join(lines)).hexdigest(), count=len(lines))
+    digest, count = hashlib.sha256(), 0
+    for line in lines:
+        digest.update(line)
+        count += 1
+    return ClaimsRecord(digest=digest.hexdigest(), count=count)
 
 
 def check_claims(changes: Sequence[ClaimChange]) -> list[Finding]:

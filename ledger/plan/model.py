@@ -43,12 +43,17 @@ NODE_ID: Final = "id"
 """The only key in an identity that is a node id or a placeholder. Infrahub allows no field of this name."""
 
 _MAX_LISTED_FIELDS = 10
+_NO_FIELDS: Final[set[str]] = set()
 
 
 class StrictModel(BaseModel):
     """The base of all records in a plan. Validation errors never quote their input, which may be secret (G12)."""
 
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True, hide_input_in_errors=True)
+
+    def model_post_init(self, _context: Any, /) -> None:
+        """Forget which fields were given. No record needs that, and it takes a third of a plan's memory."""
+        object.__setattr__(self, "__pydantic_fields_set__", _NO_FIELDS)
 
 
 def format_validation_error(exc: ValidationError) -> str:

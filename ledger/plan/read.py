@@ -63,6 +63,7 @@ from ledger.plan.manifest import (
     parse_manifest,
 )
 from ledger.plan.model import PlannedOperation, format_validation_error
+from ledger.plan.sharing import ValuePool
 
 ObservedValues = Mapping[str, dict[str, Any]]
 """The previous values of changed fields, by node id and field name."""
@@ -103,10 +104,9 @@ class RawPlanArtifact:
         """Yield all lines of the coverage report with their newlines."""
         return io.BytesIO(self.files.get(COVERAGE_FILE, b""))
 
-    @cached_property
-    def coverage_lines(self) -> Sequence[bytes] | None:
-        """The changed lines of the coverage report, or None if there is no report."""
-        return tuple(filter(is_changed, self.iter_coverage())) if COVERAGE_FILE in self.files else None
+    def iter_changed_coverage(self) -> Iterator[bytes]:
+        """Yield the changed lines of the coverage report, which are those that the ledger stores."""
+        return filter(is_changed, self.iter_coverage())
 
     @property
     def claims_lines(self) -> list[bytes] | None:
@@ -173,9 +173,9 @@ class PlanArtifact:
     @cached_property
     def claims(self) -> tuple[ClaimChange, ...] | None:
         """The changed claims, or None if the plan was made without knowledge of ownership."""
-        lines = self.raw.claims_lines
-        if lines is None or self.manifest.claims is None:
+        if CLAIMS_FILE not in self.raw.files or self.manifest.claims is None:
             return None
+        lines = io.BytesIO(self.raw.files[CLAIMS_FILE])
         claims, findings = _parse_lines(ClaimChange, enumerate(lines, start=1), CLAIMS_FILE)
         raise_for_findings(findings + check_claims(claims))
         return claims
@@ -188,10 +188,9 @@ class PlanArtifact:
     @cached_property
     def observed(self) -> ObservedValues | None:
         """The values that the updates of a verified plan replace, or None without ``partial_updates``."""
-        lines = self.raw.coverage_lines
-        if lines is None or not self.manifest.partial_updates:
+        if COVERAGE_FILE not in self.raw.files or not self.manifest.partial_updates:
             return None
-        return read_observed_values(lines)
+        return read_observed_values(self.raw.iter_changed_coverage())
 
     def describe_origin(self, operation: PlannedOperation) -> str:
         """Return an operation's place in its document and the entries that it refers to, or "" if it has none."""
@@ -261,7 +260,7 @@ def parse_artifact(raw: RawPlanArtifact) -> PlanArtifact:
     document = decode_manifest(raw.manifest_bytes)
     manifest = parse_manifest(document)
     raise_for_findings(list(check_line_count(raw, manifest.operations_count)))
-    lines = enumerate(split_lines(raw.operations_bytes), start=1)
+    lines = enumerate(io.BytesIO(raw.operations_bytes), start=1)
     operations, findings = _parse_lines(PlannedOperation, lines, OPERATIONS_FILE)
     raise_for_findings(findings + check_operations(operations, manifest.format_version))
     return PlanArtifact(manifest=manifest, manifest_document=document, operations=operations, raw=raw)
@@ -312,9 +311,12 @@ def _parse_lines(
     """Return the records of the valid numbered lines of the file ``name``, and a finding for each invalid line."""
     records: list[_Record] = []
     findings: list[Finding] = []
+    pool = ValuePool()
     for number, line in lines:
         try:
-            records.append(_parse_line(model, line))
+            record = _parse_line(model, line)
+            pool.share_fields(record)
+            records.append(record)
         except ValueError as exc:
             message = f"Line {number} of {name} is invalid: {exc}."
             if len(findings) + 1 == MAX_INVALID_LINES:

@@ -67,10 +67,14 @@ def join_coverage(
     lines: Iterable[bytes], coverage: Iterable[bytes]
 ) -> Iterator[tuple[dict[str, Any], dict[str, Any] | None]]:
     """Yield each operation record with its coverage record, if it has one."""
-    records = (_parse_record(line) for line in coverage if b'"operation_id":' in line)
-    by_id = {str(record["operation_id"]): record for record in records if "operation_id" in record}
+    lines_by_id = {}  # A line is parsed again when it is needed, because its record takes several times the memory.
+    for line in coverage:
+        record = _parse_record(line) if b'"operation_id":' in line else {}
+        if "operation_id" in record:
+            lines_by_id[str(record["operation_id"])] = line
     for operation in map(_parse_record, lines):
-        yield operation, by_id.get(str(operation.get("operation_id")))
+        coverage_line = lines_by_id.get(str(operation.get("operation_id")))
+        yield operation, None if coverage_line is None else _parse_record(coverage_line)
 
 
 def encode_old_and_new(record: Mapping[str, Any], coverage: Mapping[str, Any] | None) -> tuple[str, str]:

@@ -6,7 +6,9 @@ reserves are empty.
 
 from __future__ import annotations
 
+import io
 from collections.abc import Mapping
+from itertools import islice
 from pathlib import Path
 from typing import Any
 
@@ -15,7 +17,7 @@ import pyarrow.parquet as pq
 
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.describe import is_reference
-from ledger.plan.files import DurableFile, split_lines, translate_write_errors
+from ledger.plan.files import DurableFile, translate_write_errors
 from ledger.plan.read import read_raw_artifact
 from ledger.plan.records import encode_old_and_new, join_coverage
 
@@ -34,6 +36,7 @@ PLAN_COLUMNS = pa.schema(
         pa.field("conflict_class", pa.string()),
     ]
 )
+_ROWS_PER_GROUP = 2000
 
 
 def write_plan_table(run_dir: Path) -> None:
@@ -43,11 +46,13 @@ def write_plan_table(run_dir: Path) -> None:
         ApplyLedgerError: The plan cannot be read, or the write fails.
     """
     raw = read_raw_artifact(run_dir)
-    records = join_coverage(split_lines(raw.operations_bytes), raw.coverage_lines or ())
-    rows = [_build_row(operation, coverage) for operation, coverage in records]
+    records = join_coverage(io.BytesIO(raw.operations_bytes), raw.iter_changed_coverage())
+    rows = (_build_row(operation, coverage) for operation, coverage in records)
     path = run_dir / PLAN_TABLE
     with DurableFile(path) as durable, translate_write_errors(path):
-        pq.write_table(pa.Table.from_pylist(rows, schema=PLAN_COLUMNS), durable.file, compression="zstd")
+        with pq.ParquetWriter(durable.file, PLAN_COLUMNS, compression="zstd") as writer:
+            while batch := list(islice(rows, _ROWS_PER_GROUP)):
+                writer.write_table(pa.Table.from_pylist(batch, schema=PLAN_COLUMNS))
         durable.commit()
 
 

@@ -89,7 +89,7 @@ def encode_plan(
     format_version = EXTENDED_FORMAT_VERSION if is_extended else FORMAT_VERSION
     raise_for_findings(check_operations(ordered, format_version))
 
-    files = {OPERATIONS_FILE: b"".join(operation.line() for operation in ordered)}
+    files = {OPERATIONS_FILE: _join_lines(ordered)}
     document = _encode_header(header) | {
         "format_version": format_version,
         "run_id": require_run_id(run_id),
@@ -102,9 +102,8 @@ def encode_plan(
         files[COVERAGE_FILE] = _encode_coverage(coverage)
         document["coverage"] = summarise_coverage(io.BytesIO(files[COVERAGE_FILE])).model_dump()
     if claims is not None:
-        lines = _encode_claims(claims)
-        files[CLAIMS_FILE] = b"".join(lines)
-        document["claims"] = summarise_claims(lines).model_dump()
+        files[CLAIMS_FILE] = _encode_claims(claims)
+        document["claims"] = summarise_claims(io.BytesIO(files[CLAIMS_FILE])).model_dump()
     document["plan_checksum"] = plan_checksum(document, files[OPERATIONS_FILE])
     files[MANIFEST_FILE] = canonical_json_bytes(document)
     return files
@@ -121,15 +120,19 @@ def _encode_header(header: PlanHeader) -> dict[str, Any]:
 def _encode_coverage(coverage: Iterable[CoverageLine | UnchangedLine]) -> bytes:
     ordered = sorted(coverage, key=lambda line: line.order)
     raise_for_findings(check_unique_resources(ordered))
-    buffer = io.BytesIO()  # Joining a list of the lines would take twice the memory.
-    buffer.writelines(line.line() for line in ordered)
-    return buffer.getvalue()
+    return _join_lines(ordered)
 
 
-def _encode_claims(claims: Iterable[ClaimChange]) -> list[bytes]:
+def _encode_claims(claims: Iterable[ClaimChange]) -> bytes:
     ordered = sorted(claims, key=lambda change: change.node)
     raise_for_findings(check_claims(ordered))
-    return [change.line() for change in ordered]
+    return _join_lines(ordered)
+
+
+def _join_lines(records: Iterable[PlannedOperation | CoverageLine | UnchangedLine | ClaimChange]) -> bytes:
+    buffer = io.BytesIO()  # Joining a list of the lines would take twice the memory.
+    buffer.writelines(record.line() for record in records)
+    return buffer.getvalue()
 
 
 def _write_files(run_dir: Path, files: Mapping[str, bytes]) -> None:

@@ -121,7 +121,6 @@ class _LineBuilder:
             for condition in entry.filters
         ]
         return CoverageLine.model_construct(
-            _fields_set=set(),  # Each copy would have its own, which is as large as the rest of the line.
             kind=entry.kind,
             identity={},
             action="none",

@@ -23,6 +23,7 @@ from ledger.plan.files import MANIFEST_FILE, OPERATIONS_FILE, require_inside, re
 from ledger.plan.read import load_plan_artifact, read_raw_artifact, require_applicable
 from ledger.plan.verify import check_plan
 from tests.support.plans.artifacts import RUN_ID, line, manifest_document, raw_run, record, tags, write_plan
+from tests.support.plans.inventory_operations import interface_template, manufacturer
 
 A, B = (operation.line() for operation in sorted(tags("a", "b"), key=lambda operation: operation.order))
 SITE = {"field": "site", "peer_kind": "Site", "cardinality": "one", "peers": [{"name": "dc1"}]}
@@ -218,6 +219,26 @@ INVALID_MANIFESTS: list[dict[str, Any]] = [
 def test_invalid_manifest_field_is_named_without_its_value(tmp_path: Path, fields: dict[str, Any]) -> None:
     (finding,) = load_findings(tmp_path, A, **fields)
     assert next(iter(fields)) in finding.found
+
+
+def test_operations_share_their_equal_peers(tmp_path: Path) -> None:
+    ports = [interface_template("Arista", "7050", name) for name in ("eth0", "eth1")]
+    run_dir, _ = write_plan(tmp_path, ports)
+
+    first, second = load_plan_artifact(run_dir).operations
+
+    assert first.relationships is second.relationships
+    assert first.identity["device_type"] is second.identity["device_type"]
+
+
+def test_values_that_only_python_holds_equal_are_not_shared(tmp_path: Path) -> None:
+    values: list[Any] = [1, 1.0, True, 0.0, -0.0, "1", [], {}, ["a", "b"], {"a": "b"}]
+    operations = [manufacturer(f"maker {number}", data=[value]) for number, value in enumerate(values)]
+    run_dir, _ = write_plan(tmp_path, operations)
+
+    artifact = load_plan_artifact(run_dir)
+
+    assert [operation.line() for operation in artifact.operations] == artifact.lines
 
 
 @pytest.mark.rules("G1", "A84", "P100", "P102")

@@ -367,9 +367,10 @@ class Pass:
         if not await _needs_commit(self.context, self.source, plan, review.plan):
             return _Round(plan)
         self._preview(review)
-        if await self._may_commit() and self._confirm(review):
-            return _Round(plan, runs=(await self._commit(plan),))
-        return _Round(plan, is_cut_short=True)
+        if not (await self._may_commit() and self._confirm(review)):
+            return _Round(plan, is_cut_short=True)
+        del review  # The writer parses its own copy of the plan, and needs the memory.
+        return _Round(plan, runs=(await self._commit(plan),))
 
     # Step 3: an approved run
 

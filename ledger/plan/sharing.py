@@ -1,0 +1,48 @@
+"""Sharing the equal parts of parsed records, which more than halves the memory of a plan.
+
+The identity of an interface contains that of its device, and that contains the identity of a site. The operations of 48
+interfaces thus have 48 equal copies of both, with their own copies of each field name. A pool keeps one of each.
+
+Records are frozen, and nobody may change their lists and dictionaries either.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Iterable
+from typing import Any
+
+from ledger.plan.model import StrictModel
+
+
+class ValuePool:
+    """The texts, lists, dictionaries and nested records that have been seen so far."""
+
+    def __init__(self) -> None:
+        self._known: dict[Hashable, Any] = {}
+
+    def share_fields(self, record: StrictModel) -> None:
+        """Replace each value of a new record by an earlier one that is equal, in types and order too."""
+        fields = vars(record)
+        for name, value in fields.items():
+            fields[name] = self._share(value)
+
+    def _share(self, value: Any) -> Any:
+        if value is None:  # The most common case.
+            return None
+        if type(value) is str:
+            return self._known.setdefault(value, value)
+        if type(value) is list:
+            items = [self._share(item) for item in value]
+            return self._share_container(items, items)
+        if type(value) is dict:
+            entries = {self._share(name): self._share(item) for name, item in value.items()}
+            return self._share_container(entries, [*entries, *entries.values()])
+        if isinstance(value, StrictModel):
+            self.share_fields(value)
+            return self._share_container(value, vars(value).values())
+        return value
+
+    def _share_container(self, container: Any, parts: Iterable[Any]) -> Any:
+        # The parts are shared already, so their ids can stand for them. Unlike equality, ids tell 1 from 1.0 and True.
+        key = (type(container), *map(id, parts))
+        return self._known.setdefault(key, container)
