@@ -6,6 +6,7 @@ import multiprocessing
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from multiprocessing.connection import Connection
+from typing import Any
 
 import httpx
 from pydantic import SecretStr
@@ -37,18 +38,20 @@ def run_sandbox(*, write_delay: float = 0.0, fill: Callable[[SandboxStore], None
     try:
         url = str(receiver.recv())
         if write_delay > 0:
-            rule = FaultRule(delay_before_write=write_delay, count=None)
-            httpx.post(
-                f"{url}/sandbox/faults",
-                json=rule.model_dump(mode="json"),
-                headers={"X-INFRAHUB-KEY": TOKEN},
-                trust_env=False,
-            ).raise_for_status()
+            _request_faults("POST", url, FaultRule(delay_before_write=write_delay, count=None))
         yield url
     finally:
         process.terminate()
         process.join()
         receiver.close()
+
+
+def count_queries(url: str, action: Callable[[], object]) -> int:
+    """Return the number of GraphQL queries that a sandbox receives during a call. Mutations do not count."""
+    _request_faults("POST", url, FaultRule(operation="query", count=None))
+    action()
+    count: int = _request_faults("GET", url)[-1]["seen"]
+    return count
 
 
 def build_opener(url: str, branch: str) -> InfrahubOpener:
@@ -65,6 +68,13 @@ def build_operations(name: str, count: int) -> list[PlannedOperation]:
         operations.append(device_type(f"maker {name}", model))
         operations += [interface_template(f"maker {name}", model, f"Ethernet{port}") for port in range(_PORTS)]
     return in_order(operations[:count])
+
+
+def _request_faults(method: str, url: str, rule: FaultRule | None = None) -> Any:
+    body = None if rule is None else rule.model_dump(mode="json")
+    headers = {"X-INFRAHUB-KEY": TOKEN}
+    response = httpx.request(method, f"{url}/sandbox/faults", json=body, headers=headers, trust_env=False)
+    return response.raise_for_status().json()
 
 
 def _serve(started: Connection, fill: Callable[[SandboxStore], None] | None) -> None:

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from functools import partial
 from itertools import count, islice
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 import yaml
 
@@ -29,7 +29,8 @@ THIS_EXECUTABLE = Path(sys.executable).with_name("apply-ledger")
 
 _MAKER, _TYPE, _PORT = "OrganizationManufacturer", "DcimDeviceType", "DcimInterfaceTemplate"
 _TYPES_PER_MAKER, _PORTS_PER_TYPE = 40, 24
-_FIRST_PORT = 3
+_EDITED_FIELDS = {"device type": (2, "comments"), "port": (3, "description")}
+"""The row id and the field that an edit changes."""
 _PEER_KINDS = {"manufacturer": _MAKER, "device_type": _TYPE}
 _IDENTIFIERS = {_MAKER: ["name"], _TYPE: ["manufacturer", "name"], _PORT: ["device_type", "name"]}
 _MAXRSS_PER_MIB = 1024 * 1024 if sys.platform == "darwin" else 1024
@@ -51,6 +52,7 @@ class Installation:
     folder: Path
     url: str
     size: int
+    edited: Literal["device type", "port"] = "port"
     edits: int = 0
 
     @property
@@ -75,13 +77,14 @@ class Installation:
         return self.sync()
 
     def write_rows(self) -> None:
-        """Write the source. The description of its first port depends on ``edits``."""
+        """Write the source. One field of its first device type or port depends on ``edits``."""
+        edited_id, edited_field = _EDITED_FIELDS[self.edited]
         with ExitStack() as stack:
             files = {kind: stack.enter_context((self.folder / f"{kind}.jsonl").open("w")) for kind in _IDENTIFIERS}
             for kind, row_id, fields in islice(_iter_objects(), self.size):
                 row = {"id": row_id, **fields}
-                if self.edits and row_id == _FIRST_PORT:
-                    row["description"] = f"edit {self.edits}"
+                if self.edits and row_id == edited_id:
+                    row[edited_field] = f"edit {self.edits}"
                 files[kind].write(json.dumps(row) + "\n")
 
     def run(self, *arguments: str) -> Cost:
@@ -104,14 +107,21 @@ class Installation:
 @contextmanager
 def open_installation(size: int, executable: Path = THIS_EXECUTABLE) -> Iterator[Installation]:
     """Yield an installation whose source claims ``size`` objects, at least 3. Its caches are filled."""
-    with tempfile.TemporaryDirectory() as name, run_sandbox(fill=partial(_fill_sandbox, size)) as url:
+    with open_new_installation(size, existing=size, executable=executable) as installation:
+        installation.sync()
+        yield installation
+
+
+@contextmanager
+def open_new_installation(size: int, *, existing: int, executable: Path = THIS_EXECUTABLE) -> Iterator[Installation]:
+    """Yield an installation that has never synced its ``size`` rows. Its sandbox has the first ``existing`` objects."""
+    with tempfile.TemporaryDirectory() as name, run_sandbox(fill=partial(_fill_sandbox, existing)) as url:
         folder = Path(name)
         folder.chmod(0o755)  # For root, PostgreSQL runs under another account.
         (folder / "config.yml").write_text(yaml.safe_dump(_build_configuration()))
         installation = Installation(executable.absolute(), folder, url, size)
         installation.write_rows()
         try:
-            installation.sync()
             yield installation
         finally:
             installation.run("down")

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from benchmarks.cases import apply, history, million, passes, plan_rows, storage, verify
+from benchmarks.cases import apply, costs, destinations, history, million, passes, plan_rows, storage, verify
 from benchmarks.model import Case
 
 CASES: tuple[Case, ...] = (
     apply.CASE,
+    *costs.CASES,
+    destinations.CASE,
     history.CASE,
     million.CASE,
     passes.CASE,
