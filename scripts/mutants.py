@@ -183,6 +183,20 @@ MUTANTS = (
         "tests/incremental/test_equivalence.py::test_every_edit_moves_the_revision",
     ),
     Mutant(
+        "a listing is reused although it disagrees with its revision",
+        "producers/planner/extract/cache.py",
+        " and revision.agrees_with(kind, timestamps):",
+        ":",
+        "tests/incremental/test_equivalence.py::test_listing_is_not_reused_if_it_has_a_write_that_its_revision_lacks",
+    ),
+    Mutant(
+        "a listing is reused by a revision from before the ledger was read",
+        "ledger/app/sync/shortcut.py",
+        "watch.forget_kinds()",
+        "pass",
+        "tests/schedules/test_shortcut.py::test_write_between_the_comparison_and_the_plan_is_read",
+    ),
+    Mutant(
         "--only deletes nothing outside the selection",
         "producers/planner/triage/selection.py",
         "skipped = self._find_skipped(full, selected)",
