@@ -109,6 +109,13 @@ async def test_listing_is_not_reused_after_a_merge(tmp_path: Path) -> None:
         assert SITE in hand.listed_kinds
 
 
+async def test_edit_of_the_last_of_many_objects_moves_the_revision(main: LiveBranch, tmp_path: Path) -> None:
+    hand = HandEdits(main, tmp_path, is_sandbox=True)
+    tags = [hand.create(TAG) for _ in range(11)]
+
+    await hand.check_revisions([lambda: hand.update(tags[8], description={"value": "the last by name"})])
+
+
 async def test_write_that_is_overtaken_by_a_later_one_moves_the_revision(tmp_path: Path) -> None:
     now = datetime.now(UTC)
     with RunningSandbox(REAL_SCHEMA, token=TOKEN, clock=lambda: now) as sandbox:

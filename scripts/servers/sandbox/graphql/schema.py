@@ -11,6 +11,7 @@ from collections.abc import Callable
 from graphql import (
     GraphQLArgument,
     GraphQLBoolean,
+    GraphQLEnumType,
     GraphQLField,
     GraphQLID,
     GraphQLInputField,
@@ -70,12 +71,16 @@ def _build_attribute_filters(prefix: str, attribute: Attribute) -> dict[str, Gra
 class _SchemaBuilder:
     def __init__(self, model: SchemaModel) -> None:
         self._model = model
+        direction = GraphQLEnumType("OrderDirection", {"ASC": "ASC", "DESC": "DESC"})
+        order_item = GraphQLInputObjectType(
+            "OrderByItem", {"field": GraphQLInputField(GraphQLString), "direction": GraphQLInputField(direction)}
+        )
         self._order = GraphQLInputObjectType(
             "OrderInput",
             {
                 "disable": GraphQLInputField(GraphQLBoolean),
                 "node_metadata": GraphQLInputField(GENERIC_SCALAR),
-                "by": GraphQLInputField(GENERIC_SCALAR),
+                "by": GraphQLInputField(GraphQLList(order_item)),
             },
         )
         self._delete_input = _build_input_type("DeleteInput", {"id": GraphQLString})
