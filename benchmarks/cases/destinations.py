@@ -26,6 +26,7 @@ _WORKERS = 2
 _WRITE_SECONDS = 0.2
 _MAX_ROUNDS = 3
 _POLL_SECONDS = 0.5
+_MAX_CONNECTIONS = 200  # Both workers connect to claim each destination, and the embedded server allows only 60.
 
 
 def measure(options: RunOptions) -> Sequence[Figure]:
@@ -38,7 +39,7 @@ async def _measure(options: RunOptions) -> Sequence[Figure]:
     writes = options.choose_size(100, 2)
     folder = options.scratch.absolute()
     with run_sandbox(write_delay=_WRITE_SECONDS, fill=partial(_create_branches, branches)) as url:
-        async with ledger_server(folder) as dsns, await Ledger.open(dsns.writer) as ledger:
+        async with ledger_server(folder, max_connections=_MAX_CONNECTIONS) as dsns, await Ledger.open(dsns.writer) as ledger:
             destinations = [
                 WriterRuns(url, dsns.writer, ledger, folder / "plans", writes, prefix=branch, branch=branch)
                 for branch in branches
