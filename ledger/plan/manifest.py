@@ -290,9 +290,15 @@ def encode_checksum_body(document: Mapping[str, Any]) -> bytes:
 
 def plan_checksum(document: Mapping[str, Any], operations_bytes: bytes) -> str:
     """Return the SHA-256 hex digest of a manifest's checksum body followed by the raw operations."""
-    return hashlib.sha256(encode_checksum_body(document) + operations_bytes).hexdigest()
+    return _hash_with_operations(encode_checksum_body(document), operations_bytes)
 
 
 def artifact_digest(manifest_bytes: bytes, operations_bytes: bytes) -> str:
     """Return the SHA-256 hex digest of the raw manifest followed by the raw operations, which a commit records."""
-    return hashlib.sha256(manifest_bytes + operations_bytes).hexdigest()
+    return _hash_with_operations(manifest_bytes, operations_bytes)
+
+
+def _hash_with_operations(prefix: bytes, operations_bytes: bytes) -> str:
+    digest = hashlib.sha256(prefix)
+    digest.update(operations_bytes)  # Concatenating the two would copy the largest file of a plan.
+    return digest.hexdigest()
