@@ -39,7 +39,10 @@ async def _measure(options: RunOptions) -> Sequence[Figure]:
     writes = options.choose_size(100, 2)
     folder = options.scratch.absolute()
     with run_sandbox(write_delay=_WRITE_SECONDS, fill=partial(_create_branches, branches)) as url:
-        async with ledger_server(folder, max_connections=_MAX_CONNECTIONS) as dsns, await Ledger.open(dsns.writer) as ledger:
+        async with (
+            ledger_server(folder, max_connections=_MAX_CONNECTIONS) as dsns,
+            await Ledger.open(dsns.writer) as ledger,
+        ):
             destinations = [
                 WriterRuns(url, dsns.writer, ledger, folder / "plans", writes, prefix=branch, branch=branch)
                 for branch in branches
