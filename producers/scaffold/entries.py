@@ -138,8 +138,7 @@ class Trial:
         for pair, entry in zip(pairs, started, strict=True):
             if pair.is_settled:
                 continue
-            peers = _list_peer_endpoints(pair.table)
-            peer_kinds = [(other.table.name, other.kind.kind) for other in pairs if other.table.endpoint in peers]
+            peer_kinds = _list_peer_kinds(pair, pairs, schema)
             key = (pair.table.endpoint, pair.table.name, pair.kind.kind, len(entry.rows), *peer_kinds)
             if key not in self._faults:
                 self._faults[key] = self._find_fault(entry, attributes, links)
@@ -166,6 +165,17 @@ class Trial:
             if made_up > offered / 2:
                 return f"{entry.kind.kind} would need a placeholder for {name}"
         return ""
+
+
+def _list_peer_kinds(pair: Pair, pairs: Sequence[Pair], schema: Schema) -> list[tuple[str, str]]:
+    """Return the tables and kinds on which a pair depends. A file has no links, so the schema must tell too."""
+    endpoints = _list_peer_endpoints(pair.table)
+    needed: set[str] = set()
+    for relationship in pair.kind.relationships.values():
+        if not relationship.optional:
+            needed.update(schema.parsed.concrete_kinds(relationship.peer))
+    peers = [other for other in pairs if other.table.endpoint in endpoints or other.kind.kind in needed]
+    return [(other.table.name, other.kind.kind) for other in peers]
 
 
 def _count_complete_rows(entry: DraftEntry) -> int:
@@ -211,6 +221,8 @@ def draft_entries(inventory: Inventory, pairs: Sequence[Pair], schema: Schema, *
         except UnmappableError as reason:
             reasons.setdefault(pair.table.endpoint, []).append(str(reason))
         else:
+            if inventory.has_repeated_ids(pair.table.endpoint):
+                _replace_row_ids(entry, derived)
             entries += [*derived, entry]
             mappable.append(pair)
     if not reasons:
@@ -229,6 +241,13 @@ def _fill_entry(entry: DraftEntry, attributes: AttributeMapper, links: LinkMappe
     derived = links.map_relationships(entry)
     attributes.fill_mandatory(entry)
     return derived
+
+
+def _replace_row_ids(entry: DraftEntry, derived: Sequence[DraftEntry]) -> None:
+    """Identify the rows by the columns of their key. A sync would refuse the endpoint if any entry read ``id``."""
+    columns = [entry.fields[name].column for name in entry.identifiers]
+    for reader in (entry, *derived):
+        reader.id_columns = tuple(dict.fromkeys(column.name for column in columns if column is not None))
 
 
 def _start_entry(inventory: Inventory, pair: Pair, pairs: Sequence[Pair]) -> DraftEntry:
