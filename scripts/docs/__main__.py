@@ -7,10 +7,20 @@ import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from scripts.docs import classification, cli, document_schema, errors, message_schemas, metrics, openapi, rules
+from scripts.docs import (
+    classification,
+    cli,
+    database_schema,
+    document_schema,
+    errors,
+    message_schemas,
+    metrics,
+    openapi,
+    rules,
+)
 from scripts.paths import ROOT
 
-_MODULES = (classification, cli, errors, metrics, openapi, rules)
+_MODULES = (classification, cli, database_schema, errors, metrics, openapi, rules)
 
 GENERATORS: dict[Path, Callable[[], str]] = {
     **{module.PAGE: module.render for module in _MODULES},

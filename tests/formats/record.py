@@ -177,6 +177,7 @@ def save_database(server: PostgresServer, dsn: str, folder: Path) -> None:
     dump = subprocess.check_output([pg_dump, "--data-only", "--inserts", *filled_by_migrations, dsn], encoding="utf-8")
     # Session settings and psql's own commands would tie the dump to one client and one version of PostgreSQL.
     statements = [line for line in dump.split("\n") if line and not line.startswith(("--", "\\", "SET "))]
+    statements.insert(0, "DELETE FROM ledger.installation;")  # Its migration has made up another id.
     (folder / "ledger.sql").write_text("\n".join(statements) + "\n", encoding="utf-8")
 
     checksums = {migration.version: migration.checksum.hex() for migration in load_migrations()}
