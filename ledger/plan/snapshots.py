@@ -240,7 +240,7 @@ def snapshot_digest(path: Path) -> tuple[str, int]:
 
 def _read_rows(file: IO[bytes], path: Path) -> Iterator[dict[str, Any]]:
     """Yield the canonical rows without ``_extract_ts``."""
-    table = pq.ParquetFile(file)
+    table = _open_table(file)
     names = table.schema_arrow.names
     if table.metadata.num_rows > MAX_ROWS:
         raise _invalid_error(path, f"{table.metadata.num_rows:,} rows (the limit is {MAX_ROWS:,})")
@@ -254,6 +254,11 @@ def _read_rows(file: IO[bytes], path: Path) -> Iterator[dict[str, Any]]:
     for batch in _read_batches(table, path):
         for row in batch.select(columns).to_pylist():
             yield row if is_canonical else canonical_identity(row, kind=path.stem)
+
+
+def _open_table(file: IO[bytes], **options: Any) -> pq.ParquetFile:
+    # To read ahead, Arrow uses a thread of its own. If that still holds a Python buffer at exit, the process aborts.
+    return pq.ParquetFile(file, pre_buffer=False, **options)
 
 
 def _check_schema(table: pq.ParquetFile, path: Path) -> None:
@@ -291,7 +296,7 @@ def _check_lists(file: IO[bytes], table: pq.ParquetFile, path: Path) -> None:
 
 def _measure_text(file: IO[bytes], table: pq.ParquetFile, group: int, column: int) -> int:
     """Return the bytes of text in a column chunk. Reading it as a dictionary keeps repeated values from expanding."""
-    encoded = pq.ParquetFile(file, metadata=table.metadata, read_dictionary=[column])
+    encoded = _open_table(file, metadata=table.metadata, read_dictionary=[column])
     arrays = encoded.reader.read_row_group(group, column_indices=[column], use_threads=False).column(0).chunks
     total = 0
     while arrays:

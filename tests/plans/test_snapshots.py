@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import hashlib
+import io
+import threading
 from datetime import UTC, datetime
 from decimal import Decimal
 from pathlib import Path
@@ -72,6 +74,23 @@ def test_value_that_a_column_would_alter_is_a_misfit(path: Path, column: str, va
         assert writer.list_misfits({"json": value, "boolean": None, column: value}) == [column]
 
     assert list(path.parent.iterdir()) == []  # The writer was not closed.
+
+
+def test_snapshot_is_read_without_threads_that_could_abort_the_exit(
+    path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    write_rows(path, [{"text": "a"}])
+    readers = set()
+
+    class RecordingFile(io.BytesIO):
+        def read(self, size: int | None = -1) -> bytes:
+            readers.add(threading.get_ident())
+            return super().read(size)
+
+    monkeypatch.setattr(snapshots, "open_regular", lambda _: RecordingFile(path.read_bytes()))
+    snapshot_digest(path)
+
+    assert readers == {threading.get_ident()}
 
 
 def test_field_cannot_have_a_reserved_name(path: Path) -> None:
