@@ -177,6 +177,7 @@ async def test_report_says_that_the_tables_are_behind(recording: Recorder, priva
         assert "This report is incomplete" in (await read_report(reader))["all"]
 
 
+@pytest.mark.slow
 async def test_report_lists_exceptions_that_wrote_nothing(recording: Recorder, private_dsns: dict[str, str]) -> None:
     tags, ledger = Tags(recording), recording.ledger
 
@@ -201,6 +202,7 @@ async def test_report_lists_exceptions_that_wrote_nothing(recording: Recorder, p
     assert "forced" not in await read_report(ledger, ALL.with_object(["blue"]))
 
 
+@pytest.mark.slow
 async def test_released_delete_is_an_exception_and_an_approved_one_is_not(
     recording: Recorder, private_dsns: dict[str, str]
 ) -> None:

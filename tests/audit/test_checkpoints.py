@@ -162,6 +162,7 @@ async def test_idle_log_is_signed_again_after_a_rotation(copy: Ledger, keys: Key
 
 
 @pytest.mark.rules("G8")
+@pytest.mark.slow
 async def test_server_finds_a_forged_signature_if_it_can_read_the_keys(copy: Ledger, keys: KeyFolder) -> None:
     forged = (await publish(copy, keys)).checkpoint.model_copy(update={"signed_at": "2020-01-01T00:00:00Z"})
     event = new_event(forged, url=forged.url, branch=forged.branch, key="forged")

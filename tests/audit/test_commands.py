@@ -95,6 +95,7 @@ def test_history_blame_and_replay_show_who_changed_what(cli: CommandLine) -> Non
 
 
 @pytest.mark.rules("G8")
+@pytest.mark.slow
 def test_auditor_verifies_a_checkpoint_and_an_export(cli: CommandLine) -> None:
     apply_source(cli, "warm", "summer")
     branch = ("--branch", cli.branch)
@@ -194,6 +195,7 @@ def test_keys_are_rotated(cli: CommandLine) -> None:
 
 
 @pytest.mark.rules("G8", "G9")
+@pytest.mark.slow
 async def test_edits_of_the_database_are_reported(
     cli: CommandLine, copy_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

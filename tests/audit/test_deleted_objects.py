@@ -132,6 +132,7 @@ async def test_review_lists_everything_that_disappears(scene: Scene) -> None:
     assert ["key"] in [item["not_restorable"] for item in resource["cascade"]]
 
 
+@pytest.mark.slow
 async def test_delete_is_in_the_history_of_each_removed_object(scene: Scene) -> None:
     before = await scene.real.head()
     assert await scene.apply("second", scene.delete) == "run.applied"
@@ -155,6 +156,7 @@ async def test_delete_is_in_the_history_of_each_removed_object(scene: Scene) -> 
 
 
 @pytest.mark.parametrize("by_hand", ["deleted", "unlinked"])
+@pytest.mark.slow
 async def test_delete_is_not_blamed_for_a_link_that_was_gone_before(scene: Scene, by_hand: str) -> None:
     real, store = scene.real, scene.real.sandbox.store
     if by_hand == "deleted":
@@ -166,6 +168,7 @@ async def test_delete_is_not_blamed_for_a_link_that_was_gone_before(scene: Scene
     assert [entry.action for entry in campus.entries] == ["create"]
 
 
+@pytest.mark.slow
 async def test_delete_drops_claims_on_removed_nodes_and_on_links_to_them(scene: Scene) -> None:
     ledger, binding_id, campus = scene.real.ledger, await scene.real.binding_id(), scene.ids["ams"]
     assert (await ledger.read_ownership(binding_id)).objects[campus].claims[SOURCE].peers
@@ -174,6 +177,7 @@ async def test_delete_drops_claims_on_removed_nodes_and_on_links_to_them(scene: 
     assert (list(owned), owned[campus].claims[SOURCE].peers) == ([campus], {})
 
 
+@pytest.mark.slow
 async def test_object_created_again_is_a_new_node(scene: Scene) -> None:
     assert await scene.apply("second", scene.delete, *CREATES) == "run.applied"
     for name in ("sw1", "eth0"):
@@ -188,6 +192,7 @@ async def test_object_created_again_is_a_new_node(scene: Scene) -> None:
 
 
 @pytest.mark.rules("G5")
+@pytest.mark.slow
 async def test_lost_delete_is_in_doubt_until_it_is_confirmed(
     scene: Scene,
     private_dsns: dict[str, str],
@@ -212,6 +217,7 @@ async def test_lost_delete_is_in_doubt_until_it_is_confirmed(
     assert "Verification passed" in await command.run("verify")
 
 
+@pytest.mark.slow
 async def test_api_and_export_show_the_cascade(scene: Scene, private_dsns: dict[str, str]) -> None:
     await scene.apply("second", scene.delete)
     binding = f"{BASE}/bindings/{await scene.real.binding_id()}"

@@ -56,6 +56,7 @@ def lose_next_response(cli: CommandLine) -> None:
 
 
 @pytest.mark.rules("P122", "P125", "P126", "H30", "H31")
+@pytest.mark.slow
 def test_apply_exits_0_and_the_next_plan_is_empty(cli: CommandLine, planned: dict[str, Any]) -> None:
     run = cli.read(0, "apply", *reviewed(planned), "--reason", "first import")
     assert (run["state"], run["applied"], run["failed_operation"]) == ("applied", 2, None)
@@ -108,6 +109,7 @@ def test_update_of_a_deleted_node_exits_4(cli: CommandLine) -> None:
 
 
 @pytest.mark.rules("G3", "G5", "P128", "P129", "P130")
+@pytest.mark.slow
 def test_lost_response_exits_5_and_can_be_resumed(cli: CommandLine, planned: dict[str, Any]) -> None:
     lose_next_response(cli)
     result = cli.apply(planned, "--actor", "jo", "--reason", "CHG-1007")

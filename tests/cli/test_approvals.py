@@ -53,6 +53,7 @@ def test_waiting_plan_is_applied_by_its_approval(cli: CommandLine, waiting: str,
     assert (cli.read(0, *approve, **approver)["state"], cli.mutations()) == ("applied", 4)
 
 
+@pytest.mark.slow
 def test_pass_without_prune_mentions_the_deletes_that_wait(cli: CommandLine, waiting: str) -> None:
     mention = f"still wait for a decision. See `apply-ledger show {waiting}`"
     planned, repeated = cli.expect(0, *SYNC), cli.expect(0, *SYNC)
@@ -112,6 +113,7 @@ def test_pass_without_writes_supersedes_a_waiting_delete(cli: CommandLine, waiti
     assert (cli.read(0, "runs", "show", waiting)["state"], cli.mutations()) == ("superseded", 3)
 
 
+@pytest.mark.slow
 def test_idle_pass_records_a_new_policy_which_then_binds_everyone(cli: CommandLine) -> None:
     cli.source(*make_tags("a"))
     cli.sync()

@@ -29,6 +29,7 @@ async def execute(dsn: str, *statements: str) -> None:
 
 
 @pytest.mark.rules("G12")
+@pytest.mark.slow
 async def test_external_server_is_migrated_and_used(cli: CommandLine) -> None:
     name = f"own_{uuid.uuid4().hex[:12]}"
     server = urlsplit(cli.get_dsns().admin)
@@ -60,6 +61,7 @@ def test_folder_with_other_files_is_not_a_ledger(cli: CommandLine, command: str)
     assert "that this user can read" in cli.expect(1, command, APPLY_LEDGER_DATA_DIR=str(cli.folder))
 
 
+@pytest.mark.slow
 async def test_down_needs_force_while_the_database_is_in_use(
     cli: CommandLine, private_cli_database: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

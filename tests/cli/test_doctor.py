@@ -75,6 +75,7 @@ def test_wrong_token_fails_once_and_is_not_shown(cli: CommandLine) -> None:
     assert text.endswith("1 failed\n")
 
 
+@pytest.mark.slow
 def test_missing_permissions_fail_only_for_a_login_that_writes(
     cli: CommandLine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -110,6 +111,7 @@ def test_superuser_gets_a_warning(cli: CommandLine) -> None:
     assert "could rewrite the ledger" in cli.expect(0, "doctor", APPLY_LEDGER_DSN=cli.get_dsns().admin)
 
 
+@pytest.mark.slow
 def test_mistakes_in_a_sync_are_reported_with_the_error_that_planning_would_give(cli: CommandLine) -> None:
     (cli.folder / "data/tags.jsonl").write_text("")
     assert "no rows in tags" in cli.expect(0, *CHECK_SYNC)
@@ -130,6 +132,7 @@ def test_scope_entry_that_matches_no_kind_gets_a_warning(cli: CommandLine) -> No
     assert "DcimCableEnd" not in problem
 
 
+@pytest.mark.slow
 def test_every_destination_sync_and_receiver_of_the_settings_is_checked(cli: CommandLine) -> None:
     def declare(kind: str) -> None:
         cli.declare(

@@ -15,6 +15,7 @@ from tests.support.harness.cli import CommandLine, make_tags, reviewed
 INTERNALS = ("tier", "claims", "position", "format", "freshness", "checksum", "remove", "skipped")
 
 
+@pytest.mark.slow
 def test_sync_prints_its_changes_and_one_line_of_result(cli: CommandLine) -> None:
     cli.source(*make_tags("abc"))
     cli.sync()
@@ -55,6 +56,7 @@ def test_detail_lists_many_changes_without_the_internals(cli: CommandLine) -> No
     assert [word for word in INTERNALS if word in output] == []
 
 
+@pytest.mark.slow
 def test_delete_is_listed_like_any_other_change(cli: CommandLine) -> None:
     cli.source(*make_tags("abc"))
     cli.sync()
@@ -97,6 +99,7 @@ def test_help_lists_the_everyday_options_first(cli: CommandLine) -> None:
     assert sorted(order, key=text.index) == order
 
 
+@pytest.mark.slow
 def test_pass_counts_unclaimed_objects_and_plan_lists_them(cli: CommandLine) -> None:
     for name in "xyz":
         cli.sandbox.store.create("BuiltinTag", {"name": name}, branch=cli.branch)
@@ -148,6 +151,7 @@ def test_status_lists_what_waits_for_a_person(cli: CommandLine) -> None:
     assert f"waiting: Changes wait for a decision. See `apply-ledger show {run_id}`" in tasks
 
 
+@pytest.mark.slow
 def test_status_names_the_run_that_has_failed(cli: CommandLine) -> None:
     cli.source(*make_tags("a"), name="broken")
     cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.UNAUTHORISED_401, count=None))

@@ -20,6 +20,7 @@ def exclude_tag(cli: CommandLine, name: str) -> None:
     )
 
 
+@pytest.mark.slow
 def test_filtered_row_is_explained_in_text_and_json(cli: CommandLine) -> None:
     cli.source(*make_tags("ab"))
     exclude_tag(cli, "b")
@@ -55,6 +56,7 @@ def test_partial_pass_replaces_only_selected_waiting_changes(cli: CommandLine) -
     assert sorted([item["identity"]["name"] for item in review["resources"]] for review in reviews) == [["a"], ["b"]]
 
 
+@pytest.mark.slow
 def test_partial_pass_warns_that_its_request_has_other_changes(cli: CommandLine) -> None:
     cli.declare('require_approval = "always"')
     cli.source(*make_tags("ab"))
@@ -75,6 +77,7 @@ def test_approved_partial_delete_does_not_confirm_changed_settings(cli: CommandL
     assert cli.mutations() == 6
 
 
+@pytest.mark.slow
 def test_request_whose_changes_need_each_other_stays_whole(cli: CommandLine) -> None:
     cli.declare('require_approval = "always"')
     cli.source({"name": "top"}, {"name": "below", "parent": "top"})

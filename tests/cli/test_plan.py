@@ -62,6 +62,7 @@ def test_diff_from_plan_shows_a_plan_and_writes_nothing(cli: CommandLine) -> Non
     assert {path: path.stat().st_mtime_ns for path in cli.folder.rglob("*")} == before
 
 
+@pytest.mark.slow
 def test_apply_by_name_finds_a_moved_configuration_or_says_that_there_is_none(cli: CommandLine) -> None:
     apply = ("apply", "--name", "tags", "--run-id", cli.plan()["run_id"])
     (cli.folder / "config.yml").rename(cli.folder / "hidden.yml")
@@ -75,12 +76,14 @@ def test_apply_by_name_finds_a_moved_configuration_or_says_that_there_is_none(cl
 
 
 @pytest.mark.rules("C57")
+@pytest.mark.slow
 def test_concurrent_and_sequential_load_give_the_same_plan(cli: CommandLine) -> None:
     concurrent = cli.read(2, *PLAN, "--detailed-exitcode")
     assert concurrent["plan_checksum"] == cli.plan("--no-concurrent-load")["plan_checksum"]
 
 
 @pytest.mark.rules("P18")
+@pytest.mark.slow
 def test_schema_is_fetched_once_and_then_cached(cli: CommandLine, monkeypatch: pytest.MonkeyPatch) -> None:
     fetch = InfrahubGateway.fetch_schema_document
     fetched: list[InfrahubGateway] = []

@@ -30,6 +30,7 @@ def write_destination_into_file(cli: CommandLine) -> None:
 
 
 @pytest.mark.rules("C3", "C50", "H30")
+@pytest.mark.slow
 def test_repeated_sync_writes_and_records_nothing(cli: CommandLine) -> None:
     for names in ("abc", "ab"):  # Three creates, then a delete that is only recorded.
         cli.source(*make_tags(names))

@@ -97,6 +97,7 @@ def test_invalid_name_is_not_quoted() -> None:
 
 @pytest.mark.rules("G11")
 @given(text=ANY_TEXT)
+@pytest.mark.slow
 def test_errors_and_findings_are_printable_and_bounded(text: str) -> None:
     error = RefusalError(text, checked=text, expected=text, found=text * 400, next_action=text)
     finding = Finding(code="x", message="It failed.", checked=text, expected=text, found=text * 400, next_action=text)

@@ -42,6 +42,7 @@ def responses() -> dict[str, Transcript]:
 
 
 @pytest.mark.parametrize("name", CASES)
+@pytest.mark.slow
 def test_sandbox_matches_recording(name: str, target: Target, responses: dict[str, Transcript]) -> None:
     result = find_differences(name, responses[name], run_case(target, CASES[name]))
     assert [str(item) for item in find_unexpected(result)] == []

@@ -20,6 +20,7 @@ def render(run: Plan, *, detail: bool = False) -> str:
 
 
 @pytest.mark.rules("S30", "S32", "S33")
+@pytest.mark.slow
 async def test_destroy_removes_what_its_filter_selects(lab: DocumentLab) -> None:
     await lab.run(upsert("Site", "s"), upsert("Host", "a", "b", "c", d={"site": "#s"}), upsert("Tag", "t", "u"))
     hosts = destroy("Host", name="a"), destroy("Host", id=lab.find("b").id), destroy("Host", site="s")

@@ -120,6 +120,7 @@ async def test_snapshot_restores_equal_content_and_deletes_nothing(pipeline: Pip
     assert set((await snapshot(copy)).text.splitlines()) > set(text.splitlines())
 
 
+@pytest.mark.slow
 async def test_partial_snapshot_refers_to_peers_of_other_kinds(pipeline: Pipeline) -> None:
     await sync(pipeline, NETWORK)
     text = (await snapshot(pipeline, "BuiltinIPPrefix", "DcimCable")).text

@@ -78,6 +78,7 @@ async def test_plan_records_what_each_change_needs(
     assert [label for label in found if label != "a claim"] == dependants
 
 
+@pytest.mark.slow
 async def test_held_delete_is_still_fresh_after_the_safe_plan_has_moved_its_referrer(lab: DocumentLab) -> None:
     await lab.run(*BASE)
     run = await lab.run(reconcile("Site", "t"), update("Host", "a", site="#t"), prune=False)

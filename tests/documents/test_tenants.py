@@ -26,6 +26,7 @@ async def test_reference_cannot_leave_its_tenant(lab: DocumentLab, tenant: str |
 
 
 @pytest.mark.rules("S78")
+@pytest.mark.slow
 async def test_change_at_either_end_is_checked(lab: DocumentLab) -> None:
     hosts = upsert("Host", a={"tenant": "#red", "site": "#s"}, b={"tenant": "#blue"}, shared={"site": "#s"})
     await lab.run(TENANTS, upsert("Site", s={"tenant": "#red"}), hosts)
@@ -39,6 +40,7 @@ async def test_change_at_either_end_is_checked(lab: DocumentLab) -> None:
 
 
 @pytest.mark.rules("S52", "S81", "S82")
+@pytest.mark.slow
 async def test_each_tenant_converges_its_own_objects(lab: DocumentLab) -> None:
     red, blue = {"tenant": "#red"}, {"tenant": "#blue"}
     await lab.converge(

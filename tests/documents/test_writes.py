@@ -24,6 +24,7 @@ async def test_upsert_updates_in_place_and_leaves_the_rest(lab: DocumentLab) -> 
 
 
 @pytest.mark.rules("S5")
+@pytest.mark.slow
 async def test_second_create_fails_or_duplicates(lab: DocumentLab) -> None:
     await lab.run(create("Host", "a"), create("Cable", "c"))
     (message,) = await lab.refuse(create("Host", "a"))
@@ -47,12 +48,14 @@ async def test_match_on_other_fields_renames(lab: DocumentLab) -> None:
 
 
 @pytest.mark.rules("S10", "S14", "S15", "S19", "S20", "S39")
+@pytest.mark.slow
 async def test_match_by_value_finds_only_unchanged_objects(lab: DocumentLab) -> None:
     await lab.converge(upsert("Cable", "c", d={"name": "c", "note": "x", "serial": None}))
     await lab.run(upsert("Cable", c={"note": "y"}))
     assert lab.list_names("Cable") == ["c"] * 3
 
 
+@pytest.mark.slow
 async def test_references_tell_equal_cables_apart(lab: DocumentLab) -> None:
     cables = [upsert("Cable", on="*", scope=None, **{f"to-{end}": {"name": "c", "ends": [end]}}) for end in "ab"]
     await lab.converge(upsert("Host", "a", "b"), *cables)
@@ -60,12 +63,14 @@ async def test_references_tell_equal_cables_apart(lab: DocumentLab) -> None:
     assert lab.list_names("Cable") == ["c", "d"]
 
 
+@pytest.mark.slow
 async def test_match_by_value_leaves_object_with_other_peers_alone(lab: DocumentLab) -> None:
     await lab.run(upsert("Host", "a", "b"), upsert("Cable", c={"ends": ["#a"]}))
     run = await lab.converge(upsert("Cable", c={"ends": ["b"]}))
     assert (run.counts["create"], run.counts["update"]) == (1, 0)
 
 
+@pytest.mark.slow
 async def test_match_by_value_is_refused_if_a_later_peer_differs(lab: DocumentLab) -> None:
     cable = upsert("Cable", c={"ends": ["#end"]})
     await lab.converge(cable, upsert("Host", end={"name": "a"}))
@@ -128,6 +133,7 @@ async def test_key_can_refer_to_matched_and_new_objects(lab: DocumentLab) -> Non
 
 
 @pytest.mark.rules("S27", "S29", "S72", "S74", "S77")
+@pytest.mark.slow
 async def test_update_closes_a_cycle(lab: DocumentLab) -> None:
     await lab.converge(
         upsert("Host", a={"note": "first", "labels": {"#t": True, "#r": True}}),
@@ -139,6 +145,7 @@ async def test_update_closes_a_cycle(lab: DocumentLab) -> None:
     assert (lab.find("a").read("note"), lab.find("a").read("uptime")) == ("#p", None)
 
 
+@pytest.mark.slow
 async def test_later_operation_sees_and_overrides_earlier_ones(lab: DocumentLab) -> None:
     await lab.converge(
         upsert("Site", s={"hosts": []}),
@@ -149,6 +156,7 @@ async def test_later_operation_sees_and_overrides_earlier_ones(lab: DocumentLab)
 
 
 @pytest.mark.rules("S44", "S45", "S62")
+@pytest.mark.slow
 async def test_scope_limits_an_upsert(lab: DocumentLab) -> None:
     lab.pipeline.add("LabCable", name="c", note="theirs")
     await lab.converge(upsert("Cable", on=["name"], scope={"note": "ours"}, c={"serial": "1"}))
@@ -156,6 +164,7 @@ async def test_scope_limits_an_upsert(lab: DocumentLab) -> None:
     assert lab.pipeline.values("LabCable", note="theirs").get("serial") is None
 
 
+@pytest.mark.slow
 async def test_update_claims_only_its_fields(lab: DocumentLab) -> None:
     node_id = lab.pipeline.add("LabPort", name="p", host=lab.pipeline.add("LabHost", name="a"))
     await lab.converge(update("Port", node_id, note="x"))
@@ -185,6 +194,7 @@ async def test_address_without_namespace_is_in_the_default_one(tmp_path: Path) -
         assert lab.pipeline.count("IpamIPAddress") == 2
 
 
+@pytest.mark.slow
 async def test_later_operation_sees_a_move_from_the_other_end(lab: DocumentLab) -> None:
     lab.pipeline.add("LabHost", name="a", site=lab.pipeline.add("LabSite", name="old"))
     await lab.run(upsert("Site", new={"hosts": ["a"]}), upsert("Host", scope={"site": "#new"}, a={"note": "moved"}))

@@ -89,6 +89,7 @@ async def site(
 
 @pytest.mark.rules("G3", "G4", "G5", "G6", "G7", "P124")
 @pytest.mark.parametrize("point", DIRECT_POINTS)
+@pytest.mark.slow
 async def test_successor_recovers_after_a_kill(site: Site, point: Failpoint) -> None:
     if point in TAKEOVER_POINTS:
         await site.kill(AFTER_SECOND_WRITE)
@@ -109,6 +110,7 @@ async def test_successor_recovers_after_a_kill(site: Site, point: Failpoint) -> 
         Failpoint.BEFORE_TERMINAL,
     ],
 )
+@pytest.mark.slow
 async def test_writer_that_wakes_after_a_takeover_appends_and_sends_nothing(site: Site, point: Failpoint) -> None:
     frozen = site.start(Fault(point, OCCURRENCES.get(point, 1), "suspend"))
     await frozen.wait_until_frozen()
@@ -123,6 +125,7 @@ async def test_writer_that_wakes_after_a_takeover_appends_and_sends_nothing(site
 
 
 @pytest.mark.rules("G3", "G4", "G7", "G8")
+@pytest.mark.slow
 async def test_append_that_commits_after_the_kill_is_not_repeated(site: Site) -> None:
     async def is_append_waiting() -> bool:
         return bool(await site.admin.fetchval("select count(*) from pg_locks where not granted"))
@@ -140,6 +143,7 @@ async def test_append_that_commits_after_the_kill_is_not_repeated(site: Site) ->
 
 
 @pytest.mark.rules("G3", "G4", "G5")
+@pytest.mark.slow
 async def test_sigterm_finishes_the_operation_in_flight_and_leaves_the_run_open(site: Site) -> None:
     writer = site.start(Fault(Failpoint.BEFORE_DISPATCH, 2, "wait"))
     await writer.expect_message(WAITING)
@@ -152,6 +156,7 @@ async def test_sigterm_finishes_the_operation_in_flight_and_leaves_the_run_open(
     await site.check()
 
 
+@pytest.mark.slow
 async def test_checker_finds_each_sort_of_violation(site: Site) -> None:
     await site.kill(AFTER_SECOND_WRITE)
     await site.take_over()

@@ -157,6 +157,7 @@ def damage(draw: st.DrawFn, document: Any) -> Any:
 
 @pytest.mark.rules("G5", "G6")
 @given(damage({"data": {FIELD: OK}}) | damage({"data": None, "errors": [{**STALE, "path": [FIELD]}]}))
+@pytest.mark.slow
 def test_damaged_response_is_proof_only_if_the_evidence_is_intact(document: Any) -> None:
     cause = classify(respond(document), UPDATE)
     if cause is ResponseCause.CONFIRMED:

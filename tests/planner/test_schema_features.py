@@ -93,6 +93,7 @@ def sandbox() -> Iterator[RunningSandbox]:
         ("ProfileLabHost", "profile_name", "profiles", ["base"]),
     ],
 )
+@pytest.mark.slow
 async def test_template_or_profile_supplies_mandatory_field(
     pipeline: Pipeline, supplier: str, key: str, field: str, value: Any
 ) -> None:

@@ -261,6 +261,7 @@ async def test_what_must_see_the_copies_needs_second_pass(lab: DocumentLab, oper
     assert any("needs a second pass" in warning for warning in run.warnings)
 
 
+@pytest.mark.slow
 async def test_row_links_to_a_component_in_the_second_pass(lab: DocumentLab) -> None:
     mapping = [HOSTS, entry("LabAddress", "addresses", ["name"], mapped("name"), mapped("port", reference="LabPort"))]
     rows = {"hosts": [{"name": "h", "template": "t"}], "addresses": [{"name": "a", "port": "h__e1"}]}

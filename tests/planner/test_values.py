@@ -78,6 +78,7 @@ DIFFERENT: list[tuple[str, Any, Any]] = [
 
 
 @pytest.mark.rules("A21", "A22", "A32", "P93", "P98", "H30", "H31", "H32")
+@pytest.mark.slow
 async def test_only_real_differences_become_updates(pipeline: Pipeline) -> None:
     cases = [*DIFFERENT, *EQUIVALENT]
     await pipeline.converge(devices(*({field: old} for field, old, _ in cases)), [TAGS, SITES, DEVICES])
@@ -224,6 +225,7 @@ async def test_column_that_no_row_has_is_a_warning(pipeline: Pipeline) -> None:
 
 
 @pytest.mark.rules("C31", "G5")
+@pytest.mark.slow
 async def test_plan_is_refused_if_its_field_has_left_the_schema(pipeline: Pipeline, tmp_path: Path) -> None:
     run = await pipeline.plan({"sites": [{"name": "dc1", "description": "x"}]}, [SITES])
     schema = field_schema()

@@ -19,6 +19,7 @@ SEPARATORS = "\u2028\u2029\u0085\x0b\x0c\r\x1c\x1d\x1e"
 
 
 @pytest.mark.rules("A4", "A15", "C4", "C13", "H4")
+@pytest.mark.slow
 def test_saved_run_has_its_layout_and_line_separators_are_data(cli: CommandLine) -> None:
     cli.source({"name": "plain"}, {"name": f"a{SEPARATORS}b", "description": "two\nlines"})
     preview = cli.plan()

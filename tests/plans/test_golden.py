@@ -75,6 +75,7 @@ def test_operation_id_matches_specification(name: str) -> None:
 
 
 @pytest.mark.rules("G1", "A66", "C30", "C52")
+@pytest.mark.slow
 def test_any_flipped_byte_is_detected(name: str) -> None:
     intact = read_raw_artifact(GOLDEN / name)
     for file, original in intact.files.items():

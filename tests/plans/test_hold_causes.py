@@ -36,6 +36,7 @@ def test_cause_with_a_waiver_never_hides_one_that_needs_a_person() -> None:
 
 
 @pytest.mark.parametrize("action", CAUSES_BY_ACTION)
+@pytest.mark.slow
 def test_both_causes_of_a_change_apply_whichever_it_records(action: CoverageAction) -> None:
     for pair in product(CAUSES_BY_ACTION[action], repeat=2):
         recorded = max(pair, key=lambda cause: HOLD_CAUSES[cause].rank)

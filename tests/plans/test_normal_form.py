@@ -89,6 +89,7 @@ def test_normalisation_is_idempotent(attribute_kind: str, value: str) -> None:
 
 @pytest.mark.rules("H32")
 @given(value=st.ip_addresses(v=6))
+@pytest.mark.slow
 def test_ipv6_has_one_normal_form(value: Any) -> None:
     assert normalise("IPHost", value.exploded) == normalise("IPHost", value.compressed)
     assert "." not in normalise("IPHost", value.compressed)

@@ -69,6 +69,7 @@ def test_invalid_endpoint_is_rejected_without_echo(server: str, monkeypatch: pyt
 
 
 @pytest.mark.rules("G1")
+@pytest.mark.slow
 def test_fetched_copy_ignores_later_changes_and_unrelated_objects(
     store: ObjectStore, s3: S3Server, tmp_path: Path
 ) -> None:
@@ -132,6 +133,7 @@ def test_writer_applies_the_stored_copy_and_waits_while_the_store_is_unavailable
 
 
 @pytest.mark.rules("G1")
+@pytest.mark.slow
 def test_object_modified_after_the_commit_is_refused(cli: CommandLine, store: ObjectStore, s3: S3Server) -> None:
     cli.variables |= {**s3.environment, "APPLY_LEDGER_ARTIFACT_STORE": str(store)}
     cli.source({"name": "a", "description": "one"})

@@ -93,6 +93,7 @@ async def test_branch_inherits_what_it_has_not_changed(server: Server) -> None:
     assert await server.one.ledger.has_other_sources(server.one.binding_id, "b")
 
 
+@pytest.mark.slow
 async def test_delete_on_a_branch_hides_the_node_its_name_and_links_to_it(server: Server) -> None:
     await server.main.run("b", claims=[claim("blue", links={"parent": RED})])
     await server.open(server.one)

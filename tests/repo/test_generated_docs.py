@@ -14,6 +14,7 @@ from scripts.docs.__main__ import GENERATORS
 
 
 @pytest.mark.parametrize("path", GENERATORS, ids=lambda path: path.name)
+@pytest.mark.slow
 def test_generated_file_is_current(path: Path) -> None:
     assert path.read_text(encoding="utf-8").split("\n") == GENERATORS[path]().split("\n"), "Run `make docs`."
 

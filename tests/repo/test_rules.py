@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from scripts.docs.rules import collect_tests, load_rules
 
 RULE_COUNTS = {"G": 12, "P": 149, "A": 92, "C": 57, "H": 32, "S": 82}
@@ -11,6 +13,7 @@ def test_catalog_is_complete() -> None:
     assert list(load_rules()) == [f"{series}{n + 1}" for series, count in RULE_COUNTS.items() for n in range(count)]
 
 
+@pytest.mark.slow
 def test_every_rule_has_either_a_test_or_an_exemption() -> None:
     assert set(collect_tests()) == {number for number, rule in load_rules().items() if not rule.no_test}
 

@@ -26,6 +26,7 @@ def host(**fields: Any) -> Inventory:
     return {"Campus": {"north": {}, "south": {}}, "Tag": {"red": {}, "blue": {}}, "Host": {"h": fields}}
 
 
+@pytest.mark.slow
 async def test_later_edits_are_conflicts_and_the_rest_is_restored(lab: RevertLab) -> None:
     await lab.load("a", host(note="old", place="north", tags=["red"]))
     run = await lab.load("a", host(note="new", mtu=9000, place="south", tags=["blue"]))

@@ -69,6 +69,7 @@ def test_review_repeats_planning_warnings(cli: CommandLine) -> None:
     assert all(f"* {warning}" in shown.stdout for warning in warnings)
 
 
+@pytest.mark.slow
 def test_plan_without_writes_suggests_apply_only_for_changed_claims(cli: CommandLine) -> None:
     cli.source({"name": "a"}, {"name": "b"})
     assert cli.apply(cli.plan()).returncode == 0

@@ -229,6 +229,7 @@ async def check(status: int, body: Mapping[str, Any]) -> bool:
         return await check_schema_file(gateway, {"version": "1.0"})
 
 
+@pytest.mark.slow
 async def test_schema_check_tells_acceptance_from_refusal_and_from_no_answer() -> None:
     assert await check(202, {"diff": {}})
     assert not await check(403, {"errors": [{"message": "Forbidden"}]})

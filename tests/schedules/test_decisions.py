@@ -38,6 +38,7 @@ async def test_update_flows_while_a_delete_waits_and_after_it_is_rejected(site: 
     assert (status.waiting_run, status.rejected_runs, sorted(site.read())) == (None, (run,), ["a", "b", "c", "d"])
 
 
+@pytest.mark.slow
 async def test_returned_row_leaves_its_request_although_another_row_is_invalid(site: Installation) -> None:
     run = await hold_deletes(site)
     site.cli.source(*({"name": name, "description": "old"} for name in "abcd"), {"description": "has no name"})

@@ -62,6 +62,7 @@ async def decide(site: Installation, *, approve: bool) -> None:
 # Guards
 
 
+@pytest.mark.slow
 async def test_changed_settings_hold_only_deletes_until_they_are_approved(site: Installation) -> None:
     site.write("abcde")
     await site.sync(approve_deletes=False)
@@ -256,6 +257,7 @@ async def reject_swapped_ids_while_a_write_fails(site: Installation) -> None:
     write_tracked(site, *make_tags("b", "poison"), *make_tags("a"))
 
 
+@pytest.mark.slow
 async def test_reassigned_id_is_not_trusted_until_it_is_replaced(site: Installation) -> None:
     await reject_swapped_ids_while_a_write_fails(site)
     await site.app.sync("config.yml")  # The run fails, so b keeps the id that a now has.
@@ -277,6 +279,7 @@ async def test_rejected_rename_is_held_again_if_other_ids_lead_to_it(site: Insta
     assert await describe_waiting(site) == dict.fromkeys("ab", "reassigned_ids")
 
 
+@pytest.mark.slow
 async def test_row_whose_write_keeps_failing_gets_its_new_id(site: Installation) -> None:
     await reject_swapped_ids_while_a_write_fails(site)
     node_of_b = site.find("b")

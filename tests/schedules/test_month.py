@@ -45,7 +45,8 @@ def list_seeds() -> list[int]:
 
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("seed", list_seeds())
-@pytest.mark.parametrize("deliver", ["direct", pytest.param("proposed_change", marks=pytest.mark.slow)])
+@pytest.mark.parametrize("deliver", ["direct", "proposed_change"])
+@pytest.mark.slow
 async def test_month_harms_no_object_and_ends_equal_to_the_model(
     deliver: str,
     seed: int,

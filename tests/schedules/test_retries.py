@@ -42,6 +42,7 @@ def write(site: Installation, **descriptions: str) -> None:
     site.cli.source(*({"name": name, "description": text} for name, text in descriptions.items()))
 
 
+@pytest.mark.slow
 async def test_rejected_write_is_a_problem_and_backs_off(site: Installation, clock: Clock) -> None:
     write(site, a="fine", b="poison", c="fine", d="fine")
     fault, first_pass = reject(site, "poison"), clock.now

@@ -138,6 +138,7 @@ async def test_outage_restarts_a_component_and_any_other_error_stops_all(monkeyp
 
 
 @pytest.mark.rules("G12")
+@pytest.mark.slow
 def test_one_trace_covers_commit_run_operations_and_requests(cli: CommandLine) -> None:
     cli.source({"name": "a", "description": "canary-of-a-row"})
     planned = cli.plan()
@@ -151,6 +152,7 @@ def test_one_trace_covers_commit_run_operations_and_requests(cli: CommandLine) -
     assert "canary" not in repr(collector.spans)
 
 
+@pytest.mark.slow
 def test_invalid_tracing_variable_does_not_prevent_writes(cli: CommandLine) -> None:
     cli.source({"name": "a"})
     cli.variables |= {"OTEL_EXPORTER_OTLP_ENDPOINT": "http://127.0.0.1:9", "OTEL_BSP_MAX_QUEUE_SIZE": "-1"}

@@ -99,6 +99,7 @@ async def plan(
     return await make_plan(loaded, request, environ=environ, credentials=[SecretStr("canary-of-production")])
 
 
+@pytest.mark.slow
 async def test_objects_are_planned_and_null_leaves_a_field_alone(tmp_path: Path) -> None:
     destination = FakeDestination()
     region = destination.add("LocationRegion", slug="r", name="R")
@@ -120,6 +121,7 @@ async def test_objects_are_planned_and_null_leaves_a_field_alone(tmp_path: Path)
 
 
 @pytest.mark.rules("G12")
+@pytest.mark.slow
 async def test_adapter_gets_no_credential_of_the_destination(tmp_path: Path) -> None:
     environ = {
         "INFRAHUB_API_TOKEN": "canary-shört",

@@ -85,6 +85,7 @@ async def test_server_is_private_and_needs_passwords(created_folder: Path) -> No
     assert not any(password in visible for password in passwords.values())
 
 
+@pytest.mark.slow
 async def test_stopped_server_starts_again_with_its_data(created_folder: Path, binding: DestinationBinding) -> None:
     server = EmbeddedPostgres(created_folder)
     async with await Ledger.open((await server.ensure_running()).writer) as ledger:
@@ -214,6 +215,7 @@ def test_socket_folder_must_be_private_and_no_link(folder: Path) -> None:
         account.make_private_folder(folder)
 
 
+@pytest.mark.slow
 def test_binaries_are_copied_if_the_account_cannot_reach_them(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     account = get_server_account()
     monkeypatch.setattr(SystemAccount, "can_execute", lambda *_: False)

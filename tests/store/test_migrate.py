@@ -60,6 +60,7 @@ async def test_migration_follows_the_schema_and_cannot_be_edited(private_dsns: d
         await migrate(admin, folder=folder)
 
 
+@pytest.mark.slow
 async def test_upgrade_gives_the_schema_of_a_new_installation(
     postgres: PostgresServer, private_dsns: dict[str, str], empty_dsn: str, folder: Path
 ) -> None:

@@ -68,6 +68,7 @@ async def test_each_endpoint_admits_exactly_its_roles(writable: WritableSite) ->
                     assert status < 500, path
 
 
+@pytest.mark.slow
 async def test_each_page_admits_exactly_its_roles(writable: WritableSite) -> None:
     endpoints: list[tuple[str, str]] = []
     for module in ("commands", "history", "home", "objects", "reviews", "runs"):
@@ -113,6 +114,7 @@ async def test_expired_or_altered_token_is_rejected(site: Served, scenario_dsns:
 
 
 @pytest.mark.rules("G12")
+@pytest.mark.slow
 async def test_token_is_never_logged_or_echoed(site: Served) -> None:
     token = site.tokens[Role.OPERATOR]
     with structlog.testing.capture_logs() as logs:

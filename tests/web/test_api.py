@@ -76,6 +76,7 @@ async def test_pages_add_up_to_the_whole_list(site: Served, path: str) -> None:
     assert await _list_all(site, path, limit=len(whole) // 2 - 1) == whole
 
 
+@pytest.mark.slow
 async def test_new_commit_does_not_shift_pages(writable: WritableSite) -> None:
     both = await _get(writable.server, "/runs", limit=4)
     first = await _get(writable.server, "/runs", limit=2)

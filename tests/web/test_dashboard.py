@@ -36,6 +36,7 @@ async def _read(site: Served, path: str, role: Role = Role.OPERATOR) -> str:
     return " ".join(html.unescape(re.sub(r"<[^>]+>", "", response.text)).split())
 
 
+@pytest.mark.slow
 async def test_every_page_escapes_recorded_text(writable: WritableSite) -> None:
     async with visitor(writable.server, Role.OPERATOR) as user:
         for path in PAGES.values():

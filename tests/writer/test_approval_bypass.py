@@ -188,6 +188,7 @@ async def test_nobody_approves_the_remainder_of_what_they_resumed(site: Site, na
             await approve_plan(context, remainder, reason="ok", token=SecretStr(token))
 
 
+@pytest.mark.slow
 async def test_approval_covers_only_its_binding_run_and_checksum(site: Site) -> None:
     first = await site.request("first")
     other = await site.admin.register_binding(first.binding.model_copy(update={"branch": "other"}))

@@ -245,6 +245,7 @@ async def test_write_to_what_has_become_a_password_is_unclear(lab: Lab) -> None:
     assert "password" in lab.pipeline.body("write.observed")["reason"]
 
 
+@pytest.mark.slow
 async def test_later_run_of_a_version_without_checks_is_not_taken_for_the_effect(lab: Lab) -> None:
     await interrupt(lab, AFTER["update"], LOST_REQUEST)
     with mock.patch("consumers.writer.run.check_writes"):
@@ -252,6 +253,7 @@ async def test_later_run_of_a_version_without_checks_is_not_taken_for_the_effect
     assert await check(lab) == ["unclear"]
 
 
+@pytest.mark.slow
 async def test_merge_brings_along_a_write_that_was_still_unchecked(lab: Lab, tmp_path: Path) -> None:
     branch = Lab(open_branch(lab.pipeline.sandbox, tmp_path))
     await interrupt(branch, AFTER["create"], LOST_RESPONSE)

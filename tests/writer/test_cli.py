@@ -47,6 +47,7 @@ def test_dry_run_of_an_approved_plan_does_not_expect_another_approval(cli: Comma
 
 
 @pytest.mark.rules("H27", "H29")
+@pytest.mark.slow
 def test_replan_commits_only_a_plan_that_equals_a_fresh_one(cli: CommandLine) -> None:
     cli.source(ROW)
     planned = cli.plan()

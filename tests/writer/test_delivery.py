@@ -42,6 +42,7 @@ def get_codes(outcome: RunOutcome) -> list[str]:
 # Proposing
 
 
+@pytest.mark.slow
 async def test_plan_is_applied_to_a_new_branch_and_proposed(lab: DeliveryLab) -> None:
     outcome = await lab.propose(hosts(a="1", b="1"))
     run = await lab.get_run(outcome.run_id)
@@ -66,6 +67,7 @@ async def test_proposed_run_lists_the_operations_of_its_branch(lab: DeliveryLab)
     assert (operation.outcome, run.applied_operations) == ("applied", [operation.operation_id])
 
 
+@pytest.mark.slow
 async def test_destination_enforces_delivery_except_for_claims(lab: DeliveryLab) -> None:
     lab.pipeline.deliver = "proposed_change"
     lab.pipeline.add("LabHost", name="a", note="1")
@@ -107,6 +109,7 @@ async def test_recorded_limits_of_the_default_branch_hold_on_the_branch(lab: Del
     assert (policy.max_deletes, policy.deliver) == (500, "direct")
 
 
+@pytest.mark.slow
 async def test_commit_to_the_branch_gets_no_privileges(lab: DeliveryLab) -> None:
     lab.pipeline.require_approval = "always"
     plan = await lab.plan("netbox", hosts(a="1"))
@@ -123,6 +126,7 @@ async def test_commit_to_the_branch_gets_no_privileges(lab: DeliveryLab) -> None
     assert (branch.count("LabHost"), lab.changes) == (0, [])
 
 
+@pytest.mark.slow
 async def test_delivery_covers_only_its_own_plan_and_only_while_it_lasts(lab: DeliveryLab) -> None:
     plan = await lab.plan("netbox", hosts(a="1"))
     lab.fail(kind="LabHost", answer=FaultAnswer.INVALID_VALUE)
@@ -207,6 +211,7 @@ async def test_refused_proposed_change_can_be_resumed(lab: DeliveryLab) -> None:
     assert (await lab.pipeline.resume(refused.run_id)).ending == "run.proposed"
 
 
+@pytest.mark.slow
 async def test_delivery_waits_for_a_merge_in_progress(lab: DeliveryLab) -> None:
     lab.fail(mutation="CoreProposedChangeCreate", answer=FaultAnswer.MERGE_IN_PROGRESS, count=5)
     assert (await lab.propose(hosts(a="1"))).ending == "run.proposed"

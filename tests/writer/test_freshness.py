@@ -60,6 +60,7 @@ EDITED = [('"old" (observed) or "new" (desired)', '"by hand" (current)')]
 
 
 @pytest.mark.rules("H27", "H28")
+@pytest.mark.slow
 async def test_edited_field_is_refused_before_first_write(lab: Pipeline) -> None:
     run = await plan_two_updates(lab)
     edit(lab, operations(run)[-1].identity["name"], note="by hand")
@@ -71,6 +72,7 @@ async def test_edited_field_is_refused_before_first_write(lab: Pipeline) -> None
     assert lab.body("run.started")["freshness"] == {"mode": "none", "result": "unchecked"}
 
 
+@pytest.mark.slow
 async def test_desired_value_default_and_renamed_peer_are_fresh(lab: Pipeline) -> None:
     await sync(lab, host(note="old", mtu=9000))
     run = await plan(lab, host(note="new", mtu=None, place="south"))
@@ -113,6 +115,7 @@ async def test_object_created_during_run_is_found(lab: Pipeline) -> None:
 
 
 @pytest.mark.rules("H28")
+@pytest.mark.slow
 async def test_stale_batch_ends_run_and_resume_checks_again(lab: Pipeline) -> None:
     run = await plan_two_updates(lab)
     first, last = (operation.identity["name"] for operation in operations(run))
@@ -154,6 +157,7 @@ async def test_read_outage_leaves_run_open_with_nothing_in_doubt(lab: Pipeline) 
     assert lab.kinds(run.run_id)[-4:] == ["run.started", *["operation.applied"] * 2, "run.applied"]
 
 
+@pytest.mark.slow
 async def test_stop_ends_run_whose_read_hangs(lab: Pipeline) -> None:
     run = await plan_two_updates(lab)
 

@@ -76,6 +76,7 @@ async def test_run_is_not_continued_once_its_source_has_committed_another(harnes
     assert not await is_continued(harness)
 
 
+@pytest.mark.slow
 async def test_delivery_is_continued_on_the_default_branch_after_the_check(tmp_path: Path) -> None:
     with RunningSandbox(SCHEMA, token="token") as sandbox:
         pipeline = Pipeline(tmp_path, sandbox, "main")

@@ -87,6 +87,7 @@ async def test_peer_is_found_after_its_parent_took_another_key(real: RealWriter)
     assert [(data["site"]["id"], data["place"]["id"]) for data in (before, after)] == [(a, rack_a), (b, rack_b)]
 
 
+@pytest.mark.slow
 async def test_every_identity_finds_the_node(real: RealWriter) -> None:
     rack = create("LabRack", {"name": "r", "site": SITE_A.value}, {"name": "r"}, SITE_A)
     first, rack_id = await _apply(real, "day1", [create("LabSite", A, A | {"asset": "1"}), rack], {})

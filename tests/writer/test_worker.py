@@ -106,6 +106,7 @@ async def test_binding_that_hangs_does_not_hold_up_another(harness: Harness) -> 
 
 
 @pytest.mark.rules("G4", "G11", "P142")
+@pytest.mark.slow
 async def test_worker_goes_on_after_a_failed_run_an_internal_error_and_a_lost_ledger(harness: Harness) -> None:
     failures = [refused(), TypeError("a defect"), LedgerUnavailableError("Gone.", next_action="wait")]
     for name, failure in zip("abc", failures, strict=True):
