@@ -185,6 +185,10 @@ class Catalog(_Data):
         is_known = any(table.endpoint == endpoint and table.where is None for table in self.tables)
         return is_known or not (_matches_any(endpoint, self.ignored_endpoints) or is_secret(endpoint))
 
+    def is_secret_endpoint(self, endpoint: str) -> bool:
+        """Return whether only its name keeps an endpoint out of the inventory."""
+        return not self.is_inventory(endpoint) and not _matches_any(endpoint, self.ignored_endpoints)
+
     def is_counted(self, endpoint: str, column: str) -> bool:
         """Return whether a column holds values of its own, which the report must account for."""
         known = (item for table in self.tables if table.endpoint == endpoint for item in table.columns)

@@ -36,6 +36,7 @@ class Inventory:
         self.yields_text: bool = getattr(source, "YIELDS_TEXT", False)
         self._source = source
         self._on_row = on_row
+        self._lacks_description = False
         self._rows: dict[str, list[Row]] = {}
         list_endpoints = getattr(source, "list_endpoints", None)
         self._endpoints: list[str] = sorted(list_endpoints()) if list_endpoints else []
@@ -83,7 +84,19 @@ class Inventory:
     def description(self) -> ApiDescription:
         """The source's own description. It is empty if the source has none, or fails to send it."""
         fetch = getattr(self._source, "fetch_description", None)
-        return ApiDescription(fetch() if fetch else None)
+        document = fetch() if fetch else None
+        self._lacks_description = fetch is not None and document is None
+        return ApiDescription(document)
+
+    def list_warnings(self) -> list[str]:
+        """Return a sentence for each thing that has not been read, apart from the ``unreadable`` endpoints."""
+        warnings = []
+        unread = [endpoint for endpoint in self._endpoints if endpoint not in self._rows]
+        if secrets := list(filter(self.catalog.is_secret_endpoint, unread)):
+            warnings.append(f"Not counted, because their names suggest secrets: {', '.join(secrets)}.")
+        if self._lacks_description:
+            warnings.append(f"{self.catalog.title} sent no OpenAPI document, so new fields only fit today's rows.")
+        return warnings
 
     def find_endpoint_of(self, peer: Row) -> str | None:
         """Return the listed name of the endpoint in a peer's URL, if it has one."""

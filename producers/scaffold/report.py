@@ -48,6 +48,7 @@ class MappingReport:
         losses: What the plan would warn about, such as the links that merged duplicates lose.
         has_invalid_rows: Whether the plan would be refused without ``--continue-on-error``.
         unreadable: The error for each endpoint that could not be read. Their objects are not counted.
+        source_warnings: What else was not read, such as a file that is named like a secret.
         unmatched: The number of objects in Infrahub that no row describes, for each kind that gets new objects.
     """
 
@@ -58,6 +59,7 @@ class MappingReport:
     losses: Sequence[str]
     has_invalid_rows: bool
     unreadable: Mapping[str, SourceUnreadableError]
+    source_warnings: Sequence[str]
     unmatched: Mapping[str, int]
 
     @property
@@ -90,8 +92,8 @@ class MappingReport:
         return [*sentences, *self.list_unreadable(), *self.losses]
 
     def list_unreadable(self) -> list[str]:
-        """Return a sentence for each reason why endpoints could not be read."""
-        sentences = []
+        """Return a sentence for each reason why parts of the source were not read."""
+        sentences = list(self.source_warnings)
         # Each message names its own endpoint, but errors with one cause have the same next action.
         groups: dict[str, list[str]] = defaultdict(list)
         for endpoint, error in self.unreadable.items():
@@ -189,6 +191,7 @@ def build_report(
         losses=computed.matches.warnings,
         has_invalid_rows=bool(computed.findings),
         unreadable=inventory.unreadable,
+        source_warnings=inventory.list_warnings(),
         unmatched=_count_unmatched(computed),
     )
 

@@ -292,7 +292,7 @@ def test_description_gives_types_choices_and_computed_columns(trial: Trial, monk
 def test_description_is_requested_once_and_need_not_exist(trial: Trial) -> None:
     server = trial.serve_source(DEVICES)
     trial.serve_kinds()
-    trial.run("init")
+    assert "NetBox sent no OpenAPI document" in trial.run("init")
 
     assert [str(request.url.params) for request in server.requests if "schema" in request.url.path] == ["format=json"]
 
@@ -320,6 +320,13 @@ def test_secrets_and_users_are_never_mapped(trial: Trial) -> None:
 
     assert extend(trial).keys() == {"AcmeSite"}
     assert trial.list_creates("AcmeSite") == {"AMS": {"floors": 2}}
+
+
+def test_endpoint_that_is_named_like_a_secret_is_reported(trial: Trial) -> None:
+    trial.serve_source({"dcim.sites": [AMS], "plugins.ring.tokens": [row("plugins.ring.tokens", 1, "t")]})
+    trial.serve_kinds(kind("Site"))
+
+    assert "names suggest secrets: plugins.ring.tokens." in trial.run("init")
 
 
 def test_secrets_are_recognised_by_name() -> None:
