@@ -6,6 +6,7 @@ import json
 from datetime import UTC, date, datetime
 from decimal import Decimal
 from typing import Any
+from unittest import mock
 
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -85,7 +86,8 @@ async def test_plan_with_a_lossy_snapshot_is_not_applied(
                 table = table.set_column(index, "notes", pa.nulls(table.num_rows, pa.string()))
             super().write_table(table.select(self.kept.names))
 
-    monkeypatch.setattr("ledger.plan.snapshots.pq.ParquetWriter", LossyWriter)
+    # Only the snapshots get it. The table of the plan has a Parquet writer too.
+    monkeypatch.setattr("ledger.plan.snapshots.pq", mock.Mock(wraps=pq, ParquetWriter=LossyWriter))
     rows = {"parts": [{"id": n, "first": str(n), "second": "x", "notes": "kept"} for n in range(3)]}
     run = await pipeline.plan(rows, [PARTS])
     assert (await pipeline.apply(run)).exit_code is ExitCode.REFUSED
