@@ -82,6 +82,7 @@ class FieldTable(ConfigTable):
     on_drift: DriftPolicy | None = None
     create_only: bool = False
     qualify: bool | FieldName = False
+    refuse_secrets: bool = False
 
     @property
     def has_static(self) -> bool:

@@ -12,18 +12,14 @@ from typing import Any, Literal
 import yaml
 from pydantic import BaseModel, ConfigDict
 
+from producers.config.secret_names import is_secret
+
 MAX_NAME_LENGTH = 64
 """The length of the longest field name that Infrahub accepts."""
 
 KNOWN_SOURCES = ("netbox", "nautobot")
 
 ColumnType = Literal["text", "longtext", "integer", "decimal", "boolean", "datetime", "url", "json", "host", "network"]
-
-_SECRET = re.compile(
-    r"pass(word|wd|phrase)|secret|token|credential|(?<![a-z])(psk|pwd|pass|pin)(?![a-z])"
-    r"|snmp.*community|(?<![a-z])r[ow].?community|community.?string|snmp.?r[ow]$|(bgp|ospf|isis|auth).?md5"
-    r"|(auth|api|access|private|shared|encryption|licen[cs]e|md5).?key|(?<![a-z])keys?$|plaintext|ciphertext"
-)
 
 
 class _Data(BaseModel):
@@ -198,11 +194,6 @@ class Catalog(_Data):
     def is_ignored(self, column: str) -> bool:
         """Return whether a column holds nothing of its own, like a count or a URL."""
         return _matches_any(column, self.ignored_columns)
-
-
-def is_secret(name: str) -> bool:
-    """Return whether a column or an endpoint is named like a password, a token or a key."""
-    return _SECRET.search(name.lower()) is not None
 
 
 def _matches_any(name: str, patterns: Iterable[str]) -> bool:

@@ -10,6 +10,7 @@ from typing import Any
 
 import yaml
 
+from ledger.core.attribute_kinds import ValueType
 from ledger.core.text import escape_text
 from producers.scaffold.draft import Constant, DraftEntry, Expression, Field
 from producers.scaffold.editing import YamlFile
@@ -105,7 +106,18 @@ def _describe_field(field: Field, entry: DraftEntry) -> dict[str, Any]:
         description["reference_by"] = field.reference_by
     if isinstance(field.value, Constant) and field.name not in entry.identifiers:
         description["create_only"] = True  # A made-up value must not replace a real one.
+    if _can_hold_keys(field, entry):
+        description["refuse_secrets"] = True  # Today's rows have no secret, but tomorrow's may.
     return description
+
+
+def _can_hold_keys(field: Field, entry: DraftEntry) -> bool:
+    attribute = entry.kind.attributes.get(field.name)
+    if attribute is None or field.column is None:
+        return False
+    if attribute.traits.type is ValueType.LIST:
+        return field.column.type == "json"
+    return attribute.traits.type in (ValueType.JSON, ValueType.ANY)
 
 
 def render_extension(extension: Extension) -> str:

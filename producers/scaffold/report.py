@@ -89,10 +89,10 @@ class MappingReport:
         sentences = []
         for reason, counts in self.left_out.items():
             sentences.append(f"Left out, because {reason}: {format_counts(counts)}.")
-        return [*sentences, *self.list_unreadable(), *self.losses]
+        return [*sentences, *self.list_read_problems(), *self.losses]
 
-    def list_unreadable(self) -> list[str]:
-        """Return a sentence for each reason why parts of the source were not read."""
+    def list_read_problems(self) -> list[str]:
+        """Return a sentence for each warning of the source, and for each reason why endpoints were not read."""
         sentences = list(self.source_warnings)
         # Each message names its own endpoint, but errors with one cause have the same next action.
         groups: dict[str, list[str]] = defaultdict(list)

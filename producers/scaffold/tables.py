@@ -13,7 +13,8 @@ from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 from producers.config.generated import CUSTOM_FIELDS
-from producers.scaffold.catalog import Catalog, Column, ColumnType, RowSelection, Table, is_secret, stem
+from producers.config.secret_names import find_secret_key, is_secret
+from producers.scaffold.catalog import Catalog, Column, ColumnType, RowSelection, Table, stem
 from producers.scaffold.draft import Row, has_data, list_cells
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.naming import name_field_apart, name_fields, name_object
@@ -85,7 +86,7 @@ def describe_columns(inventory: Inventory, table: Table) -> Table:
             column = None
         else:
             column = _apply_shared_definition(_find_shared_definition(catalog, name, values), observed)
-        if column and not _holds_secret(name, values.get(name, ())) and not _is_reverse(inventory, table, column):
+        if column and not _holds_secret(name, column.type, values) and not _is_reverse(inventory, table, column):
             columns.append(column.model_copy(update={"homes": _name_homes(column, catalog.prefix, values)}))
 
     columns += _read_custom_fields(inventory, table.endpoint, {stem(column.name) for column in columns})
@@ -107,17 +108,11 @@ def _collect_values(rows: Iterable[Row]) -> dict[str, list[Any]]:
     return dict(values)
 
 
-def _holds_secret(name: str, values: Iterable[Any]) -> bool:
+def _holds_secret(name: str, column_type: ColumnType | None, values: Mapping[str, list[Any]]) -> bool:
     """Return whether a column is named like a secret, or holds JSON with such a key. Of a peer, only the id is read."""
     if is_secret(name):
         return True
-    for value in values:
-        if isinstance(value, list) and _holds_secret("", value):
-            return True
-        is_json = isinstance(value, Mapping) and not ("id" in value and "url" in value)
-        if is_json and any(_holds_secret(str(key), [item]) for key, item in value.items()):
-            return True
-    return False
+    return column_type == "json" and find_secret_key(values.get(name)) is not None
 
 
 def _name_homes(column: Column, prefix: str, names: Container[str]) -> tuple[str, ...]:
@@ -303,14 +298,15 @@ def _read_custom_fields(inventory: Inventory, endpoint: str, taken_stems: set[st
         name, custom_type = _get_custom_name(definition), definition["type"]["value"]
         object_types = definition.get("object_types") or definition.get("content_types") or ()
         is_for_endpoint = any(is_same_type(object_type, endpoint) for object_type in object_types)
-        if not is_for_endpoint or _holds_secret(name, values.get(name, ())):
+        column_type = _CUSTOM_TYPES.get(custom_type, None if custom_type == "select" else "text")
+        if not is_for_endpoint or _holds_secret(name, column_type, values):
             continue
         peer_type = definition.get("related_object_type") if custom_type in _LINK_TYPES else None
         homes = name_fields(name, "cf")
         yield Column(
             name=name,
             value=f"custom_fields.{name}" + (".value" if any(map(_is_choice, values.get(name, ()))) else ""),
-            type=_CUSTOM_TYPES.get(custom_type, None if custom_type == "select" else "text"),
+            type=column_type,
             homes=homes[-1:] if stem(name) in taken_stems else homes,
             choices=_read_custom_choices(inventory, definition) if custom_type == "select" else None,
             peers=(_find_endpoint(inventory, peer_type),) if peer_type else (),

@@ -147,7 +147,7 @@ class _ConfigurationMerge(_Merge):
         for field in new["fields"]:
             name = field["name"]
             if name in ours:
-                for keys in (_VALUE_KEYS, ["qualify"]):
+                for keys in (_VALUE_KEYS, ["qualify"], ["refuse_secrets"]):
                     self._merge_values(f"{name} of {place}", ours[name], before.get(name, {}), field, keys)
             elif name not in before:
                 self._append(current, "fields", field)

@@ -8,8 +8,10 @@ from typing import Any
 import pytest
 import yaml
 
+from ledger.core.errors import ApplyLedgerError
+from producers.config.secret_names import is_secret
 from producers.scaffold import naming
-from producers.scaffold.catalog import Table, is_secret
+from producers.scaffold.catalog import Table
 from producers.scaffold.openapi import ApiDescription, ColumnDescription
 from producers.sources.rest import NetBoxSource
 from tests.scaffold.conftest import Row, Trial, choice, kind, load_library, row
@@ -320,6 +322,27 @@ def test_secrets_and_users_are_never_mapped(trial: Trial) -> None:
 
     assert extend(trial).keys() == {"AcmeSite"}
     assert trial.list_creates("AcmeSite") == {"AMS": {"floors": 2}}
+
+
+@pytest.mark.parametrize(
+    "settings",
+    [{"radius": [{"secret": "hunter2"}]}, {"id": 1, "url": "https://hooks.example.com/", "token": "hunter2"}],
+)
+def test_secret_that_a_json_column_gains_after_init_is_not_planned(trial: Trial, settings: Row) -> None:
+    site = AMS | {"settings": {"ntp": "ntp.example.com"}}
+    trial.serve_source({"dcim.sites": [site]})
+    trial.serve_kinds(kind("Site"))
+    extend(trial)
+    assert trial.list_creates("AcmeSite") == {"AMS": {"settings": site["settings"]}}
+
+    trial.serve_source({"dcim.sites": [site | {"settings": settings}]})
+
+    with pytest.raises(ApplyLedgerError) as caught:
+        trial.plan()
+    (finding,) = caught.value.findings
+    assert "refuse_secrets" in finding.next_action
+    assert "hunter2" not in repr(finding)
+    assert not any(b"hunter2" in path.read_bytes() for path in trial.folder.rglob("*") if path.is_file())
 
 
 def test_endpoint_that_is_named_like_a_secret_is_reported(trial: Trial) -> None:

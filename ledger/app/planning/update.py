@@ -164,7 +164,7 @@ async def _scaffold_again(
     for endpoint, error in ends.inventory.unreadable.items():
         if endpoint in mapped:
             raise error
-    return scaffold, [*omissions, *scaffold.report.list_unreadable()]
+    return scaffold, [*omissions, *scaffold.report.list_read_problems()]
 
 
 # The existing entries as pairs

@@ -52,6 +52,7 @@ class FieldMapping:
         on_drift: The field's own policy for manual edits, if it has one.
         create_only: Whether only a create sets the field.
         qualify: Whether twins get qualified values in this field, or the dotted path of such a value.
+        refuses_secrets: Whether a value is an error of its row if it has a key that is named like a secret.
         attribute, relationship: The field in the schema. Exactly one of them is set.
     """
 
@@ -65,6 +66,7 @@ class FieldMapping:
     on_drift: DriftPolicy | None = None
     create_only: bool = False
     qualify: bool | str = False
+    refuses_secrets: bool = False
     attribute: Attribute | None = None
     relationship: Relationship | None = None
 
@@ -522,6 +524,7 @@ class _Compiler:
             on_drift=table.on_drift,
             create_only=table.create_only,
             qualify=table.qualify,
+            refuses_secrets=table.refuse_secrets,
             attribute=attribute,
             relationship=relationship,
         )

@@ -18,6 +18,7 @@ from ledger.plan.report import EndpointRows
 from ledger.plan.values import matches_only_at_start, normal_form
 from producers.config.filters import CompiledFilter
 from producers.config.paths import ABSENT, ColumnPath, find_value, get_path_value, split_path
+from producers.config.secret_names import find_secret_key
 from producers.config.transforms import ROW_VARIABLE, apply_transforms
 from producers.errors import InvalidRowError, PlanningError
 from producers.planner.extract.cells import convert_for_filter, convert_value
@@ -296,6 +297,8 @@ class _RecordBuilder:
             return True
         value = convert_value(value, mapped, is_cell=self._is_text and not mapped.is_static)
         if mapped.attribute is not None:
+            if mapped.refuses_secrets:
+                _require_no_secret(mapped, value)
             _set_attribute(record, mapped.attribute, value)
             if isinstance(mapped.qualify, str):
                 _set_qualified_name(record, mapped.name, get_path_value(transformed, split_path(mapped.qualify)))
@@ -363,6 +366,17 @@ def _set_row_id(row: SourceRow, record: SourceRecord) -> None:
             )
     except (UnserializablePayloadValueError, InvalidRowError) as exc:
         record.errors += (_add_row_context(exc, record),)
+
+
+def _require_no_secret(mapped: FieldMapping, value: Any) -> None:
+    key = find_secret_key(value)
+    if key is not None:
+        raise InvalidRowError(
+            f"The value for {mapped.name} has the key '{escape_text(key)}', which suggests a secret "
+            "that the ledger would keep for ever.",
+            next_action="remove the key from the source or the field from the mapping. "
+            "If it is no secret, set the field's refuse_secrets to false",
+        )
 
 
 def _set_attribute(record: SourceRecord, attribute: Attribute, value: Any) -> None:
