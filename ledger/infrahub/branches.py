@@ -36,7 +36,7 @@ _FIRST_ENDING = """query Ending($name: String!, $since: DateTime) {
     edges { node { event occurred_at account_id primary_node { id } } } } }"""
 _PROPOSED_CHANGES = """query ProposedChanges($branches: [String]) {
   CoreProposedChange(source_branch__values: $branches) {
-    edges { node { id state { value } } node_metadata { updated_by { display_label } } } } }"""
+    edges { node { id state { value } } node_metadata { updated_at updated_by { display_label } } } } }"""
 _DESCRIPTION = """query Description($id: ID!) {
   CoreProposedChange(ids: [$id]) { edges { node { state { value } description { value } } } } }"""
 _PROPOSE = """mutation Propose($branch: String!, $base: String!, $name: String!, $description: String!) {
@@ -92,6 +92,7 @@ class ProposedChange:
 
     id: str
     state: str
+    updated_at: str | None
     updated_by: str | None
 
     @property
@@ -155,9 +156,11 @@ class BranchClient:
         changes = []
         async with self._gateway.fetch(_PROPOSED_CHANGES, {"branches": sorted(names)}, "the Proposed Changes") as data:
             for edge in data["CoreProposedChange"]["edges"]:
-                node, account = edge["node"], edge["node_metadata"]["updated_by"]
-                updated_by = self._gateway.redact(account["display_label"]) if account else None
-                changes.append(ProposedChange(self._gateway.redact(node["id"]), node["state"]["value"], updated_by))
+                node, update = edge["node"], edge["node_metadata"]
+                change_id = self._gateway.redact(node["id"])
+                updated_at = update["updated_at"] and _format_time(update["updated_at"])
+                updated_by = update["updated_by"] and self._gateway.redact(update["updated_by"]["display_label"])
+                changes.append(ProposedChange(change_id, node["state"]["value"], updated_at, updated_by))
         return changes
 
     async def propose(self, branch: str, name: str, description: str) -> None:
@@ -220,10 +223,16 @@ class BranchClient:
                 update = data["InfrahubBranch"]["edges"][0]["node_metadata"]
                 account = update["updated_by"] and self._gateway.redact(update["updated_by"]["name"]["value"])
                 merged_at = _format_time(update["updated_at"])
+                branched_from = _format_time(branch.branched_from)
             changes = await self.list_proposed_changes([branch.name])
         except DestinationReadError:
             return None
-        return Merge(merged_at, account, next((change.id for change in changes if change.state == "merging"), None))
+        for change in changes:
+            # One that was merged before this branch began belongs to an earlier branch of the same name.
+            is_of_this_branch = change.updated_at is not None and change.updated_at > branched_from
+            if change.state == "merging" or (change.state == "merged" and is_of_this_branch):
+                return Merge(merged_at, account, change.id)
+        return Merge(merged_at, account, None)
 
     async def _find_account(self, account_id: str | None) -> str | None:
         if account_id is not None:

@@ -281,6 +281,20 @@ def test_merged_proposal_is_blamed_exported_and_reverted_through_a_new_one(
     assert read_tags(store) == {"a": "old"}
 
 
+def test_merge_names_its_proposal_before_infrahub_has_published_the_event(
+    cli: CommandLine, store: SandboxStore
+) -> None:
+    for name in "ab":  # The second branch has the name of the first.
+        store.create_branch("week")
+        sync(cli, "week", make_tags(name))
+        change = store.proposed_changes.create("week")
+        store.proposed_changes.merge(change.id)
+        store.events.clear()
+
+        assert f"/proposed-changes/{change.id}" in cli.expect(0, "blame", name, "--url", cli.sandbox.url)
+        store.delete_branch("week")
+
+
 def test_dry_run_notices_a_merge(cli: CommandLine, store: SandboxStore) -> None:
     store.create_branch("week")
     sync(cli, "week", make_tags("a"))
