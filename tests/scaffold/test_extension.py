@@ -326,9 +326,14 @@ def test_secrets_and_users_are_never_mapped(trial: Trial) -> None:
 
 @pytest.mark.parametrize(
     "settings",
-    [{"radius": [{"secret": "hunter2"}]}, {"id": 1, "url": "https://hooks.example.com/", "token": "hunter2"}],
+    [
+        {"radius": [{"secret": "hunter2"}]},
+        {"id": 1, "url": "https://hooks.example.com/", "token": "hunter2"},
+        '{"password": "hunter2"',
+    ],
+    ids=["nested", "like a reference", "malformed"],
 )
-def test_secret_that_a_json_column_gains_after_init_is_not_planned(trial: Trial, settings: Row) -> None:
+def test_secret_that_a_json_column_gains_after_init_is_not_planned(trial: Trial, settings: Row | str) -> None:
     site = AMS | {"settings": {"ntp": "ntp.example.com"}}
     trial.serve_source({"dcim.sites": [site]})
     trial.serve_kinds(kind("Site"))

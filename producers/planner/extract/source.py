@@ -8,6 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import Any
 
+from ledger.core.attribute_kinds import ValueType
 from ledger.core.errors import ApplyLedgerError, RefusalError
 from ledger.core.schema import Attribute
 from ledger.core.text import escape_text, format_count
@@ -298,7 +299,7 @@ class _RecordBuilder:
         value = convert_value(value, mapped, is_cell=self._is_text and not mapped.is_static)
         if mapped.attribute is not None:
             if mapped.refuses_secrets:
-                _require_no_secret(mapped, value)
+                _require_no_secret(mapped.attribute, value)
             _set_attribute(record, mapped.attribute, value)
             if isinstance(mapped.qualify, str):
                 _set_qualified_name(record, mapped.name, get_path_value(transformed, split_path(mapped.qualify)))
@@ -368,11 +369,17 @@ def _set_row_id(row: SourceRow, record: SourceRecord) -> None:
         record.errors += (_add_row_context(exc, record),)
 
 
-def _require_no_secret(mapped: FieldMapping, value: Any) -> None:
+def _require_no_secret(attribute: Attribute, value: Any) -> None:
+    takes_only_json = attribute.traits.type in (ValueType.LIST, ValueType.JSON)
+    if takes_only_json and isinstance(value, str) and value.strip():  # The usual error would quote the text.
+        raise InvalidRowError(
+            f"The value for {attribute.name} is text that is not a JSON list or object.",
+            next_action="correct it in the source. To see the text, set the field's refuse_secrets to false",
+        )
     key = find_secret_key(value)
     if key is not None:
         raise InvalidRowError(
-            f"The value for {mapped.name} has the key '{escape_text(key)}', which suggests a secret "
+            f"The value for {attribute.name} has the key '{escape_text(key)}', which suggests a secret "
             "that the ledger would keep for ever.",
             next_action="remove the key from the source or the field from the mapping. "
             "If it is no secret, set the field's refuse_secrets to false",
