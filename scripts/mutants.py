@@ -369,7 +369,7 @@ MUTANTS = (
         "producers/planner/triage/decisions.py",
         "find_nodes_with_distrusted_ids(wanted.context)",
         "set()",
-        "tests/schedules/test_held_changes.py::test_reassigned_id_is_not_trusted_until_it_is_replaced",
+        "tests/schedules/test_held_changes.py::test_rejected_rename_to_a_new_name_lasts_until_its_id_is_replaced",
     ),
     Mutant(
         "a key is handed over only if its holder's row is gone",

@@ -294,6 +294,17 @@ def write_described(site: Installation, names: str, objects: str) -> None:
     write_tracked(site, *(make_tags(name, item)[0] for name, item in zip(names, objects, strict=True)))
 
 
+@pytest.mark.slow
+async def test_rejected_rename_to_a_new_name_lasts_until_its_id_is_replaced(site: Installation) -> None:
+    for names in ("abc", "bzc"):
+        write_described(site, names, names.upper())
+        await site.sync()
+    await decide(site, approve=False)
+    site.cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.INVALID_VALUE, contains="Z", count=1))
+    await site.app.sync("config.yml")  # The run fails, so b keeps the id that z now has.
+    assert sorted(await list_rejected(site)) == ["b", "z"]
+
+
 async def reject_exchanged_ids(site: Installation) -> None:
     for names in ("abc", "bac"):
         write_described(site, names, names.upper())
