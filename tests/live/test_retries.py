@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from dataclasses import replace
 
 import pytest
@@ -25,8 +26,9 @@ def test_address_in_use_does_not_block_the_other_ports(live_program: LiveProgram
     [address] = branch.query(_FIND_ADDRESS, {"text": ADDRESS})["IpamIPAddress"]["edges"]
     branch.query(_CREATE_LOOPBACK, {"address": address["node"]["id"]})
 
-    result = live_program.sync(write_ports(live_program.folder, "new", with_address=True), "--continue-on-error")
+    configuration = write_ports(live_program.folder, "new", with_address=True)
+    output = live_program.run("sync", "--config-file", str(configuration), "--yes", "--continue-on-error", code=5)
 
-    [problem] = result["plan"]["findings"]
+    [problem] = json.loads(output)["plan"]["findings"]
     assert "e3" in problem["message"]
     assert branch.query(_LIST_OLD_PORTS)["InterfacePhysical"]["edges"] == [{"node": {"name": {"value": "e3"}}}]
