@@ -193,9 +193,14 @@ def _get_settled_at(evidence: Evidence, request: Request) -> float:
     return _get_end_of_settling(evidence, outcome)
 
 
+def _is_refused(outcome: Event) -> bool:
+    # A repeated delete is answered with not-found. Its outcome is unknown if the read that confirms it fails.
+    is_not_found = outcome.body["server_code"] == "NODE_NOT_FOUND"
+    return bool(outcome.body["rejected"] or outcome.body["http_status"] == 429 or is_not_found)
+
+
 def _get_end_of_settling(evidence: Evidence, outcome: Event) -> float:
-    is_refused = outcome.body["rejected"] or outcome.body["http_status"] == 429
-    if is_refused or not outcome.body["sent"]:
+    if _is_refused(outcome) or not outcome.body["sent"]:
         return outcome.at
     # After a crash, the settle period starts with the claim.
     start = evidence.claimed_at[outcome.epoch] if outcome.body["error"] == "WriterDiedError" else outcome.at
@@ -262,6 +267,9 @@ def _check_outcomes_are_true(evidence: Evidence) -> Iterator[str]:
             yield f"G5: {attempt} is recorded as unwritten, but it was written"
         if requests and (outcome.kind == "operation.skipped" or outcome.body.get("sent") is False):
             yield f"G5: {attempt} is recorded as not sent, but it arrived"
+        is_still_running = any(request.decided_at > outcome.at + _CLOCK_TOLERANCE for request in requests)
+        if outcome.kind == "operation.unknown" and _is_refused(outcome) and is_still_running:
+            yield f"G5: {attempt} is recorded as refused, but it was still running"
         if outcome.kind == "operation.applied":
             # An earlier attempt may have done the write: a repeated delete, or create by id, then only confirms it.
             writes = [
