@@ -8,7 +8,7 @@ coverage report.
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from typing import NamedTuple
 
 from ledger.core.errors import Finding
@@ -26,6 +26,10 @@ _KEY_CONFLICT_ADVICE = (
     "delete this one in Infrahub, and each source creates its own"
 )
 _BLOCKED_DELETE_ADVICE = "remove what blocks the delete in Infrahub, or put the row back into the source"
+_DISPLACED_ADVICE = (
+    f"{_BLOCKED_DELETE_ADVICE}. If another source links to it by the key that a renamed row takes, "
+    "rename this object in Infrahub"
+)
 
 
 class Occurrence(NamedTuple):
@@ -46,7 +50,7 @@ def list_problems(source: str, computed: ComputedPlan) -> list[Problem]:
     occurrences = [
         *_iter_row_faults(computed),
         *_iter_unwritable(computed),
-        *_iter_blocked_deletes(computed.coverage),
+        *_iter_blocked_deletes(computed.coverage, computed.matches.displaced),
         *_iter_open_conflicts(source, computed.coverage),
     ]
     return group_occurrences(occurrences, computed.problems.count_dependants(), computed.problems.count_unlinked())
@@ -89,13 +93,20 @@ def _iter_unwritable(computed: ComputedPlan) -> Iterator[Occurrence]:
         yield Occurrence(RootCause(PlanningError.code, item.row.kind, "unwritable").key, item.row.label, finding)
 
 
-def _iter_blocked_deletes(coverage: Iterable[CoverageLine]) -> Iterator[Occurrence]:
+def _iter_blocked_deletes(coverage: Iterable[CoverageLine], displaced: Set[str]) -> Iterator[Occurrence]:
+    def rank(line: CoverageLine) -> tuple[bool, bool]:
+        # The first message stands for all. A component shares the problem of its parent, so parents come first. Among
+        # them, a displaced node comes first, because its advice includes that of the others.
+        is_component = line.problem is not None
+        return is_component, line.destination_id not in displaced
+
     blocked = [line for line in coverage if line.blocker]
-    # A component shares the problem of its parent. List parents first, because the first message stands for all.
-    for line in sorted(blocked, key=lambda line: line.problem is not None):
+    for line in sorted(blocked, key=rank):
         label = format_object(line.kind, line.identity)
         message = f"{label} cannot be deleted: {line.blocker}."
-        finding = Finding(code=PlanningError.code, message=message, next_action=_BLOCKED_DELETE_ADVICE)
+        # To remove a link by name does not last: its source makes it again for as long as the node has that name.
+        advice = _DISPLACED_ADVICE if line.destination_id in displaced else _BLOCKED_DELETE_ADVICE
+        finding = Finding(code=PlanningError.code, message=message, next_action=advice)
         yield Occurrence(line.problem or get_blocked_delete_cause(line.kind).key, label, finding)
 
 

@@ -187,6 +187,27 @@ async def test_objects_that_met_under_one_name_can_be_separated_as_advised(lab: 
     assert lab.find("x").id != lab.find("x-old").id
 
 
+@pytest.mark.slow
+async def test_key_of_a_dropped_object_that_another_source_links_to_is_freed_as_advised(lab: Lab) -> None:
+    campuses: Inventory = {"Campus": {"east": {"id": 1}, "north": {"id": 2}, "south": {"id": 3}}}
+    await lab.sync("a", campuses, config=TRACKED)
+    successor = lab.find("north").id
+    # Source b already uses the new name of north, which still leads to the dropped object. The delete of east is
+    # blocked too, but keeps no key from a row.
+    hosts: Inventory = {"Host": {"x": {"place": "south"}, "y": {"place": "east"}}}
+    await lab.sync("b", hosts)
+    renamed: Inventory = {"Campus": {"south": {"id": 2}}}
+    [problem] = (await lab.plan("a", renamed, config=TRACKED, **PRUNE)).findings
+    assert problem.message.startswith("LabCampus 'south' cannot be deleted")
+    assert "rename this object in Infrahub" in problem.next_action
+
+    lab.edit("south", name="retired")
+    await lab.sync("a", renamed, config=TRACKED, **PRUNE)
+    await lab.sync("b", hosts)
+    assert (lab.find("south").id, lab.get_peers("x", "place")) == (successor, {"south"})
+    assert (await lab.plan("a", renamed, config=TRACKED, **PRUNE)).deletes_count == 1
+
+
 async def test_rename_that_waits_for_the_correction_of_a_nameless_row_is_a_problem(lab: Lab) -> None:
     await lab.sync("a", {"Host": {"old": {"id": 1}, "spare": {"id": 2}}}, config=TRACKED)
     inventory: Inventory = {"Host": {"old": {"id": 2}, "bad": {"id": 3, "name": None}}}
