@@ -131,6 +131,8 @@ class Month:
             for source in SOURCES:
                 if number >= _PATIENT_ROUNDS and source in DEVICE_SOURCES:
                     await self._force_lasting_conflicts(source)
+                if number >= _PATIENT_ROUNDS:
+                    self._free_taken_keys(source)
                 await self._settle(source)
                 is_equal = not any(infrahub_equals_the_network(self.history, self.servers.read_nodes()))
                 if is_equal and len(self.reports) == len(SOURCES) and all(map(self._is_settled, SOURCES)):
@@ -160,6 +162,16 @@ class Month:
             async with self._checking_writes(source):
                 await self.delivery.force_conflicts(self.model.sources[source])
             await self.review(source)
+
+    def _free_taken_keys(self, source: str) -> None:
+        """Follow the advice on a retired object whose name another has taken, and which links by that name keep."""
+        blocked = {line.destination_id for line in self.reports[source].coverage if line.blocker}
+        names = {(item.kind, item.name) for item in self.model.export(source)}
+        for node in self.servers.read_nodes().values():
+            is_retired = self.model.find(node.identity) is None
+            if is_retired and node.id in blocked and (node.kind, node.name) in names:
+                self.note(self.build_scene(source).edit(node, "name", self.model.invent("retired")))
+                self.counts["freed_key"] += 1
 
     def _is_settled(self, source: str) -> bool:
         """Return whether a sync has nothing left but the deletes that hand-made objects block."""
