@@ -195,7 +195,7 @@ STATES: Mapping[str, State] = {
     "problems": State("warn", "problems", "The last pass found differences that it cannot apply"),
     "problem": State("warn", "problem", "A difference that cannot be applied until something changes"),
     "failing": State("bad", "failing", "The last pass or run did not succeed"),
-    "pending": State("quiet", "not synced yet", "Only another pass can bring the data in sync, or confirm it"),
+    "pending": State("quiet", "needs a pass", "Only another pass can bring the data in sync, or confirm it"),
     "warning": State("warn", "warning", "The last pass succeeded in planning, but had warnings"),
     # Changes
     "create": State("good", "create", "A new object"),
