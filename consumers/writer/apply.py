@@ -271,6 +271,7 @@ class ApplyLoop:
             note=self._plan.notes.get(operation.operation_id),
             removed=len(operation.cascade or ()),
             omitted_fields=list(find_unsent_nulls(operation, self._plan.schema.kinds[operation.kind])),
+            unchanged_fields=self._plan.freshness.get_unchanged_fields(operation),
         )
 
     def _report_progress(self, phase: Literal["applying", "settling", "merging"], seconds: float = 0.0) -> None:

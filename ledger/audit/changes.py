@@ -71,7 +71,7 @@ class FieldChange(View):
     kind: str
     name: str = Field(description="As the operation named the object. Its latest name if a delete only reached it.")
     field: str | None = Field(description="Null for an unconfirmed create, which has all of its fields in `new`.")
-    old: Any = Field(description="The value that the plan observed.")
+    old: Any = Field(description="The value that was observed before the write.")
     new: Any
     is_old_known: bool
     peer_ids: list[str | None] | None = Field(description="The node ID of each peer in `new`, where known.")

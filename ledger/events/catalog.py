@@ -1,7 +1,8 @@
 """Event kinds and the models of their bodies.
 
 Bodies are canonical JSON and are hashed as stored. They never depend on the time of the append, so a retry
-produces the same bytes. To change a body, add a new version here and read both in :mod:`ledger.projections.page`.
+produces the same bytes. A new key must be optional, and left out while it is empty. For any other change to a body,
+add a new version here and read both in :mod:`ledger.projections.page`.
 To add a kind, follow "Add an event kind" in ``docs/development/architecture.md``.
 """
 
@@ -118,6 +119,7 @@ class OperationApplied(Body):
 
     ``removed`` is the number of objects that a delete removed, its cascade included. ``omitted_fields`` are the
     relationships that are null in the payload and were therefore not sent. Only the schema tells them from attributes.
+    ``unchanged_fields`` are those that the plan changes, but that had the written value before the run began.
     """
 
     node_id: str
@@ -126,6 +128,7 @@ class OperationApplied(Body):
     note: str | None = None
     removed: int = 0
     omitted_fields: list[str] = []
+    unchanged_fields: list[str] = Field(default_factory=list, exclude_if=lambda value: not value)
 
 
 class OperationSkipped(Body):

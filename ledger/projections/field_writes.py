@@ -207,6 +207,8 @@ def _find_old_value(
     """
     if last is not None and last.run_id == outcome.run_id:
         return last.new
+    if field in outcome.unchanged_fields:
+        return new
     if field in observation.differing:
         return canonical_json_text(observation.differing[field])
     return new if observation.is_complete else None

@@ -65,6 +65,7 @@ class Outcome:
         may_have_written: Whether it is applied or unknown, as opposed to failed or skipped.
         node_id: The node, if the event or the plan has its id. A create that is not applied has none.
         omitted_fields: The relationships that are null in the payload and were not sent. Known only if it is applied.
+        unchanged_fields: The fields that had the written value before the run began. Known only if it is applied.
         is_adopted: Whether it is a create whose object somebody else may have made.
     """
 
@@ -83,6 +84,7 @@ class Outcome:
     may_have_written: bool
     node_id: str | None
     omitted_fields: Sequence[str]
+    unchanged_fields: Sequence[str] = ()
     is_adopted: bool = False
 
     def build_row(
@@ -143,6 +145,7 @@ def parse_outcomes(binding_id: int, events: Iterable[LoadedEvent], merge: MergeR
                 may_have_written=event.kind in (EventKind.OPERATION_APPLIED, EventKind.OPERATION_UNKNOWN),
                 node_id=applied.node_id if applied else lines.planned_node_id,
                 omitted_fields=applied.omitted_fields if applied else (),
+                unchanged_fields=applied.unchanged_fields if applied else (),
             )
         )
     return outcomes

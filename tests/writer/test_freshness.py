@@ -13,6 +13,7 @@ import pytest
 from consumers.writer.admission.freshness.monitor import MAX_AGE, FreshnessMonitor
 from consumers.writer.history import RunHistory
 from consumers.writer.run import RunOutcome
+from ledger.audit.history import get_history
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.infrahub.errors import DestinationUnavailableError
@@ -79,6 +80,30 @@ async def test_desired_value_default_and_renamed_peer_are_fresh(lab: Pipeline) -
     edit(lab, "h", note="new", mtu=None)
     edit(lab, "north", name="renamed")
     assert get_stale(await lab.apply(run)) == []
+
+
+@pytest.mark.slow
+async def test_old_value_is_the_desired_one_if_the_check_has_found_that(lab: Pipeline) -> None:
+    run = await plan_two_updates(lab)
+    edit(lab, "a", note="new")
+    assert get_stale(await lab.apply(run)) == []
+    old_values = {}
+    async with lab.open_ledger() as ledger:
+        await ledger.catch_up(lab.binding_id)
+        for name in "ab":
+            [node] = await ledger.list_nodes([lab.binding_id], [get_id(lab, name)])
+            history = await get_history(ledger, node)
+            old_values[name] = history.entries[0].changes["note"].old
+    assert old_values == {"a": "new", "b": "old"}
+
+
+async def test_value_from_a_write_with_a_lost_response_is_not_unchanged(lab: Pipeline) -> None:
+    await sync(lab, hosts(a="old"))
+    run = await plan(lab, hosts(a="new"))
+    lab.sandbox.faults.add(FaultRule(answer=FaultAnswer.DROP, write=True))
+    await lab.apply(run)
+    assert get_stale(await lab.resume(run.run_id)) == []
+    assert "unchanged_fields" not in lab.body("operation.applied")
 
 
 async def test_edited_peer_list_is_reported_by_name(lab: Pipeline) -> None:

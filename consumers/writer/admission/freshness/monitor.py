@@ -115,6 +115,10 @@ class FreshnessMonitor:
             self._set_result("stale")
         return findings
 
+    def get_unchanged_fields(self, operation: PlannedOperation) -> list[str]:
+        """Return the fields that had an update's values before the run began. There are none in mode ``none``."""
+        return [] if self._writes is None else self._writes.get_unchanged_fields(operation)
+
     def _start_batch(self, start: int, size: int) -> None:
         """Start a batch before it is read, because what is read first ages while the check goes on."""
         self._batch = range(start, start + size)

@@ -83,6 +83,11 @@ class WriteCheck:
         self._steps = group_steps(artifact.operations)  # The further updates of objects that are written twice.
         self._own_writes = OwnWrites(schema, self._observations, self._steps)
         self._sizes_without_run: dict[str, int] = {}  # By kind, as ``check_remaining`` found them.
+        self._unchanged_fields: dict[str, list[str]] = {}  # By operation id.
+
+    def get_unchanged_fields(self, operation: PlannedOperation) -> list[str]:
+        """Return the fields that an update was planned to change, but that have its values already."""
+        return self._unchanged_fields.get(operation.operation_id, [])
 
     async def check_remaining(self) -> list[Finding]:
         """Return the findings for all operations that have not succeeded."""
@@ -212,6 +217,8 @@ class WriteCheck:
                 accepted_peers += field.accepted
         await lookup.resolve(accepted_peers)  # ``_is_fresh`` sends no request, and needs the ids of these peers.
 
+        self._note_unchanged_fields(lookup, writes, suspects)
+
         stale = [field for field in suspects if not self._is_fresh(lookup, field)]
         current_values = await lookup.describe([(field.node, field.name) for field in stale])
         return [self._report_field(field, current) for field, current in zip(stale, current_values, strict=True)]
@@ -228,6 +235,25 @@ class WriteCheck:
             elif not lookup.matches(node, name, observed):
                 accepted = [observed, desired, *self._own_writes.get_intermediate_values(operation, name)]
                 yield _SuspectField(operation, node, name, desired, accepted)
+
+    def _note_unchanged_fields(
+        self, lookup: NodeLookup, writes: Sequence[_Write], suspects: Sequence[_SuspectField]
+    ) -> None:
+        """Remember the fields that had an update's values before the run's first write, and still have them.
+
+        A field that gets its value later may have it from the run itself, for example as the other end of a link.
+        """
+        may_have_written = bool(self._history.node_ids or self._history.in_doubt or self._history.seen)
+        earlier = {}
+        for operation, _, _ in writes:
+            earlier[operation.operation_id] = self._unchanged_fields.pop(operation.operation_id, [])
+        for operation, node, name, _, _ in suspects:
+            if operation.action != "update" or name not in operation.field_values:
+                continue
+            if may_have_written and name not in earlier[operation.operation_id]:
+                continue
+            if lookup.matches(node, name, operation.field_values[name]):
+                self._unchanged_fields.setdefault(operation.operation_id, []).append(name)
 
     def _is_fresh(self, lookup: NodeLookup, field: _SuspectField) -> bool:
         """Return whether a field has an accepted value, or differs from one only through the run's own writes."""
