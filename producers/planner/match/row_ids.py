@@ -283,9 +283,14 @@ class CorrectedIds:
         renamed = {}
         for row in rows if self._nodes else ():
             row_id = _RowId.from_row(row)
-            if row_id in self._nodes and row.ref not in map(_build_ref, self._rejected[row_id]):
+            if row_id in self._nodes and self.has_new_key(row):
                 renamed[row] = self._nodes[row_id]
         return renamed
+
+    def has_new_key(self, row: Row) -> bool:
+        """Return whether a row's id was rejected, and its key is another than in the rejected plans."""
+        rejected = self._rejected.get(_RowId.from_row(row), [])
+        return bool(rejected) and row.ref not in map(_build_ref, rejected)
 
     def belongs_to_other_row(self, node_id: str, row: Row) -> bool:
         """Return whether a rejection has given a node to another row than this one."""
@@ -352,7 +357,8 @@ def _find_connected_names(
     nodes_by_row: dict[Row, list[str]] = {}
     rows_by_node: dict[str, list[Row]] = defaultdict(list)
     for row in rows:
-        by_key = [node.id for node in context.destination.find(row.ref)]
+        # A rejection says nothing about a key that the row got later, nor about the row that had that key before.
+        by_key = [] if corrected.has_new_key(row) else [node.id for node in context.destination.find(row.ref)]
         by_key = [node_id for node_id in by_key if not corrected.belongs_to_other_row(node_id, row)]
         by_id = context.get_tracked_nodes(row.record)
         # Once a reused id is recorded for a node of its own, the node that had it before no longer matters.
