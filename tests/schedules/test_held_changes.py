@@ -343,6 +343,33 @@ async def test_ids_that_are_reassigned_twice_before_they_are_recorded_can_be_rej
     assert ([site.find(name) for name in "abc"], await list_rejected(site)) == (nodes, [])
 
 
+@pytest.mark.slow
+async def test_new_row_with_a_rejected_id_does_not_take_the_node_whose_name_it_gets(site: Installation) -> None:
+    write_described(site, "ab", "AB")
+    await site.sync()
+    node_of_a = site.find("a")
+    write_described(site, "a", "A")
+    await site.sync(prune=False)
+    write_described(site, "an", "AN")  # A new object has the id of b.
+    await site.sync(prune=False)
+    await decide(site, approve=False)
+
+    write_described(site, "za", "AN")
+    await site.sync(prune=False)
+    assert (site.read(), site.find("z")) == ({"z": "A", "a": "N", "b": "B"}, node_of_a)
+
+
+@pytest.mark.slow
+async def test_waiting_create_is_withdrawn_if_its_row_is_renamed_beside_a_bad_one(site: Installation) -> None:
+    write_tracked(site, *make_tags("a"))
+    site.cli.declare('require_approval = "always"')
+    site.cli.expect(ExitCode.APPROVAL_MISSING, *SYNC)  # This records the rule.
+    for name in "xy":
+        write_tracked(site, *make_tags(name), {"name": None})
+        await site.sync()
+    assert list(await describe_waiting(site)) == ["y"]
+
+
 async def reject_swapped_ids_while_a_write_is_held(site: Installation) -> None:
     """Let the rows a and b exchange their ids, and reject that. The update of b then waits, as it undoes an edit."""
     for names in ("abc", "bac"):

@@ -117,7 +117,11 @@ class WantedPlan:
         return earlier.target not in self._skipped_nodes and forced.isdisjoint(self._conflicting_fields)
 
     def _could_plan_create(self, create: Change) -> bool:
-        return create.target not in self._skipped_creates and create.kind not in self._unidentified_kinds
+        if create.target in self._skipped_creates:
+            return False
+        # If its row is valid and has another key by now, to keep the create would give that row a second node.
+        has_valid_row = any((create.kind, *row_id) in self._valid_row_ids for row_id in create.row_ids.items())
+        return has_valid_row or create.kind not in self._unidentified_kinds
 
     def _could_plan_update(self, update: HeldChange) -> bool:
         node_id = update.target
@@ -196,6 +200,12 @@ class WantedPlan:
         """The targets that the creates of the skipped rows would have."""
         skipped = [row for row in self.computed.matches.rows if self.computed.problems.is_skipped(row.record)]
         return {get_create_target(canonical_operation_id("create", row.kind, row.ref.identity)) for row in skipped}
+
+    @cached_property
+    def _valid_row_ids(self) -> Set[tuple[str, str, str | None]]:
+        """The kind, the endpoint and the id of each row that is not skipped."""
+        valid = [row for row in self.computed.matches.rows if not self.computed.problems.is_skipped(row.record)]
+        return {(row.kind, row.record.entry.row_set, row.record.row_id) for row in valid}
 
     @cached_property
     def _unidentified_kinds(self) -> Set[str]:
