@@ -133,6 +133,7 @@ class Month:
                     await self._force_lasting_conflicts(source)
                 if number >= _PATIENT_ROUNDS:
                     self._free_taken_keys(source)
+                    await self.person.lift_mixed_rejections(source, self.servers.read_nodes())
                 await self._settle(source)
                 is_equal = not any(infrahub_equals_the_network(self.history, self.servers.read_nodes()))
                 if is_equal and len(self.reports) == len(SOURCES) and all(map(self._is_settled, SOURCES)):
