@@ -330,8 +330,10 @@ def test_secrets_and_users_are_never_mapped(trial: Trial) -> None:
         {"radius": [{"secret": "hunter2"}]},
         {"id": 1, "url": "https://hooks.example.com/", "token": "hunter2"},
         '{"password": "hunter2"',
+        {"vendor": '{"password": "hunter2"}'},
+        {"enable secret 5 hunter2": True},
     ],
-    ids=["nested", "like a reference", "malformed"],
+    ids=["nested", "like a reference", "malformed", "JSON in text", "in the key"],
 )
 def test_secret_that_a_json_column_gains_after_init_is_not_planned(trial: Trial, settings: Row | str) -> None:
     site = AMS | {"settings": {"ntp": "ntp.example.com"}}
@@ -345,7 +347,7 @@ def test_secret_that_a_json_column_gains_after_init_is_not_planned(trial: Trial,
     with pytest.raises(ApplyLedgerError) as caught:
         trial.plan()
     (finding,) = caught.value.findings
-    assert "refuse_secrets" in finding.next_action
+    assert "The value for settings" in finding.message
     assert "hunter2" not in repr(finding)
     assert not any(b"hunter2" in path.read_bytes() for path in trial.folder.rglob("*") if path.is_file())
 
@@ -359,6 +361,6 @@ def test_endpoint_that_is_named_like_a_secret_is_reported(trial: Trial) -> None:
 
 def test_secrets_are_recognised_by_name() -> None:
     secrets = ["auth_key", "preshared_key", "Password", "snmp_community", "bgp_md5key", "key", "client_secret"]
-    secrets += ["ro_community", "community_string", "snmp_rw", "bgp_md5"]
+    secrets += ["ro_community", "community_string", "snmp_rw", "bgp_md5", "adminPass", "wifiPSK", "tacacsKey"]
     others = ["keyboard", "auth_type", "bypass", "community", "mapping", "monkey", "image_md5", "snmp_role"]
     assert list(filter(is_secret, secrets + others)) == secrets

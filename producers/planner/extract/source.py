@@ -374,7 +374,7 @@ def _require_no_secret(attribute: Attribute, value: Any) -> None:
     if takes_only_json and isinstance(value, str) and value.strip():  # The usual error would quote the text.
         raise InvalidRowError(
             f"The value for {attribute.name} is text that is not a JSON list or object.",
-            next_action="correct it in the source. To see the text, set the field's refuse_secrets to false",
+            next_action="correct it in the source, or remove the field from the mapping",
         )
     key = find_secret_key(value)
     if key is not None:
