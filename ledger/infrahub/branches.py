@@ -227,7 +227,7 @@ class BranchClient:
             changes = await self.list_proposed_changes([branch.name])
         except DestinationReadError:
             return None
-        for change in changes:
+        for change in sorted(changes, key=lambda change: change.state != "merging"):
             # One that was merged before this branch began belongs to an earlier branch of the same name.
             is_of_this_branch = change.updated_at is not None and change.updated_at > branched_from
             if change.state == "merging" or (change.state == "merged" and is_of_this_branch):
