@@ -272,6 +272,7 @@ class ApplyLoop:
             removed=len(operation.cascade or ()),
             omitted_fields=list(find_unsent_nulls(operation, self._plan.schema.kinds[operation.kind])),
             unchanged_fields=self._plan.freshness.get_unchanged_fields(operation),
+            adopted=self._plan.freshness.was_found(operation, node_id),
         )
 
     def _report_progress(self, phase: Literal["applying", "settling", "merging"], seconds: float = 0.0) -> None:

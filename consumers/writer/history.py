@@ -32,6 +32,7 @@ class RunHistory:
         skipped: The skipped operations.
         in_doubt: The operations with an unknown outcome and no later success, whatever a check has found.
         seen: The first check that has seen the effect of each operation.
+        adopted: The creates whose object somebody else may have made.
         last_ordinal: The ordinal of the last outcome.
     """
 
@@ -42,6 +43,7 @@ class RunHistory:
         self.skipped: set[str] = set()
         self.in_doubt: set[str] = set()
         self.seen: dict[str, WriteObserved] = {}
+        self.adopted: set[str] = set()
         self.last_ordinal: int | None = None
 
     @property
@@ -93,12 +95,16 @@ class RunHistory:
         if isinstance(body, OperationApplied):
             self.node_ids[event.operation_id] = body.node_id
             self.in_doubt.discard(event.operation_id)
+            if body.adopted:
+                self.adopted.add(event.operation_id)
         elif event.kind == EventKind.OPERATION_SKIPPED:
             self.skipped.add(event.operation_id)
         elif event.kind == EventKind.OPERATION_UNKNOWN:
             self.in_doubt.add(event.operation_id)
         elif isinstance(body, WriteObserved) and body.effect == "seen":
-            self.seen.setdefault(event.operation_id, body)
+            first_seen = self.seen.setdefault(event.operation_id, body)
+            if first_seen.adopted:
+                self.adopted.add(event.operation_id)
 
     def add_queued(self, event: NewEvent) -> None:
         """Update the state with an event that is not stored yet. Its position only orders it within the run."""

@@ -120,6 +120,7 @@ class OperationApplied(Body):
     ``removed`` is the number of objects that a delete removed, its cascade included. ``omitted_fields`` are the
     relationships that are null in the payload and were therefore not sent. Only the schema tells them from attributes.
     ``unchanged_fields`` are those that the plan changes, but that had the written value before the run began.
+    ``adopted`` is True if a create wrote to an object that somebody else has made since planning.
     """
 
     node_id: str
@@ -129,6 +130,7 @@ class OperationApplied(Body):
     removed: int = 0
     omitted_fields: list[str] = []
     unchanged_fields: list[str] = Field(default_factory=list, exclude_if=lambda value: not value)
+    adopted: bool = Field(default=False, exclude_if=lambda value: not value)
 
 
 class OperationSkipped(Body):

@@ -146,6 +146,7 @@ def parse_outcomes(binding_id: int, events: Iterable[LoadedEvent], merge: MergeR
                 node_id=applied.node_id if applied else lines.planned_node_id,
                 omitted_fields=applied.omitted_fields if applied else (),
                 unchanged_fields=applied.unchanged_fields if applied else (),
+                is_adopted=applied is not None and applied.adopted,
             )
         )
     return outcomes

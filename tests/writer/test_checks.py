@@ -207,6 +207,18 @@ async def test_create_of_another_account_or_time_is_adopted(lab: Lab, metadata: 
     assert await list_reverting_actions(lab, run_id) == []
 
 
+async def test_object_that_a_person_created_as_planned_is_adopted(lab: Lab) -> None:
+    await lab.sync("cmdb", BEFORE)
+    run = await lab.plan("cmdb", AFTER["create"])
+    lab.pipeline.add("LabHost", name="c", note="new")
+
+    assert (await lab.pipeline.apply(run)).ending == "run.applied"
+
+    state = await lab.get_state("c")
+    assert (state.created_by, state.claimants) == (None, ["cmdb"])
+    assert await list_reverting_actions(lab, run.run_id) == []
+
+
 async def test_revert_leaves_what_a_person_created_after_a_write_without_effect(lab: Lab) -> None:
     run_id = await interrupt(lab, AFTER["create"], LOST_REQUEST)
     assert await check(lab) == ["not_seen"]

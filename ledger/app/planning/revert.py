@@ -147,7 +147,7 @@ async def save_revert_plan(
     request = replace(request, options=PlanOptions(continue_on_error=True), ledger=state)
     with open_run(artifact.source, request) as run:
         run.details.configuration = configuration
-        if any(observation.adopted for observation in history.seen.values()):
+        if history.adopted:
             run.warnings.append("The run has adopted an object that somebody else may have created. It is not deleted.")
         if in_doubt:
             run.warnings.append("One outcome of the run is unknown. If that write arrives late, revert the run again.")
@@ -158,10 +158,10 @@ def _collect_own_writes(history: RunHistory) -> dict[str, str]:
     """Return the node of each operation that was applied or seen, without the creates that only adopted theirs."""
     node_ids = dict(history.node_ids)
     for operation_id, observation in history.seen.items():
-        if observation.adopted:
-            node_ids.pop(operation_id, None)
-        elif observation.node_id is not None:
+        if observation.node_id is not None:
             node_ids.setdefault(operation_id, observation.node_id)
+    for operation_id in history.adopted:
+        node_ids.pop(operation_id, None)
     return node_ids
 
 

@@ -119,6 +119,10 @@ class FreshnessMonitor:
         """Return the fields that had an update's values before the run began. There are none in mode ``none``."""
         return [] if self._writes is None else self._writes.get_unchanged_fields(operation)
 
+    def was_found(self, create: PlannedOperation, node_id: str) -> bool:
+        """Return whether a node had the key of a create before that was first sent. Mode ``none`` cannot tell."""
+        return self._writes is not None and self._writes.was_found(create, node_id)
+
     def _start_batch(self, start: int, size: int) -> None:
         """Start a batch before it is read, because what is read first ages while the check goes on."""
         self._batch = range(start, start + size)

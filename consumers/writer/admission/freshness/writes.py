@@ -84,10 +84,15 @@ class WriteCheck:
         self._own_writes = OwnWrites(schema, self._observations, self._steps)
         self._sizes_without_run: dict[str, int] = {}  # By kind, as ``check_remaining`` found them.
         self._unchanged_fields: dict[str, list[str]] = {}  # By operation id.
+        self._existing_nodes: dict[str, str] = {}  # By the operation id of a create.
 
     def get_unchanged_fields(self, operation: PlannedOperation) -> list[str]:
         """Return the fields that an update was planned to change, but that have its values already."""
         return self._unchanged_fields.get(operation.operation_id, [])
+
+    def was_found(self, create: PlannedOperation, node_id: str) -> bool:
+        """Return whether a node had the key of a create before that was first sent."""
+        return self._existing_nodes.get(create.operation_id) == node_id
 
     async def check_remaining(self) -> list[Finding]:
         """Return the findings for all operations that have not succeeded."""
@@ -120,6 +125,7 @@ class WriteCheck:
                 if self._is_in_doubt(write.operation):  # Its side effects, too, excuse changed fields below.
                     self._own_writes.add_attempted(write.operation, write.node_id)
             nodes = await self._read_nodes(lookup, writes)
+            self._note_existing_nodes(writes)
             findings += self._check_existence(writes, nodes)
             findings += await self._check_fields(lookup, writes, nodes)
             findings += await self._check_new_keys(lookup, writes)
@@ -188,6 +194,15 @@ class WriteCheck:
 
     # Objects that are gone, or already there
 
+    def _note_existing_nodes(self, writes: Sequence[_Write]) -> None:
+        for operation, _, node_id in writes:
+            if operation.action != "create" or node_id is None:
+                continue
+            was_attempted = self._history.count_attempts(operation.operation_id) > 0
+            may_be_own = was_attempted or self._own_writes.is_templated(operation.kind, operation.identity)
+            if not may_be_own:
+                self._existing_nodes[operation.operation_id] = node_id
+
     def _check_existence(self, writes: Sequence[_Write], nodes: Mapping[str, ObservedObject]) -> Iterator[Finding]:
         for operation, _, node_id in writes:
             must_exist = operation.action == "update" or self._was_seen(operation)
@@ -244,7 +259,7 @@ class WriteCheck:
         A field that gets its value later may have it from the run itself, for example as the other end of a link.
         """
         may_have_written = bool(self._history.node_ids or self._history.in_doubt or self._history.seen)
-        earlier = {}
+        earlier = {}  # A field counts only if this check confirms it again.
         for operation, _, _ in writes:
             earlier[operation.operation_id] = self._unchanged_fields.pop(operation.operation_id, [])
         for operation, node, name, _, _ in suspects:
