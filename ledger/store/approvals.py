@@ -7,6 +7,7 @@ import json
 from collections import defaultdict
 from collections.abc import Sequence
 from itertools import groupby
+from operator import attrgetter
 from typing import TypeVar
 
 from pydantic import SecretStr
@@ -97,6 +98,14 @@ class ApprovalQueries(PlanQueries):
             artifact = await self.read_plan(binding_id, approval.run_id)
             waiting += await asyncio.to_thread(list_held_claims, approval, artifact)
         return waiting
+
+    async def find_waiting_targets(self, binding_id: int, source: str) -> set[TargetId]:
+        """Return the targets of all changes in a source's pending requests, even of those that need no decision."""
+        targets: set[TargetId] = set()
+        for approval in await self.list_pending_approvals(binding_id, source):
+            artifact = await self.read_plan(binding_id, approval.run_id)
+            targets.update(await asyncio.to_thread(attrgetter("content.targets"), artifact))  # This parses the plan.
+        return targets
 
     async def list_rejected_changes(self, binding_id: int, source: str) -> list[HeldChange]:
         """Return the changes that a source may not repeat, oldest rejection first."""

@@ -123,6 +123,7 @@ class LedgerState:
         past_writes: None unless the destination is a default branch.
         waiting: The source's changes that wait for a decision, oldest request first.
         waiting_claims: Those of them that change only the owners of an object.
+        waiting_targets: The objects that those requests write or claim, even if the claim needs no decision.
         rejected: Its changes that a person has rejected.
         rejected_claims: Its releases that a person has rejected.
         rejected_matches: Its rows whose reassigned ids a person has rejected, oldest request first.
@@ -151,6 +152,7 @@ class LedgerState:
     past_writes: PastWrites | None = None
     waiting: Sequence[HeldChange] = ()
     waiting_claims: Sequence[HeldClaim] = ()
+    waiting_targets: Sequence[str] = ()
     rejected: Sequence[HeldChange] = ()
     rejected_claims: Sequence[HeldClaim] = ()
     rejected_matches: Sequence[RejectedMatch] = ()

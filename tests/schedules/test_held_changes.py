@@ -152,6 +152,26 @@ async def test_request_of_claims_follows_the_source(
     assert sorted(claim.target for claim in waiting) == sorted(map(site.find, "ab"))
 
 
+@pytest.mark.slow
+async def test_waiting_repair_gains_the_claim_on_an_object_that_needs_no_write(
+    site: Installation, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await site.sync()
+    change = ServerChange("Infrahub was restored", None, None)
+    monkeypatch.setattr(Ledger, "find_unrepaired_change", AsyncMock(return_value=change))
+    site.cli.source(*make_tags("a", "new"), *make_tags("bc"))
+    await site.sync()
+
+    site.cli.sandbox.store.create("BuiltinTag", {"name": "d", "description": "old"}, branch=site.cli.branch)
+    site.cli.source(*make_tags("a", "new"), *make_tags("bcd"))
+    request = (await site.sync()).waiting_run
+    assert (await site.sync()).waiting_run == request
+    await decide(site, approve=True)
+
+    ownership = await (await site.context.get_ledger()).read_ownership(1, [site.find("d")])
+    assert [state.claimants for state in ownership.objects.values()] == [["tags"]]
+
+
 @pytest.mark.parametrize("approve_deletes", [False, pytest.param(True, marks=pytest.mark.slow)])
 async def test_deletes_over_the_limit_are_a_problem_while_updates_flow(
     site: Installation, approve_deletes: bool

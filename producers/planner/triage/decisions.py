@@ -18,6 +18,7 @@ from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
 from producers.planner.match.renames import has_doubted_id
 from producers.planner.match.row_ids import CorrectedIds, find_nodes_with_distrusted_ids, find_nodes_with_reassigned_ids
+from producers.planner.model import PlanningContext
 from producers.planner.request import LedgerState
 from producers.planner.skipped import find_skipped_nodes
 from producers.planner.triage.wanted import WantedPlan
@@ -231,10 +232,22 @@ def _find_duplicate(
 
     if any(change.target in held_targets and wanted.is_outdated(change) for change in earlier.waiting):
         return None  # The held plan must be committed to replace it.
+    if _has_unrequested_first_claim(wanted.context, held):
+        return None  # An approval would leave the object unclaimed, and another source could delete it.
     requests = _find_lasting_requests(repeated, ended)
     if not held_targets or not held_targets.issubset(requests):
         return None
     return max((requests[target] for target in held_targets), key=lambda request: request.requested_position).run_id
+
+
+def _has_unrequested_first_claim(context: PlanningContext, held: PlanContent) -> bool:
+    requested = set(context.ledger.waiting_targets)
+    for change in held.changes:
+        claim = change.claim.claim if change.claim else None
+        is_first = claim is not None and claim.identity is not None and not context.claims.is_mapped(change.target)
+        if is_first and change.target not in requested:
+            return True
+    return False
 
 
 def _find_lasting_requests(items: Iterable[HeldItem], ended: Iterable[HeldItem]) -> dict[TargetId, Approval]:
