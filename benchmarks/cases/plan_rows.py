@@ -145,6 +145,7 @@ class FileDestination(InfrahubReader):
     def __init__(self, folder: Path) -> None:
         self._folder = folder
         self._schema: DestinationSchema = real_schema()
+        self._watch = None
 
     @property
     def binding(self) -> DestinationBinding:
