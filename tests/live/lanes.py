@@ -145,8 +145,12 @@ class Lane:
         first, unknown, applied = (epochs[kind] for kind in ("run.started", "operation.unknown", "operation.applied"))
         assert first is not None
         assert applied is not None
+        if fault == "late":  # A worker releases its lease when it is idle, so the resume may begin another epoch.
+            assert first == unknown
+            assert applied >= first
+            return
         assert unknown == applied
-        assert (applied > first) is (fault != "late")
+        assert applied > first
         assert self.applied.setdefault(applied, successor) is successor
 
     def _find_problems(self, run_id: str, names: tuple[str, ...]) -> list[str]:
