@@ -135,7 +135,8 @@ def _read_lines(path: Path) -> Iterator[bytes]:
 def _parse_json_line(line: bytes, position: str) -> Mapping[str, Any]:
     """Return the object on a line. Errors never quote the line, which may hold a secret (G12)."""
     try:
-        value = _DECODER.decode(line.decode("utf-8"))
+        # With its line break, an unfinished object would be reported at column 1 of the next line.
+        value = _DECODER.decode(line.rstrip(b"\r\n").decode("utf-8"))
     except json.JSONDecodeError as exc:
         found = f"invalid JSON at column {exc.colno}" if line.strip() else "a blank line"
     except UnicodeDecodeError:

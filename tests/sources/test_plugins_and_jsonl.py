@@ -119,6 +119,7 @@ def test_rows_are_counted_and_read_in_file_order(tmp_path: Path) -> None:
         (b'{"a":\n', "invalid JSON"),
         (b'{"a":"\xff"}\n', "bytes that are not UTF-8"),
         (b'\xef\xbb\xbf{"a":1}\n', "invalid JSON at column 1"),
+        (b'{"a":1\n', "invalid JSON at column 7"),
         pytest.param(b'{"a":' + b"[" * 100_000 + b"}\n", "too many levels", id="deep"),
     ],
 )
