@@ -56,9 +56,9 @@ def init(
         list[str] | None,
         typer.Option("--source-setting", metavar="NAME=VALUE", help="A setting of the source, such as its directory."),
     ] = None,
-    config_file: Annotated[Path, typer.Option("--config-file", help="The file to create or update.")] = Path(
-        "config.yml"
-    ),
+    config_file: Annotated[
+        Path, typer.Option("--config-file", help="The file to create or update.")
+    ] = DEFAULT_CONFIG_FILE,
     url: Annotated[
         str | None, typer.Option("--url", help="The destination. Default: INFRAHUB_ADDRESS, then the settings.")
     ] = None,
@@ -122,7 +122,13 @@ def _update(context: typer.Context, options: InitOptions) -> None:
     if result.extension_file is not None:
         print_next(shlex.join(["infrahubctl", "schema", "load", str(result.extension_file), *branch]))
     if result.diff or result.extension_file is not None:
-        print_next(shlex.join(["apply-ledger", "sync", "--config-file", str(options.config_file), *branch]))
+        print_next(shlex.join([*_build_sync_command(options.config_file), *branch]))
+
+
+def _build_sync_command(config_file: Path) -> list[str]:
+    if config_file == DEFAULT_CONFIG_FILE:
+        return ["apply-ledger", "sync"]
+    return ["apply-ledger", "sync", "--config-file", str(config_file)]
 
 
 def _list_branch_options(binding: DestinationBinding, options: InitOptions) -> list[str]:
@@ -216,7 +222,7 @@ def _print_next_steps(result: InitResult, options: InitOptions) -> None:
             print_warning(_NOT_CHECKED)
         print_next(shlex.join([*address, "infrahubctl", "schema", "load", str(result.extension_file), *branch]))
     flags = ["--continue-on-error"] if result.scaffold.report.has_invalid_rows else []
-    print_next(shlex.join([*address, "apply-ledger", "sync", "--config-file", str(config_file), *branch, *flags]))
+    print_next(shlex.join([*address, *_build_sync_command(config_file), *branch, *flags]))
 
 
 @with_option_groups

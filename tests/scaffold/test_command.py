@@ -105,16 +105,16 @@ def test_invalid_rows_are_reported_and_the_next_command_skips_them(trial: Trial)
 
     assert "1 of 2 objects will arrive (50%)" in output
     assert "retired" in output
-    assert "apply-ledger sync --config-file config.yml --branch day-one --continue-on-error" in output
+    assert "apply-ledger sync --branch day-one --continue-on-error" in output
 
 
 def test_next_command_goes_to_the_server_that_init_has_read(trial: Trial) -> None:
     trial.serve_source({"dcim.sites": [AMS]})
     sandbox = trial.serve_kinds(kind("Site"))
     trial.environment["INFRAHUB_ADDRESS"] = "http://other.example"
-    output = trial.run("init", "--no-extension", "--url", sandbox.url)
+    output = trial.run("init", "--no-extension", "--url", sandbox.url, "--config-file", "a.yml")
 
-    assert f"env INFRAHUB_ADDRESS={sandbox.url} apply-ledger sync --config-file config.yml" in output
+    assert f"env INFRAHUB_ADDRESS={sandbox.url} apply-ledger sync --config-file a.yml" in output
 
 
 def test_objects_that_may_be_created_again_under_another_name_are_reported(trial: Trial) -> None:
