@@ -33,6 +33,7 @@ class RunHistory:
         in_doubt: The operations with an unknown outcome and no later success, whatever a check has found.
         seen: The first check that has seen the effect of each operation.
         adopted: The creates whose object somebody else may have made.
+        unchanged_fields: The fields of each applied update that had its values before the run began, if any.
         last_ordinal: The ordinal of the last outcome.
     """
 
@@ -44,6 +45,7 @@ class RunHistory:
         self.in_doubt: set[str] = set()
         self.seen: dict[str, WriteObserved] = {}
         self.adopted: set[str] = set()
+        self.unchanged_fields: dict[str, list[str]] = {}
         self.last_ordinal: int | None = None
 
     @property
@@ -97,6 +99,8 @@ class RunHistory:
             self.in_doubt.discard(event.operation_id)
             if body.adopted:
                 self.adopted.add(event.operation_id)
+            if body.unchanged_fields:
+                self.unchanged_fields[event.operation_id] = body.unchanged_fields
         elif event.kind == EventKind.OPERATION_SKIPPED:
             self.skipped.add(event.operation_id)
         elif event.kind == EventKind.OPERATION_UNKNOWN:

@@ -160,11 +160,12 @@ class _WrittenField(NamedTuple):
     previous_peer_ids: Sequence[str] = ()
 
 
-def _list_updated_fields(operation: PlannedOperation, line: CoverageLine) -> list[_WrittenField]:
-    """Return the fields of an update that did not have their value already."""
+def _list_updated_fields(run: StoredRun, operation: PlannedOperation, line: CoverageLine) -> list[_WrittenField]:
+    """Return the fields of an update that had another value when it was planned, and still when the run began."""
+    unchanged = run.unchanged_fields.get(operation.operation_id, ())
     fields = []
     for name, value in operation.field_values.items():
-        if name not in line.differences:
+        if name not in line.differences or name in unchanged:
             continue
         if name in line.inherited:  # It had a default, or the value or peers of a profile, but nothing of its own.
             fields.append(_WrittenField(name, value))
@@ -203,7 +204,7 @@ class _WriteCollector:
             self._changes.created.add(node)
 
         if line is not None:
-            fields = _list_updated_fields(operation, line)
+            fields = _list_updated_fields(self._run, operation, line)
         elif node in self._changes.created:
             fields = [_WrittenField(name, value) for name, value in operation.field_values.items()]
         else:

@@ -34,6 +34,7 @@ class StoredRun:
     Attributes:
         applied: The node id that the ledger recorded for each applied operation, by operation id.
         in_doubt: The ids of the operations whose outcome is unknown.
+        unchanged_fields: The fields to which somebody gave the planned values before the run began, by operation id.
         derive_id: Returns the node id that the writer gives to a create without a key, by operation id.
     """
 
@@ -42,6 +43,7 @@ class StoredRun:
     manifest: PlanManifest
     applied: Mapping[str, str]
     in_doubt: Set[str]
+    unchanged_fields: Mapping[str, Sequence[str]]
     derive_id: Callable[[str], str]
 
 

@@ -42,6 +42,18 @@ async def test_later_edits_are_conflicts_and_the_rest_is_restored(lab: RevertLab
 
 
 @pytest.mark.slow
+async def test_values_that_a_person_set_before_the_apply_stay(lab: RevertLab) -> None:
+    await lab.load("a", host(note="old", mtu=1500, place="north"))
+    run = await lab.plan("a", host(note="new", mtu=9000, place="south"))
+    lab.edit("h", note="new", place=lab.find("south").id)
+
+    await lab.revert(await lab.execute(run))
+
+    values = lab.find("h").values
+    assert (values["note"], values["mtu"], lab.get_peers("h", "place")) == ("new", 1500, {"south"})
+
+
+@pytest.mark.slow
 async def test_later_run_keeps_its_values_and_claims(lab: RevertLab) -> None:
     await lab.load("a", host(note="1", mtu=1))
     run = await lab.load("a", host(note="2", mtu=2))

@@ -138,6 +138,7 @@ async def save_revert_plan(
         parse_manifest(decode_manifest(artifact.manifest)),
         applied=applied,
         in_doubt=in_doubt,
+        unchanged_fields=history.unchanged_fields,
         derive_id=lambda operation_id: derive_client_id(written_to.binding, run_id=run_id, operation_id=operation_id),
     )
     await ledger.wait_for_ownership(written_to.id)
