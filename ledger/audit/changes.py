@@ -19,6 +19,7 @@ from typing import Any, Self
 from pydantic import Field
 
 from ledger.audit.bounds import Bound, resolve_lower_bound, resolve_upper_bound
+from ledger.audit.history import ValueChange
 from ledger.audit.lookup import Identity, ObjectSelector, find_nodes, parse_selector, require_known_kind
 from ledger.core.errors import NotFoundError, TamperingError, UsageError
 from ledger.core.models import Position, View
@@ -28,7 +29,8 @@ from ledger.database.connections import Record
 from ledger.database.log import BindingRow
 from ledger.events.commit import format_utc
 from ledger.lifecycle.run import Run
-from ledger.plan.describe import format_value
+from ledger.plan.canonical import same_bytes
+from ledger.plan.describe import format_value, is_link
 from ledger.plan.records import asserted_fields
 from ledger.store.changes import ChangeKey, LoggedRun, Selection
 from ledger.store.history import Action, Node, RecordedMerge
@@ -102,6 +104,14 @@ class FieldChange(View):
     def key(self) -> ChangeKey:
         """Its place in the history."""
         return ChangeKey(self.position, self.branch_position, self.node_key, self.field or "")
+
+
+def label_equal_values(change: FieldChange | ValueChange) -> str | None:
+    """Return the note to show instead of an old value that equals the new one. Return None for any other change."""
+    if not change.is_old_known or not same_bytes(change.old, change.new):
+        return None
+    # The old value of a link has only the name of its peer, and the new peer may have taken over that name.
+    return "same name" if is_link(change.new) else "unchanged"
 
 
 async def resolve_filter(ledger: Ledger, bindings: Sequence[BindingRow], where: ChangeFilter) -> list[Selection]:

@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 
 from jinja2 import Environment, PackageLoader, StrictUndefined
 
-from ledger.audit.changes import ChangeFilter, FieldChange, iter_pages, load_runs
+from ledger.audit.changes import ChangeFilter, FieldChange, iter_pages, label_equal_values, load_runs
 from ledger.audit.checkpoint import parse_checkpoint_event
 from ledger.audit.verify import VerifyReport
 from ledger.core.principal import Principal
@@ -289,6 +289,7 @@ def _create_environment() -> Environment:
         lstrip_blocks=True,
     )
     environment.filters |= {"value": partial(format_value, limit=None), "count": format_count}
+    environment.globals["label_equal_values"] = label_equal_values
     return environment
 
 

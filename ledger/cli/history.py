@@ -17,7 +17,7 @@ from ledger.app.context import Context
 from ledger.app.reports import history as queries
 from ledger.app.reports.history import ExportInput, SelectedHistory
 from ledger.audit.bounds import parse_bound
-from ledger.audit.changes import ChangeFilter, FieldChange, iter_pages, stream_csv
+from ledger.audit.changes import ChangeFilter, FieldChange, iter_pages, label_equal_values, stream_csv
 from ledger.audit.history import Blame, FieldBlame, History, HistoryEntry, ValueChange
 from ledger.audit.lookup import AmbiguousNameError
 from ledger.cli.invocation import call_app
@@ -44,7 +44,6 @@ from ledger.cli.output import (
 )
 from ledger.core.text import escape_json, escape_text
 from ledger.events.catalog import EFFECT_LABELS
-from ledger.plan.canonical import same_bytes
 from ledger.plan.describe import format_object, format_value
 from ledger.store.history import Node
 
@@ -393,6 +392,6 @@ def _format_change(name: str, change: ValueChange | FieldChange) -> str:
     new = format_value(change.new)
     if not change.is_old_known:
         return f"{name}: {new}"
-    if same_bytes(change.old, change.new):
-        return f"{name}: {new} (unchanged)"
+    if label := label_equal_values(change):
+        return f"{name}: {new} ({label})"
     return f"{name}: {format_value(change.old)} → {new}"

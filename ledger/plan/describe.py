@@ -81,6 +81,13 @@ def is_reference(value: Any) -> TypeGuard[Mapping[str, Any]]:
     )
 
 
+def is_link(value: Any) -> bool:
+    """Return whether a value is a reference, or a list of one or more references."""
+    if isinstance(value, list):
+        return bool(value) and all(map(is_reference, value))
+    return is_reference(value)
+
+
 def escape_name(text: str) -> str:
     """Escape and truncate a name or id."""
     return shorten_text(text, MAX_NAME_LENGTH)

@@ -23,6 +23,7 @@ from ledger.plan.describe import (
     format_object,
     format_value,
     format_values,
+    is_link,
     is_reference,
     is_secret_name,
     mask_value,
@@ -67,10 +68,9 @@ class FieldChange:
     @property
     def is_to_namesake(self) -> bool:
         """Whether a link moves to the object that takes over the name of its peer, so that both values look alike."""
-        if self.observed is NOT_RECORDED or not self.desired:
+        if self.observed is NOT_RECORDED:
             return False
-        is_link = is_reference(self.desired) or _is_peer_list(self.desired)
-        return is_link and same_bytes(self.observed, self.desired)
+        return is_link(self.desired) and same_bytes(self.observed, self.desired)
 
 
 @dataclass(frozen=True, slots=True)

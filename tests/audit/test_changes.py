@@ -150,6 +150,11 @@ async def test_hostile_text_is_no_formula_in_csv_and_no_markup_in_the_report(rec
     assert "<script>" in (await read_report(ledger))["all"]
 
 
+async def test_report_marks_a_value_that_was_written_again(projected: Ledger) -> None:
+    report = (await read_report(projected))["all"]
+    assert ('description: "a" → "warm"' in report, 'name: "red" (unchanged)' in report) == (True, True)
+
+
 async def test_report_counts_whole_writes_and_lists_those_in_doubt(projected: Ledger) -> None:
     report = await read_report(projected)
     assert "Total 3 3 0 0 14" in report["all"]

@@ -6,6 +6,8 @@ from typing import Any
 
 import pytest
 
+from ledger.audit.changes import label_equal_values
+from ledger.audit.history import get_history
 from ledger.core.exit_codes import ExitCode
 from ledger.events.catalog import OwnershipTransferred, new_event
 from ledger.events.commit import Policy
@@ -257,6 +259,19 @@ async def test_name_of_a_bad_row_is_not_taken_over(lab: Lab, known: dict[str, An
     run = await lab.plan("a", inventory, config=TRACKED, continue_on_error=True)
     assert count_changes(run) == {"skip": 2}
     assert [problem.held_back for problem in run.findings] == [1]
+
+
+async def test_history_does_not_call_a_link_to_a_namesake_unchanged(lab: Lab) -> None:
+    before = {"Host": {"core": {"id": 1}, "edge": {"id": 3, "twin": {"id": 1}}}}
+    after = {"Host": {"core-old": {"id": 1}, "core": {"id": 2}, "edge": {"id": 3, "twin": {"id": 2}}}}
+    await lab.sync("a", before, config=TRACKED)
+    await lab.sync("a", after, config=TRACKED)
+
+    async with lab.pipeline.open_ledger() as ledger:
+        await ledger.catch_up()
+        [node] = await ledger.list_nodes([lab.pipeline.binding_id], [lab.find("edge").id])
+        history = await get_history(ledger, node)
+    assert label_equal_values(history.entries[0].changes["twin"]) == "same name"
 
 
 @pytest.mark.slow
