@@ -262,8 +262,8 @@ async def test_name_of_a_bad_row_is_not_taken_over(lab: Lab, known: dict[str, An
 
 
 async def test_history_does_not_call_a_link_to_a_namesake_unchanged(lab: Lab) -> None:
-    before = {"Host": {"core": {"id": 1}, "edge": {"id": 3, "twin": {"id": 1}}}}
-    after = {"Host": {"core-old": {"id": 1}, "core": {"id": 2}, "edge": {"id": 3, "twin": {"id": 2}}}}
+    before: Inventory = {"Host": {"core": {"id": 1}, "edge": {"id": 3, "twin": {"id": 1}}}}
+    after: Inventory = {"Host": {"core-old": {"id": 1}, "core": {"id": 2}, "edge": {"id": 3, "twin": {"id": 2}}}}
     await lab.sync("a", before, config=TRACKED)
     await lab.sync("a", after, config=TRACKED)
 
