@@ -48,7 +48,7 @@ class PlanQueries:
             lines=io.BytesIO(raw.operations_bytes),
             object_keys=keys,
             coverage=raw.iter_changed_coverage(),
-            claims=io.BytesIO(raw.files.get(CLAIMS_FILE, b"")),
+            claims=[raw.files.get(CLAIMS_FILE, b"")],
         )
         await self.store_artifact(
             binding_id=binding_id,
@@ -77,7 +77,7 @@ class PlanQueries:
             lines: The operation lines in plan order.
             object_keys: The 32-byte object key of each line.
             coverage: The changed lines of the coverage report.
-            claims: The lines of the claims file.
+            claims: The claims file, line by line or whole. A whole file is not copied.
 
         Raises:
             IntegrityError: The content does not match the checksum.
@@ -89,7 +89,7 @@ class PlanQueries:
             [line.decode() for line in lines],
             object_keys,
             [line.decode() for line in coverage or ()],
-            b"".join(claims or ()).decode(),
+            b"".join(claims or ()),
         )
 
     async def get_plan_body(self, checksum: str) -> str | None:

@@ -1,6 +1,6 @@
 -- name: store_plan
 -- action: store the plan
-select ledger.store_plan($1, $2, $3, $4, $5, $6);
+select ledger.store_plan($1, $2, $3, $4, $5, convert_from($6, 'UTF8'));
 
 -- name: plan
 -- The checksummed part of a plan's manifest.
