@@ -16,6 +16,7 @@ from ledger.app.context import Context
 from ledger.app.reports.audit import export
 from ledger.app.reports.history import ExportInput, open_history
 from ledger.audit.changes import ChangeFilter, FieldChange, iter_pages, stream_csv
+from ledger.plan.model import NODE_ID
 from scripts.servers.sandbox.graphql.execution import Engine, MutationField, PreparedRequest
 from scripts.servers.sandbox.model.records import Node
 from scripts.servers.sandbox.store.store import SandboxStore
@@ -42,6 +43,7 @@ class WriteRecord:
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self._rows: dict[str, list[Row]] = defaultdict(list)
+        self._peer_names: dict[tuple[str | None, str], str] = {}  # As last written, by node id and peer id.
         last_sent: dict[str, Mapping[str, Any]] = {}
         run_mutation, merge_branch = Engine._run_mutation, SandboxStore.merge_branch
 
@@ -56,6 +58,7 @@ class WriteRecord:
                     rows = _iter_removals(before, after)
                 else:
                     rows = _iter_writes(result["object"]["id"], mutation.data, before, after)
+                    self._note_peer_names(request.branch.nodes, result["object"]["id"], mutation.data)
                 self._rows[branch] += rows
             return result
 
@@ -66,6 +69,29 @@ class WriteRecord:
         monkeypatch.setattr(Engine, "_run_mutation", run_and_record)
         monkeypatch.setattr(SandboxStore, "merge_branch", merge_and_record)
 
+    def _note_peer_names(self, nodes: Mapping[str, Node], node_id: str, sent: Mapping[str, Any]) -> None:
+        node = nodes[node_id]
+        for field, end in node.kind.ends.items():
+            if field in sent:
+                for peer_id in node.peer_ids(end.slot):
+                    self._peer_names[node_id, peer_id] = nodes[peer_id].read("name")
+
+    def _convert(self, change: FieldChange) -> Row:
+        old, new = self._name_peers(change.node_id, change.old), self._name_peers(change.node_id, change.new)
+        return _build_row(change.action, change.node_id, change.field, old, new)
+
+    def _name_peers(self, node_id: str | None, value: Any) -> Any:
+        if not isinstance(value, dict | list):
+            return value
+        names = []
+        for peer in value if isinstance(value, list) else [value]:
+            identity = peer.get("identity", {})
+            if NODE_ID in identity:  # A plan gives only the id of a peer whose key it changes.
+                names.append(self._peer_names.get((node_id, identity[NODE_ID]), ""))
+            else:
+                names.append(identity.get("name", ""))
+        return tuple(sorted(names)) or None
+
     async def require_same_history(self, context: Context) -> None:
         """Compare the rows. One that ``history`` shows as unconfirmed may or may not have been written."""
         async with open_history(context, ChangeFilter(), branch="main") as selected:
@@ -73,8 +99,8 @@ class WriteRecord:
         # A delete also lists some fields that were empty already.
         changes = [change for change in changes if change.action != "delete" or change.old not in (None, [])]
         written = Counter(self._rows["main"])
-        confirmed = Counter(_convert(change) for change in changes if change.confirmed)
-        unconfirmed = Counter(_convert(change) for change in changes if not change.confirmed)
+        confirmed = Counter(self._convert(change) for change in changes if change.confirmed)
+        unconfirmed = Counter(self._convert(change) for change in changes if not change.confirmed)
         invented, missing = confirmed - written, written - confirmed - unconfirmed
         assert written
         assert not invented + missing, f"Only in history: {list(invented)}. Only in the sandbox: {list(missing)}."
@@ -120,14 +146,3 @@ def _iter_removals(before: Values, after: Values) -> Iterator[Row]:
 
 def _build_row(action: str, node_id: str | None, field: str | None, old: Any, new: Any) -> Row:
     return Row(action, node_id, field, len(old) if isinstance(old, tuple) else old, new)
-
-
-def _convert(change: FieldChange) -> Row:
-    return _build_row(change.action, change.node_id, change.field, _name_peers(change.old), _name_peers(change.new))
-
-
-def _name_peers(value: Any) -> Any:
-    if not isinstance(value, dict | list):
-        return value
-    peers = value if isinstance(value, list) else [value]
-    return tuple(sorted(peer.get("identity", {}).get("name", "") for peer in peers)) or None
