@@ -30,7 +30,7 @@ from ledger.database.log import BindingRow
 from ledger.events.commit import format_utc
 from ledger.lifecycle.run import Run
 from ledger.plan.canonical import same_bytes
-from ledger.plan.describe import format_value, is_link
+from ledger.plan.describe import format_value, has_peers
 from ledger.plan.records import asserted_fields
 from ledger.store.changes import ChangeKey, LoggedRun, Selection
 from ledger.store.history import Action, Node, RecordedMerge
@@ -111,7 +111,7 @@ def label_equal_values(change: FieldChange | ValueChange) -> str | None:
     if not change.is_old_known or not same_bytes(change.old, change.new):
         return None
     # The old value of a link has only the name of its peer, and the new peer may have taken over that name.
-    return "same name" if is_link(change.new) else "unchanged"
+    return "same name" if has_peers(change.new) else "unchanged"
 
 
 async def resolve_filter(ledger: Ledger, bindings: Sequence[BindingRow], where: ChangeFilter) -> list[Selection]:

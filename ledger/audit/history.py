@@ -30,7 +30,7 @@ from ledger.store.ledger import Ledger
 class ValueChange(View):
     """What an operation did, or tried to do, to one field."""
 
-    old: Any = Field(description="The value that the plan observed.")
+    old: Any = Field(description="The value that was observed before the write.")
     new: Any
     is_old_known: bool = Field(description="False for a create, and for a plan that recorded no previous values.")
     peer_ids: list[str | None] | None = Field(default=None, description="The node ID of each peer in `new`.")

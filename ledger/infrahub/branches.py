@@ -227,10 +227,13 @@ class BranchClient:
             changes = await self.list_proposed_changes([branch.name])
         except DestinationReadError:
             return None
-        for change in sorted(changes, key=lambda change: change.state != "merging"):
+        for change in changes:
+            if change.state == "merging":
+                return Merge(merged_at, account, change.id)
+        for change in changes:
             # One that was merged before this branch began belongs to an earlier branch of the same name.
             is_of_this_branch = change.updated_at is not None and change.updated_at > branched_from
-            if change.state == "merging" or (change.state == "merged" and is_of_this_branch):
+            if change.state == "merged" and is_of_this_branch:
                 return Merge(merged_at, account, change.id)
         return Merge(merged_at, account, None)
 

@@ -81,7 +81,7 @@ def is_reference(value: Any) -> TypeGuard[Mapping[str, Any]]:
     )
 
 
-def is_link(value: Any) -> bool:
+def has_peers(value: Any) -> bool:
     """Return whether a value is a reference, or a list of one or more references."""
     if isinstance(value, list):
         return bool(value) and all(map(is_reference, value))

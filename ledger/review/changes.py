@@ -23,7 +23,7 @@ from ledger.plan.describe import (
     format_object,
     format_value,
     format_values,
-    is_link,
+    has_peers,
     is_reference,
     is_secret_name,
     mask_value,
@@ -70,7 +70,7 @@ class FieldChange:
         """Whether a link moves to the object that takes over the name of its peer, so that both values look alike."""
         if self.observed is NOT_RECORDED:
             return False
-        return is_link(self.desired) and same_bytes(self.observed, self.desired)
+        return has_peers(self.desired) and same_bytes(self.observed, self.desired)
 
 
 @dataclass(frozen=True, slots=True)

@@ -147,6 +147,7 @@ class Lane:
         assert applied is not None
         if fault == "late":  # A worker releases its lease when it is idle, so the resume may begin another epoch.
             assert first == unknown
+            assert applied == epochs["run.resumed"]
             assert applied >= first
             return
         assert unknown == applied

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from typing import Any
 
 import pytest
@@ -15,6 +16,9 @@ pytestmark = [pytest.mark.live, pytest.mark.timeout(1800)]
 EXAMPLE = ROOT / "examples/documents"
 VRFS = """query ($tenant: String) { IpamVRF(tenant__name__value: $tenant) {
     edges { node_metadata { updated_at } node { id name { value } } } } }"""
+TAGS = "query { BuiltinTag { edges { node { name { value } description { value } } } } }"
+UPSERT_TAG = """mutation ($name: String) {
+    BuiltinTagUpsert(data: {name: {value: $name}, description: {value: "new"}}) { ok } }"""
 
 
 @pytest.mark.rules("S82")
@@ -43,6 +47,28 @@ def test_scoped_reconcile_leaves_other_tenant_untouched(live_program: LiveProgra
     assert read_vrfs("Retail")["tills"] == retail["tills"]
     assert trading.keys() == {"feeds"}
     assert read_vrfs("Trading") == trading
+
+
+def test_revert_leaves_what_a_person_did_between_plan_and_apply(live_program: LiveProgram) -> None:
+    branch, path = live_program.branch, live_program.folder / "tags.ndjson"
+
+    def write_tags(**descriptions: str) -> None:
+        tags = {name: {"name": name, "description": text} for name, text in descriptions.items()}
+        path.write_text(json.dumps({"@type": "upsert", "object": "BuiltinTag", "value": tags}) + "\n")
+
+    write_tags(edited="old", updated="old")
+    live_program.sync_document(path, "tags")
+    write_tags(edited="new", updated="new", handmade="new", created="new")
+    planned = json.loads(live_program.run("plan", "--document", str(path), "--name", "tags"))
+    for name in ("edited", "handmade"):
+        branch.query(UPSERT_TAG, {"name": name})
+    live_program.apply(planned)
+
+    live_program.revert(planned["run"])
+
+    nodes = [edge["node"] for edge in branch.query(TAGS)["BuiltinTag"]["edges"]]
+    descriptions = {node["name"]["value"]: node["description"]["value"] for node in nodes}
+    assert descriptions == {"edited": "new", "handmade": "new", "updated": "old"}
 
 
 CHANGE = """

@@ -14,6 +14,7 @@ from ledger.plan import read_saved_plan
 from ledger.plan.coverage import compare_coverage
 from producers.errors import PlanningError
 from producers.planner.result import Plan
+from scripts.servers.sandbox import FaultAnswer, FaultRule
 from tests.support.harness.cli import TOKEN, CommandLine
 from tests.support.harness.documents import DocumentLab, Operation, reconcile, upsert
 from tests.support.harness.lab import BY_NAME, NAME
@@ -240,6 +241,17 @@ async def test_document_refers_to_components_of_a_template(lab: DocumentLab) -> 
     assert not (await lab.get_state("e1")).claims
     (line,) = (line for line in read_saved_plan(run.run_dir).coverage or () if line.kind == "LabHost")
     assert line.reason == "Infrahub also creates a copy of the ports and fans of TemplateLabHost 't'"
+
+
+async def test_component_of_the_runs_own_template_is_not_adopted(lab: DocumentLab) -> None:
+    run = await lab.compile(HOST, upsert("Port", e1={"host": "#h", "note": "ok"}))
+    pipeline = lab.pipeline
+    pipeline.sandbox.faults.add(FaultRule(answer=FaultAnswer.UNAUTHORISED_401, kind="LabPort", branch=pipeline.branch))
+    assert (await pipeline.apply(run)).ending != "run.applied"
+
+    assert (await pipeline.resume(run.run_id)).ending == "run.applied"
+
+    assert (await lab.get_state("e1")).created_by == "git"
 
 
 async def test_document_cannot_refer_to_a_component_that_the_template_lacks(lab: DocumentLab) -> None:

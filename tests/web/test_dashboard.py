@@ -198,6 +198,12 @@ async def test_error_is_a_page_with_a_next_action(site: Served, path: str, statu
     assert "Next" in response.text
 
 
+async def test_history_marks_a_value_that_was_written_again(site: Served) -> None:
+    async with visitor(site, Role.AUDITOR) as user:
+        response = await user.get(PAGES["object"])
+    assert "(unchanged)" in response.text
+
+
 @pytest.mark.slow
 @pytest.mark.rules("G8")
 async def test_verification_reports_an_edited_event(postgres: PostgresServer) -> None:

@@ -219,6 +219,40 @@ async def test_object_that_a_person_created_as_planned_is_adopted(lab: Lab) -> N
     assert await list_reverting_actions(lab, run.run_id) == []
 
 
+@pytest.mark.parametrize("answer", [FaultAnswer.INVALID_VALUE, FaultAnswer.UNAUTHORISED_401, FaultAnswer.DROP])
+async def test_object_that_a_person_created_before_the_resume_is_adopted(lab: Lab, answer: FaultAnswer) -> None:
+    run = await lab.plan("cmdb", AFTER["create"])
+    lab.pipeline.sandbox.faults.add(FaultRule(answer=answer, write=False, kind="LabHost"))
+    assert (await lab.pipeline.apply(run)).ending != "run.applied"
+    await check(lab)
+    lab.pipeline.add("LabHost", name="c", note="new")
+
+    assert (await lab.pipeline.resume(run.run_id)).ending == "run.applied"
+
+    assert (await lab.get_state("c")).created_by is None
+    assert await list_reverting_actions(lab, run.run_id) == []
+
+
+async def test_object_of_an_unclear_create_is_adopted(lab: Lab) -> None:
+    run_id = await interrupt(lab, AFTER["create"], LOST_REQUEST)
+    lab.pipeline.add("LabHost", name="c", note="new")
+    assert await check(lab) == ["unclear"]
+
+    assert (await lab.pipeline.resume(run_id)).ending == "run.applied"
+
+    assert (await lab.get_state("c")).created_by is None
+    assert await list_reverting_actions(lab, run_id) == []
+
+
+async def test_own_create_is_not_adopted_when_it_is_sent_again(lab: Lab) -> None:
+    run_id = await interrupt(lab, AFTER["create"], LOST_RESPONSE)
+
+    assert (await lab.pipeline.resume(run_id)).ending == "run.applied"
+
+    assert "adopted" not in lab.pipeline.events("operation.applied")[-1]
+    assert await list_reverting_actions(lab, run_id) == ["delete"]
+
+
 async def test_revert_leaves_what_a_person_created_after_a_write_without_effect(lab: Lab) -> None:
     run_id = await interrupt(lab, AFTER["create"], LOST_REQUEST)
     assert await check(lab) == ["not_seen"]

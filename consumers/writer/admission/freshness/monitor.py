@@ -120,7 +120,7 @@ class FreshnessMonitor:
         return [] if self._writes is None else self._writes.get_unchanged_fields(operation)
 
     def was_found(self, create: PlannedOperation, node_id: str) -> bool:
-        """Return whether a node had the key of a create before that was first sent. Mode ``none`` cannot tell."""
+        """Return whether somebody else had made the node of a create. Mode ``none`` cannot tell."""
         return self._writes is not None and self._writes.was_found(create, node_id)
 
     def _start_batch(self, start: int, size: int) -> None:

@@ -91,7 +91,7 @@ class WriteCheck:
         return self._unchanged_fields.get(operation.operation_id, [])
 
     def was_found(self, create: PlannedOperation, node_id: str) -> bool:
-        """Return whether a node had the key of a create before that was first sent."""
+        """Return whether a create's node existed already, and nothing shows that the run made it."""
         return self._existing_nodes.get(create.operation_id) == node_id
 
     async def check_remaining(self) -> list[Finding]:
@@ -198,9 +198,9 @@ class WriteCheck:
         for operation, _, node_id in writes:
             if operation.action != "create" or node_id is None:
                 continue
-            was_attempted = self._history.count_attempts(operation.operation_id) > 0
-            may_be_own = was_attempted or self._own_writes.is_templated(operation.kind, operation.identity)
-            if not may_be_own:
+            if self._was_seen(operation):
+                continue  # That check has recorded who made the node.
+            if not self._own_writes.is_templated(operation.kind, operation.identity):
                 self._existing_nodes[operation.operation_id] = node_id
 
     def _check_existence(self, writes: Sequence[_Write], nodes: Mapping[str, ObservedObject]) -> Iterator[Finding]:
@@ -258,14 +258,14 @@ class WriteCheck:
 
         A field that gets its value later may have it from the run itself, for example as the other end of a link.
         """
-        may_have_written = bool(self._history.node_ids or self._history.in_doubt or self._history.seen)
+        has_run_written = bool(self._history.node_ids or self._history.in_doubt or self._history.seen)
         earlier = {}  # A field counts only if this check confirms it again.
         for operation, _, _ in writes:
             earlier[operation.operation_id] = self._unchanged_fields.pop(operation.operation_id, [])
         for operation, node, name, _, _ in suspects:
             if operation.action != "update" or name not in operation.field_values:
                 continue
-            if may_have_written and name not in earlier[operation.operation_id]:
+            if has_run_written and name not in earlier[operation.operation_id]:
                 continue
             if lookup.matches(node, name, operation.field_values[name]):
                 self._unchanged_fields.setdefault(operation.operation_id, []).append(name)
