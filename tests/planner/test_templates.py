@@ -248,6 +248,7 @@ async def test_component_of_the_runs_own_template_is_not_adopted(lab: DocumentLa
     pipeline = lab.pipeline
     pipeline.sandbox.faults.add(FaultRule(answer=FaultAnswer.UNAUTHORISED_401, kind="LabPort", branch=pipeline.branch))
     assert (await pipeline.apply(run)).ending != "run.applied"
+    pipeline.add("LabPort", name="e1", host=lab.find("h").id)  # Infrahub would have copied it.
 
     assert (await pipeline.resume(run.run_id)).ending == "run.applied"
 
