@@ -31,12 +31,14 @@ class Claim(StrictModel):
     whichever end the source maps. Only a link without such an end is kept in ``peers``.
 
     Attributes:
-        identity: The source's identity of the object. None if it only lists the object as a peer of another one.
+        identity: The source's identity of the object. None if it only enriches the object, or lists it as a peer.
         rows: The ids of the source rows that map to the object, by endpoint. Empty unless renames are tracked.
         issuer: A hash of the address of the system that issued those ids.
         values: Normalised attribute values. Null asserts nothing and is left out.
         links: The peer of each cardinality-one relationship.
         peers: The sorted peers of each cardinality-many relationship.
+        update_only: Whether the source only enriches the object. Such a claim has no identity, and blocks no delete.
+        row_key: The canonical JSON of the identifiers by which an ``update_only`` row has found the object.
         unwritten: Ignored. Plans of version 0.3.0 can have it.
     """
 
@@ -46,6 +48,8 @@ class Claim(StrictModel):
     values: dict[str, Any] = Field(default_factory=dict)
     links: dict[str, KeyText] = Field(default_factory=dict)
     peers: dict[str, list[KeyText]] = Field(default_factory=dict)
+    update_only: bool = False
+    row_key: str | None = None
     unwritten: list[str] = Field(default_factory=list)
 
     @property

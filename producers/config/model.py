@@ -15,6 +15,7 @@ from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, StringConstr
 
 from ledger.events.commit import SourceName
 from ledger.plan.manifest import DriftPolicy
+from producers.config.spellings import MatchRule
 
 if TYPE_CHECKING:
     from diffsync.enum import DiffSyncFlags
@@ -83,6 +84,7 @@ class FieldTable(ConfigTable):
     create_only: bool = False
     qualify: bool | FieldName = False
     refuse_secrets: bool = False
+    match: MatchRule | None = None
 
     @property
     def has_static(self) -> bool:
@@ -98,6 +100,7 @@ class EntryTable(ConfigTable):
     for_each: PathList = Field(default_factory=list)
     id_column: PathList = Field(default_factory=list)
     identifiers: list[FieldName] | None = None
+    update_only: bool = False
     merge_duplicates: bool = False
     filters: list[FilterTable] = Field(default_factory=list)
     transforms: list[TransformTable] = Field(default_factory=list)
@@ -188,6 +191,10 @@ class SyncConfiguration(ConfigTable):
         if self.uses_adapter and not self.order:  # An adapter may know its endpoints without being told.
             return False
         return all(other.mapping is None for other in self.schema_mapping if other.name == entry.name)
+
+    def is_update_only(self, entry: EntryTable) -> bool:
+        """Return whether an entry only enriches existing objects, by its own key or by the file's flag."""
+        return entry.update_only or "SKIP_UNMATCHED_SRC" in self.diffsync_flags
 
     @property
     def mapped_entries(self) -> list[EntryTable]:
