@@ -226,7 +226,7 @@ async def run_planner(scratch: Path, *, destination: str = _DESTINATION, ownersh
             FileDestination(scratch / destination),
             scratch / _WORK,
             PlanOptions(allow_rowcount_drop=True, full_extract=True),
-            LedgerState(ownership=ownership),
+            LedgerState(ownership=ownership or Ownership()),
         ),
         environ={},
     )

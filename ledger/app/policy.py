@@ -6,13 +6,10 @@ process will record its own settings before the run.
 
 from __future__ import annotations
 
-from contextlib import suppress
-
 from ledger.app.context import Context, ledger_exists
 from ledger.app.destinations import read_destination
 from ledger.app.settings import DestinationSettings
 from ledger.core.binding import DEFAULT_BRANCH, DestinationBinding
-from ledger.database.errors import LedgerUnavailableError
 from ledger.database.log import UNREGISTERED_ID
 from ledger.events.catalog import PolicyChanged, Precedence
 from ledger.ownership.precedence import resolve_precedence
@@ -23,10 +20,7 @@ async def predict_policy(context: Context, binding: DestinationBinding) -> Polic
     """Return the recorded policy, with this process's settings applied if it will record them."""
     overrides = context.settings.get_declared_policy(binding)
     binding = context.settings.resolve_alias(binding)
-    recorded = None
-    if ledger_exists(context.settings):
-        with suppress(LedgerUnavailableError):  # The writer enforces the policy regardless.
-            recorded = await read_recorded_policy(context, binding)
+    recorded = await read_recorded_policy(context, binding) if ledger_exists(context.settings) else None
     if recorded is None:
         return PolicyChanged(precedence=Precedence()).model_copy(update=overrides)
 

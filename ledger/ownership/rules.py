@@ -394,9 +394,9 @@ class Ownership:
         drift_policies: The ``on_drift`` settings of each source. They are read only with all objects.
     """
 
-    objects: Mapping[str, ObjectOwnership]
-    precedence: Precedence
-    position: int
+    objects: Mapping[str, ObjectOwnership] = dataclasses.field(default_factory=dict)
+    precedence: Precedence = dataclasses.field(default_factory=Precedence)
+    position: int = 0
     field_history: FieldHistory = dataclasses.field(default_factory=FieldHistory)
     inherited: Collection[str] = ()
     drift_policies: Mapping[str, DriftPolicies] = dataclasses.field(default_factory=dict)

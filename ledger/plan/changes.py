@@ -133,7 +133,7 @@ class PlanContent:
     Attributes:
         other_lines: The lines that belong to no change, such as those of skipped rows and lost conflicts.
         recorded_deletes: The deletes that the writer only records. They are not changes.
-        knows_ownership: False if the plan was made without the ledger's claims. It then has no claims file.
+        knows_ownership: False if the plan has no claims file, like one of another tool.
     """
 
     changes: Sequence[Change] = ()

@@ -109,11 +109,9 @@ def _finish_plan(
     reconciled_kinds = {kind for operation in reconciles for kind in operation.selector.kinds}
     if may_copy_unlisted(context, computed.drafts, reconciled_kinds):
         computed = replace(computed, needs_second_pass=True)
-    if computed.claims is not None:
-        # A document that only destroys says nothing about the source's other objects, so it must not release them.
-        claims = _drop_claims_on_copies(plan, compiler.copies.implicit) if writes else []
-        computed = replace(computed, claims=claims)
-    return computed
+    # A document that only destroys says nothing about the source's other objects, so it must not release them.
+    claims = _drop_claims_on_copies(plan, compiler.copies.implicit) if writes else []
+    return replace(computed, claims=claims)
 
 
 async def _read_destroys(
@@ -165,7 +163,7 @@ def _drop_claims_on_copies(plan: DeclaredPlan, implicit_copies: Mapping[str, Dec
     """
     copies = {plan.build_create_id(item.id): item for item in implicit_copies.values() if item.id in plan.rows}
     claims = []
-    for change in plan.computed.claims or ():
+    for change in plan.computed.claims:
         if change.node not in copies or change.claim is None:
             claims.append(change)
             continue

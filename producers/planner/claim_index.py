@@ -15,7 +15,6 @@ from collections.abc import Collection, Sequence
 from functools import cached_property, lru_cache
 from typing import Any
 
-from ledger.events.catalog import Precedence
 from ledger.infrahub.nodes import PeerPointer
 from ledger.ownership.baseline import Baseline
 from ledger.ownership.precedence import resolve_precedence
@@ -33,7 +32,6 @@ class ClaimIndex:
     """The recorded ownership of a destination, as one source sees it. Objects are given by node id.
 
     Attributes:
-        is_known: False if the ledger could not be read. The index is then empty.
         drift_policies: The recorded ``on_drift`` settings, by source.
         own: The nodes on which this source has a claim.
         shared: The nodes on which another source has a claim, whether or not this one has one too.
@@ -45,11 +43,8 @@ class ClaimIndex:
     """
 
     def __init__(
-        self, source: str, ownership: Ownership | None, mapping: CompiledMapping, destination: DestinationSide
+        self, source: str, ownership: Ownership, mapping: CompiledMapping, destination: DestinationSide
     ) -> None:
-        self.is_known = ownership is not None
-        if ownership is None:
-            ownership = Ownership({}, Precedence(), position=0)
         ownership = ownership.follow_renames(mapping.schema)  # Claims may name fields that the schema has renamed.
         self.source = source
         self.drift_policies = ownership.drift_policies

@@ -409,7 +409,7 @@ class ComputedPlan:
     Attributes:
         coverage: The lines of the coverage report that later stages may look at or change.
         unchanged: Its other lines, which are most of those of a sync. They go straight into the first saved plan.
-        claims: The claims that change, or None if ownership is unknown.
+        claims: The claims that change.
         findings: The errors of invalid rows and, for a document or a revert, of blocked deletes.
         needs: Which operations cannot be applied without which others.
         holds: Those that the stages have found. Triage adds the holds of guards and approval rules.
@@ -423,7 +423,7 @@ class ComputedPlan:
     operations: Sequence[PlannedOperation]
     coverage: Sequence[CoverageLine]
     unchanged: Sequence[UnchangedLine] = ()
-    claims: Sequence[ClaimChange] | None
+    claims: Sequence[ClaimChange]
     findings: Sequence[Finding]
     warnings: Sequence[str]
     needs: Sequence[Need]

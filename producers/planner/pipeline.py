@@ -206,7 +206,7 @@ def compute_plan(context: PlanningContext, extracted: Extracted) -> ComputedPlan
     else:
         needs_second_pass |= may_copy_unlisted(context, ordered.drafts, context.mapping.kinds)
     claims = build_claim_changes(context, resolution, ordered.untouched, problems)
-    if context.is_sync and claims is not None:
+    if context.is_sync:
         claims = update_ids_of_skipped_rows(context, diff.matches, claims, problems)
         claims = claim_doubted_keys(context, diff.matches, claims, problems)
     warnings = [

@@ -106,7 +106,7 @@ class PastWrites:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LedgerState:
-    """What the ledger knows about a source and its destination. The defaults stand for an unreachable ledger.
+    """What the ledger knows about a source and its destination. The defaults stand for an empty ledger.
 
     Read it before the destination, so that a write during planning counts as newer than the plan.
 
@@ -117,7 +117,8 @@ class LedgerState:
         unstable_writes: The values that the source keeps writing, because they do not stay.
         revision: How far the source has got. The writer refuses the plan as stale if this changes.
         fingerprints: Those of the source's last applied plan, which are the confirmed ones. Empty if it has none.
-        ownership: The claims of all sources. None plans as if this were the only source, and claims nothing.
+            None if they are not compared, as in a revert.
+        ownership: The claims of all sources.
         server: The server that answers, as the manifest records it.
         destination_change: How the server or the log was replaced or restored, until the source has applied a repair.
         past_writes: None unless the destination is a default branch.
@@ -141,12 +142,12 @@ class LedgerState:
     """
 
     ledger_id: str | None = None
-    position: int | None = None
+    position: int = 0
     failed_writes: Sequence[FailedWrite] = ()
     unstable_writes: Sequence[UnstableWrite] = ()
     revision: SourceRevision | None = None
     fingerprints: Mapping[str, str] | None = None
-    ownership: Ownership | None = None
+    ownership: Ownership = field(default_factory=Ownership)
     server: ServerRecord | None = None
     destination_change: str | None = None
     past_writes: PastWrites | None = None

@@ -59,7 +59,7 @@ async def check_for_restore(
     """Return the request's ledger state, with any restore that a read shows and the ownership of returned nodes."""
     state = request.ledger
     server, past = state.server, state.past_writes
-    if server is None or past is None or state.ownership is None:
+    if server is None or past is None:
         return state
 
     path, binding = sync_directory / UPDATE_TIMES_FILE, request.reader.binding
@@ -80,7 +80,7 @@ async def check_for_restore(
             deployment_id=server.deployment_id,
             changes=server.changes,
             restore=restore,
-            position=state.position or 0,
+            position=state.position,
             times=times,
         )
         await asyncio.to_thread(_save, path, read)

@@ -25,7 +25,7 @@ class Plan(BaseModel):
         counts: The number of objects per action, such as ``create`` or ``none``.
         deletes_count: The number of objects that executed deletes remove, cascades included.
         conflicts: The number of conflicts per status: ``open``, ``overruled``, ``prevails`` or ``forced``.
-        claims_count: The number of objects whose claim changes, or None if the plan was made without ownership.
+        claims_count: The number of objects whose claim changes.
         filtered_rows: The number of rows that filters excluded, by mapping entry.
         source_rows: Row counts by endpoint.
         source_read: ``incremental`` if only the rows that changed since the last plan were fetched.
@@ -55,7 +55,7 @@ class Plan(BaseModel):
     operations_count: int
     deletes_count: int
     conflicts: dict[str, int]
-    claims_count: int | None
+    claims_count: int
     filtered_rows: dict[str, int]
     source_rows: dict[str, EndpointRows]
     source_read: ReadMode = "full"

@@ -318,7 +318,7 @@ class PlanningRun:
             run_dir=directory,
             plan_checksum=manifest.plan_checksum,
             operations_count=manifest.operations_count,
-            claims_count=None if manifest.claims is None else manifest.claims.count,
+            claims_count=0 if manifest.claims is None else manifest.claims.count,
             holds=tuple(part.holds),
             counts=counts,
             deletes_count=len(collect_removed(operations)),

@@ -34,7 +34,7 @@ from producers.planner.model import PlanningContext, SyncContext
 from producers.planner.outdated import advise_loading, advise_updating, warn_about_new_custom_fields
 from producers.planner.ownership.drift import collect_drift_policies, collect_mapped_fields
 from producers.planner.pipeline import decide_plan
-from producers.planner.request import LedgerState, PlanRequest, make_blocking
+from producers.planner.request import PlanRequest, make_blocking
 from producers.planner.result import Plan
 from producers.planner.run import PlanningRun, open_run
 from producers.planner.triage.fingerprints import compute_fingerprints, compute_issuer
@@ -95,7 +95,7 @@ async def _plan(run: PlanningRun, loaded: LoadedConfiguration, source: Source, e
     # A source may complete its settings from the environment, such as its address.
     settings = getattr(source, "effective_settings", None) or expand_variables(config.source.settings, environ)
     if options.prune_mode:
-        _require_prunable(request.ledger, config)
+        _require_prunable(config)
     schema = await request.reader.schema()
     loading_advice = advise_loading(loaded, schema, request.reader.binding.branch)
     mapping = _compile(config, schema, loading_advice)
@@ -159,14 +159,10 @@ def _compile(config: SyncConfiguration, schema: DestinationSchema, advice: str |
         ) from error
 
 
-def _require_prunable(ledger: LedgerState, config: SyncConfiguration) -> None:
+def _require_prunable(config: SyncConfiguration) -> None:
     """Raise ``PlanningError`` if there is no way to tell which objects a source has dropped."""
-    refusal = f"Cannot prune {config.name}"
-    if ledger.ownership is None:
-        message = f"{refusal}: the ledger cannot be reached to find out what it owns."
-        raise PlanningError(message, next_action="plan again later, or without --prune")
     if config.flags & DiffSyncFlags.SKIP_UNMATCHED_DST:
-        message = f"{refusal}: diffsync_flags tells it to ignore objects without a row."
+        message = f"Cannot prune {config.name}: diffsync_flags tells it to ignore objects without a row."
         raise PlanningError(message, next_action="remove that flag, or --prune")
 
 

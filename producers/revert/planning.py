@@ -42,8 +42,8 @@ _DELETE_ORIGIN = "created by the run"
 async def make_revert_plan(run: PlanningRun, stored: StoredRun, history: OwnershipHistory) -> Plan:
     """Save the plan that undoes ``stored``.
 
-    The request of ``run`` must have ``continue_on_error``, because a revert restores what it can. It must have no
-    ownership, because the revert computes its claims itself, from ``history``.
+    The request of ``run`` must have ``continue_on_error``, because a revert restores what it can. Its ownership must
+    be empty, because the revert computes its claims itself, from ``history``.
 
     Raises:
         PlanRefusedError: A delete is blocked although the writes rely on it.

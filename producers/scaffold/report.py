@@ -15,6 +15,7 @@ from tempfile import TemporaryDirectory
 
 from ledger.core.text import format_count
 from ledger.infrahub.reader import InfrahubReader
+from ledger.ownership.rules import Ownership
 from ledger.plan.coverage import Providers
 from ledger.plan.report import Problem
 from producers.config.model import SyncConfiguration
@@ -209,7 +210,7 @@ def _build_context(
         source=config.name,
         mapping=mapping,
         destination=destination,
-        claims=ClaimIndex(config.name, None, mapping, destination),
+        claims=ClaimIndex(config.name, Ownership(), mapping, destination),
         options=PlanOptions(continue_on_error=True),
         providers=Providers(source=config.source.name, destination=config.destination.name),
         progress=_ignore_progress,

@@ -14,7 +14,9 @@ from typing import Any
 
 import pytest
 
+from ledger.database.errors import LedgerUnavailableError
 from ledger.infrahub.gateway import InfrahubGateway
+from ledger.store.ledger import Ledger
 from scripts.paths import ROOT
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.cli import (
@@ -111,16 +113,68 @@ def test_read_only_login_plans_with_ownership(cli: CommandLine) -> None:
 
 
 @pytest.mark.rules("A85", "G12")
-def test_plan_and_show_work_without_the_ledger(cli: CommandLine, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_show_works_without_the_ledger(cli: CommandLine, monkeypatch: pytest.MonkeyPatch) -> None:
+    planned = cli.plan()
+    (cli.folder / "tags.jsonl").write_text(DOCUMENT, encoding="utf-8")
     monkeypatch.setattr("ledger.database.connections.is_transient", lambda _: False)  # Do not spend seconds on retries.
     unreachable = {"APPLY_LEDGER_DSN": "postgresql://writer:canary-password@127.0.0.1:1/ledger"}
-    planning = cli.run(*PLAN, "--output", "json", **unreachable)
-    planned = cli.summary(planning, 0)
-    assert ("Planning without ownership" in planning.stderr, planned["claims_count"]) == (True, None)
-    shown = cli.expect(0, "show", planned["run"], **unreachable)
-    assert "not checked for staleness" in shown
-    assert "canary-password" not in planning.stderr + shown + cli.expect(8, "commit", *reviewed(planned), **unreachable)
-    cli.expect(0, "apply", *reviewed(planned))
+
+    printed = cli.expect(0, "show", planned["run"], **unreachable)
+    assert "not checked for staleness" in printed
+    for command in (PLAN, SYNC, ("plan", "--document", "tags.jsonl", "--name", "git"), ("commit", *reviewed(planned))):
+        printed += cli.expect(8, *command, **unreachable)
+    assert "canary-password" not in printed
+    assert len(list(cli.folder.glob("runs/*/*/plan"))) == 1
+
+
+def _fail_once(monkeypatch: pytest.MonkeyPatch, method: str) -> None:
+    """Let the next call of a method of the ledger meet an outage, which ends at once."""
+    original = getattr(Ledger, method)
+
+    async def fail(*_arguments: Any, **_options: Any) -> None:
+        monkeypatch.setattr(Ledger, method, original)
+        raise LedgerUnavailableError("The database is restarting.", next_action="try again")
+
+    monkeypatch.setattr(Ledger, method, fail)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("method", ["read_policy", "read_ownership"])
+def test_short_outage_neither_duplicates_a_renamed_object_nor_undoes_a_kept_edit(
+    cli: CommandLine, monkeypatch: pytest.MonkeyPatch, method: str
+) -> None:
+    def write_source(names: str) -> None:
+        cli.source(*make_tags(names))
+        with (cli.folder / "config.yml").open("a", encoding="utf-8") as file:
+            file.write("track_renames: true\non_drift: keep\n")
+
+    write_source("ab")
+    cli.sync()
+    branch = cli.sandbox.store.branches[cli.branch]
+    ids = {node.values["name"]: node.id for node in branch.iter_nodes("BuiltinTag")}
+    cli.sandbox.store.update(ids["b"], {"description": "by hand"}, branch=cli.branch)
+    write_source("zb")
+
+    _fail_once(monkeypatch, method)
+    cli.expect(8, *SYNC)
+    cli.sync()
+
+    tags = {node.id: (node.values["name"], node.values["description"]) for node in branch.iter_nodes("BuiltinTag")}
+    assert tags == {ids["a"]: ("z", "old"), ids["b"]: ("b", "by hand")}
+
+
+@pytest.mark.slow
+def test_moved_server_keeps_its_log_after_an_outage_at_the_start(
+    cli: CommandLine, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cli.sync()
+    new_url = cli.sandbox.url.replace("127.0.0.1", "localhost")
+    moved = f'[[destination]]\nurl = "{new_url}"\nbranch = "{cli.branch}"\naliases = ["{cli.sandbox.url}"]'
+    (cli.folder / "apply-ledger.toml").write_text(moved, encoding="utf-8")
+
+    _fail_once(monkeypatch, "find_first_log")
+
+    assert cli.plan()["claims_count"] == 0
 
 
 def test_document_from_stdin_keeps_its_content_and_destination(cli: CommandLine) -> None:

@@ -333,11 +333,10 @@ async def test_deleted_peer_of_a_link_that_both_ends_require_is_explained(lab: L
         await prune(lab, {"Stack": {"s": {"units": ["u"]}}, "Unit": {"u": {}}}, **options)
 
 
-@pytest.mark.parametrize("options", [{"ownership": None}, {"config": {"diffsync_flags": ["SKIP_UNMATCHED_DST"]}}])
-async def test_prune_needs_ownership_and_deletes(lab: Lab, options: dict[str, Any]) -> None:
+async def test_prune_is_refused_if_the_flags_ignore_objects_without_a_row(lab: Lab) -> None:
     await load(lab, {"Tag": {"t": {}}})
     with pytest.raises(PlanningError):
-        await prune(lab, {"Tag": {}}, **options)
+        await prune(lab, {"Tag": {}}, config={"diffsync_flags": ["SKIP_UNMATCHED_DST"]})
 
 
 def draw_inventory(random: Random, share: float) -> Inventory:

@@ -11,6 +11,7 @@ import pytest
 
 from ledger.audit.history import get_blame
 from ledger.core.exit_codes import ExitCode
+from ledger.ownership.rules import Ownership
 from tests.support.harness.lab import BY_NAME, NAME, Lab, is_settled
 from tests.support.harness.pipeline import Pipeline
 from tests.support.plans.sandbox_schema import attribute, kind
@@ -76,7 +77,7 @@ async def test_plan_from_before_a_rename_claims_the_new_name(lab: Lab) -> None:
 async def test_writer_refuses_to_overwrite_a_renamed_field(lab: Lab) -> None:
     await lab.sync("inventory", {"Host": {"a": {"note": "x"}}})
     change_schema(lab, community="1", mtu="2")
-    run = await lab.plan("second", {"Host": {"a": {"community": "y"}}}, ownership=None)
+    run = await lab.plan("second", {"Host": {"a": {"community": "y"}}}, ownership=Ownership())
 
     assert await lab.apply(run) is not ExitCode.DONE
     assert lab.find("a").read("community") is None

@@ -82,6 +82,7 @@ async def test_run_directory_contains_plan_snapshots_and_sidecars(tmp_path: Path
         "B/LocationSite.parquet",
         "cursors.json",
         "plan.parquet",
+        "plan/claims.jsonl",
         "plan/coverage.jsonl",
         "plan/manifest.json",
         "plan/operations.jsonl",

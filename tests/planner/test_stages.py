@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from ledger.core.schema import parse_schema
+from ledger.ownership.rules import Ownership
 from ledger.plan.coverage import Providers
 from producers.planner.claim_index import ClaimIndex
 from producers.planner.diff import compute_diff
@@ -49,7 +50,7 @@ async def observe(folder: Path, **numbers: int) -> PlanningContext:
         source="cells",
         mapping=mapping,
         destination=destination,
-        claims=ClaimIndex("cells", None, mapping, destination),
+        claims=ClaimIndex("cells", Ownership(), mapping, destination),
         options=PlanOptions(),
         providers=Providers(source="jsonl", destination="infrahub"),
         progress=lambda *_: None,

@@ -17,14 +17,14 @@ from tests.support.plans.planning import build_request
 
 
 def triage(context: PlanningContext, folder: Path, numbers: dict[str, int]) -> list[dict[str, list[str]]]:
-    """Return the changes of each plan by name, with the causes of their holds."""
+    """Return the writes of each plan by name, with the causes of their holds."""
     computed = compute_plan(context, build_records(context, numbers))
     selection = Selection(context, computed.matches) if context.options.only else None
     request = build_request(FakeDestination(SCHEMA, namespaces=()), folder)
     plans = []
     for part in triage_changes(context, computed, record_needs(context, computed), request, selection).parts:
         causes: dict[str, list[str]] = {}
-        for change in part.content.changes:
+        for change in part.content.writes:
             assert change.identity is not None
             causes[change.identity["name"]] = [hold.cause for hold in change.holds]
         plans.append(causes)

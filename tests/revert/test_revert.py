@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -227,23 +228,27 @@ async def test_create_that_a_later_run_made_instead_is_kept(lab: RevertLab) -> N
 
 @pytest.mark.slow
 async def test_plan_in_the_form_of_version_0_1_0_is_reverted(lab: RevertLab) -> None:
-    await lab.load("a", host(note="old", place="north", tags=["red"]), ownership=None)
+    async def apply_in_old_form(name: str, inventory: Inventory) -> Path:
+        run = await lab.plan("a", inventory)
+        records = map(json.loads, (run.run_dir / COVERAGE_FILE).read_bytes().splitlines())
+        old = [{key: record[key] for key in record.keys() - {"peer_ids", "inherited"}} for record in records]
+        (folder := run.run_dir.with_name(name)).mkdir()
+        header = PlanHeader(
+            config_version="1",
+            source="a",
+            destination_binding=lab.pipeline.binding,
+            source_snapshot=[],
+            delete_operations_computed=True,
+        )
+        write_plan_artifact(
+            folder, header, operations(run), created_at=CLOCK(), coverage=map(CoverageLine.model_validate, old)
+        )
+        await lab.pipeline.apply(folder)
+        return folder
+
+    await apply_in_old_form("first", host(note="old", place="north", tags=["red"]))
     before = await lab.dump()
-    run = await lab.plan("a", host(note="new", mtu=9000, place="south", tags=["blue"]), ownership=None)
-    records = map(json.loads, (run.run_dir / COVERAGE_FILE).read_bytes().splitlines())
-    old = [{key: record[key] for key in record.keys() - {"peer_ids", "inherited"}} for record in records]
-    (folder := run.run_dir.with_name("old")).mkdir()
-    header = PlanHeader(
-        config_version="1",
-        source="a",
-        destination_binding=lab.pipeline.binding,
-        source_snapshot=[],
-        delete_operations_computed=True,
-    )
-    write_plan_artifact(
-        folder, header, operations(run), created_at=CLOCK(), coverage=map(CoverageLine.model_validate, old)
-    )
-    await lab.pipeline.apply(folder)
+    folder = await apply_in_old_form("second", host(note="new", mtu=9000, place="south", tags=["blue"]))
     assert await lab.dump() != before
     await lab.revert(folder)
     assert await lab.dump() == before

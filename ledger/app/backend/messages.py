@@ -156,7 +156,7 @@ def _map_nodes(groups: Iterable[tuple[T, list[str]]]) -> dict[str, T]:
 
 
 class _Codec(NamedTuple):
-    """How a field of the state travels, unless it is None."""
+    """How a field of the state travels."""
 
     message_type: Any
     encode: Callable[[Any], Any]
@@ -166,7 +166,7 @@ class _Codec(NamedTuple):
 _CHANGES = _Codec(list[_HeldChanges], _group_changes, _list_changes)
 _CLAIMS = _Codec(list[tuple[Approval, list[Change]]], _group_claims, _list_claims)
 _CODECS = {
-    "ownership": _Codec(_OwnershipMessage | None, _OwnershipMessage.encode, _OwnershipMessage.decode),
+    "ownership": _Codec(_OwnershipMessage, _OwnershipMessage.encode, _OwnershipMessage.decode),
     "waiting": _CHANGES,
     "rejected": _CHANGES,
     "proposed": _CHANGES,
@@ -195,8 +195,7 @@ class StateMessage(View):
         """Return the message of a state."""
         values = {name: getattr(state, name) for name in _FIELD_TYPES}
         for name, codec in _CODECS.items():
-            if values[name] is not None:
-                values[name] = codec.encode(values[name])
+            values[name] = codec.encode(values[name])
         past = state.past_writes
         return cls(
             state=_StateFields(**values),
@@ -208,6 +207,5 @@ class StateMessage(View):
         """Return the state without its ``past_writes``."""
         values: dict[str, Any] = dict(self.state)
         for name, codec in _CODECS.items():
-            if values[name] is not None:
-                values[name] = codec.decode(values[name])
+            values[name] = codec.decode(values[name])
         return LedgerState(**values)

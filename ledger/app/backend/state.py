@@ -14,7 +14,6 @@ from ledger.app.runs.checks import check_unknown_outcomes
 from ledger.app.servers import add_server
 from ledger.app.settings import DestinationSettings
 from ledger.core.binding import DestinationBinding
-from ledger.database.errors import LedgerUnavailableError
 from ledger.database.log import UNREGISTERED_ID, BindingRow
 from ledger.events.catalog import Precedence
 from ledger.infrahub.settings import InfrahubSettings
@@ -38,7 +37,26 @@ async def read_state(
     """Return what the ledger knows about a source, as ``Backend.read_state`` describes it."""
     binding, source, branch, deployment_id = destination.binding, query.source, query.branch, query.deployment_id
     policy = await predict_policy(context, binding)
+    ledger = await context.get_ledger()
+    await context.witness.check(ledger, binding)
+    if branch.base is not None:
+        await context.witness.check(ledger, binding.with_branch(branch.base))
+    if not destination.separate:
+        await require_single_log(ledger, binding.url, deployment_id)
+    await check_unknown_outcomes(context, destination)
+    if infrahub is not None:
+        await notice_endings(context, destination, infrahub)
+    row = await ledger.get_binding(binding)
+    base = None if branch.base is None else await ledger.get_binding(binding.with_branch(branch.base))
+    # This comes first, so that a write during any of the later reads makes the plan stale.
+    revision = await ledger.get_source_revision(row.id, source) if row else SourceRevision()
+    ownership = await read_ownership(context, binding, base=base, apply_here=apply_here)
     state = LedgerState(
+        ledger_id=await ledger.read_id(),
+        position=0 if row is None else row.head_position,
+        revision=revision,
+        ownership=ownership,
+        fingerprints=await _read_fingerprints(ledger, (row, base), source),
         approval=policy.get_approval_policy(source),
         max_deletes=policy.max_deletes,
         scopes=policy.scopes,
@@ -46,42 +64,11 @@ async def read_state(
         deliver=policy.deliver,
         requires_proposal=policy.deliver == "proposed_change",
     )
-    try:
-        ledger = await context.get_ledger()
-        await context.witness.check(ledger, binding)
-        if branch.base is not None:
-            await context.witness.check(ledger, binding.with_branch(branch.base))
-        if not destination.separate:
-            await require_single_log(ledger, binding.url, deployment_id)
-        await check_unknown_outcomes(context, destination)
-        if infrahub is not None:
-            await notice_endings(context, destination, infrahub)
-        row = await ledger.get_binding(binding)
-        base = None if branch.base is None else await ledger.get_binding(binding.with_branch(branch.base))
-        # This comes first, so that a write during any of the later reads makes the plan stale.
-        revision = await ledger.get_source_revision(row.id, source) if row else SourceRevision()
-        ownership = await read_ownership(context, binding, base=base, apply_here=apply_here)
-        known = replace(
-            state,
-            ledger_id=await ledger.read_id(),
-            position=0 if row is None else row.head_position,
-            revision=revision,
-            ownership=ownership,
-            fingerprints=await _read_fingerprints(ledger, (row, base), source),
-        )
-        if row is not None:
-            known = await _add_earlier_runs(known, ledger, row, source)
-        return await add_server(
-            known, ledger, source, deployment_id, row=row, base=base, is_default_branch=branch.is_default
-        )
-    except LedgerUnavailableError as error:
-        if context.is_on_behalf:  # The producer tries again.
-            raise
-        context.reporter.warning(
-            f"{error.message} Planning without ownership: conflicts and renames are not detected, and the writer will "
-            "refuse the plan if it changes what another source owns."
-        )
-        return state
+    if row is not None:
+        state = await _add_earlier_runs(state, ledger, row, source)
+    return await add_server(
+        state, ledger, source, deployment_id, row=row, base=base, is_default_branch=branch.is_default
+    )
 
 
 async def _read_fingerprints(ledger: Ledger, rows: Sequence[BindingRow | None], source: str) -> Mapping[str, str]:

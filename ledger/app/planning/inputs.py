@@ -86,6 +86,12 @@ class ResolvedSource:
         return build_infrahub_settings(settings, self.destination, fallback=token)
 
 
+async def prepare_source(context: Context, source: Source) -> ResolvedSource:
+    """Resolve a source in order to plan it. Raise ``LedgerUnavailableError``, or what ``resolve_source`` does."""
+    await context.name_logs()  # If the ledger was away at the start, a server that has moved would seem to have no log.
+    return resolve_source(context.settings, source)
+
+
 def resolve_source(settings: Settings, source: Source) -> ResolvedSource:
     """Load a source's configuration and find its destination.
 

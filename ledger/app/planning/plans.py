@@ -25,7 +25,7 @@ from ledger.app.destinations import (
     select_destination,
 )
 from ledger.app.lookup import require_kind
-from ledger.app.planning.inputs import ResolvedSource, Source, check_source, report_warnings, resolve_source
+from ledger.app.planning.inputs import ResolvedSource, Source, check_source, prepare_source, report_warnings
 from ledger.app.planning.ownership import find_renamed_sync, warn_about_misspelt_source
 from ledger.app.policy import warn_about_max_deletes
 from ledger.app.runs.branches import explaining_unknown_branch
@@ -56,9 +56,10 @@ async def create_plan(context: Context, source: Source, options: PlanOptions = P
 
     Raises:
         ConfigurationError: The file is invalid, or its destination is not declared.
+        LedgerUnavailableError: The ledger is unreachable. Without it, kept edits and renames would go unnoticed.
         ApplyLedgerError: A side cannot be read completely, or rows are invalid.
     """
-    resolved = resolve_source(context.settings, source)
+    resolved = await prepare_source(context, source)
     if not isinstance(resolved.content, LoadedConfiguration):
         options = replace(options, prune=True)  # `apply --allow-deletes` is the consent to a document's deletes.
     check_source(context, resolved, options)
@@ -106,7 +107,7 @@ async def plan_source(
             )
             plan = await run_planner(context, source, request)
     is_new_sync = isinstance(source.content, LoadedConfiguration) and not state.fingerprints
-    if is_new_sync and state.ownership is not None:
+    if is_new_sync:
         bindings = [binding, binding.with_branch(branch.base or branch.name)]
         if known := await find_renamed_sync(get_backend(context), bindings, plan, state.ownership):
             advice = (
@@ -131,14 +132,13 @@ def _require_default_branch(branch: Branch) -> None:
 async def read_ledger_state(
     context: Context, source: ResolvedSource, reader: InfrahubReader, *, apply_here: bool = False
 ) -> LedgerState:
-    """Return what the ledger knows about a source. If its database is unreachable, warn and return an empty state."""
+    """Return what the ledger knows about a source, or raise ``LedgerUnavailableError``."""
     query = StateQuery(
         source=source.name, branch=await reader.read_branch(), deployment_id=await reader.branches.read_deployment_id()
     )
     infrahub = source.build_infrahub_settings(context.settings)
     state = await get_backend(context).read_state(source.destination, query, infrahub, apply_here=apply_here)
-    if state.ownership is not None:
-        warn_about_misspelt_source(context, source.name, state.ownership)
+    warn_about_misspelt_source(context, source.name, state.ownership)
     return state
 
 
@@ -198,13 +198,12 @@ async def create_snapshot(
 
 
 async def _explain_incomplete_read(
-    context: Context, binding: DestinationBinding, position: int | None, error: IncompleteExtractionError
+    context: Context, binding: DestinationBinding, position: int, error: IncompleteExtractionError
 ) -> IncompleteExtractionError:
     """Return an error that names the run that wrote during the read, or ``error`` if there is none."""
     run_id = None
-    if position is not None:
-        with suppress(ApplyLedgerError):  # Do not hide the original error.
-            run_id = await get_backend(context).find_concurrent_run(binding, position)
+    with suppress(ApplyLedgerError):  # Do not hide the original error.
+        run_id = await get_backend(context).find_concurrent_run(binding, position)
     if run_id is None:
         return error
     return IncompleteExtractionError(

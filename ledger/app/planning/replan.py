@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -57,8 +56,6 @@ async def require_equivalent_plan(context: Context, run: str, target: Target = T
     source = _resolve_source(context, run_dir, record, reviewed.manifest, target)
     async with read_destination(context.settings, source.destination) as reader:
         state = await read_ledger_state(context, source, reader)
-        if reviewed.claims is None:  # It was made without ownership, so the fresh plan must be too.
-            state = replace(state, ownership=None)
         with TemporaryDirectory(prefix="apply-ledger-replan-") as root:
             request = PlanRequest(reader, Path(root), _get_options(record, reviewed), state)
             plan = await run_planner(context, source, request)

@@ -33,7 +33,7 @@ from ledger.app.backend import get_backend
 from ledger.app.backend.interface import Backend
 from ledger.app.context import Context, ledger_exists
 from ledger.app.destinations import Target
-from ledger.app.planning.inputs import ResolvedSource, Source, check_source, report_warnings, resolve_source
+from ledger.app.planning.inputs import ResolvedSource, Source, check_source, prepare_source, report_warnings
 from ledger.app.planning.review import Review, review_plan
 from ledger.app.policy import has_unrecorded_policy
 from ledger.app.runs.execution import WaitOptions
@@ -141,7 +141,7 @@ async def run_sync(
         ApplyLedgerError: See ``create_plan``, ``commit_plan`` and ``wait_for_run``.
     """
     validate_reason(context, reason)  # Planning can take minutes, so report a missing reason first.
-    resolved = resolve_source(context.settings, source)
+    resolved = await prepare_source(context, source)
     return await Pass(context, resolved, options, reason, policy, wait, prompts).run()
 
 
@@ -149,7 +149,7 @@ async def preview_sync(context: Context, source: Source, options: PlanOptions, p
     """Save the plan that :func:`run_sync` would start with, and commit nothing. It raises what ``create_plan`` does."""
     from ledger.app.planning.plans import plan_source  # The planner is slow to import.
 
-    resolved = resolve_source(context.settings, source)
+    resolved = await prepare_source(context, source)
     check_source(context, resolved, options)
     return await plan_source(context, resolved, replace(options, ignore_unclaimed=True), deliver=policy.deliver)
 

@@ -14,7 +14,6 @@ import asyncio
 import hashlib
 import json
 import os
-from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
 from importlib.metadata import version
 from pathlib import Path
@@ -30,7 +29,6 @@ from ledger.app.policy import has_unrecorded_policy
 from ledger.app.runs.branches import explaining_unknown_branch
 from ledger.app.runs.execution import get_run
 from ledger.core.errors import ApplyLedgerError
-from ledger.database.errors import LedgerUnavailableError
 from ledger.events.commit import Policy
 from ledger.events.run_state import RunState
 from ledger.infrahub.branches import Branch
@@ -112,7 +110,7 @@ class PendingShortcut:
         """Let later passes repeat a plan that had nothing to commit."""
         if self.watch.revision is None:  # A change of the destination could go unnoticed.
             return
-        if plan.claims_count is None or plan.full_read_due_at is None:  # It was made without ownership, or the cache.
+        if plan.full_read_due_at is None:  # It was made without the cache.
             return
         saved = _SavedPass(
             revisions=self.revisions,
@@ -146,7 +144,7 @@ class Shortcut:
         revisions.
 
         Raises:
-            ApplyLedgerError: The destination cannot be read.
+            ApplyLedgerError: The destination or the ledger cannot be read.
         """
         if self.options.only or not self.options.use_cache:
             return None
@@ -156,13 +154,11 @@ class Shortcut:
         if source_revision is None:
             return None
         settings = self.source.build_infrahub_settings(self.context.settings)
-        with suppress(LedgerUnavailableError):  # Planning reports this.
-            async with (
-                explaining_unknown_branch(settings),
-                open_reader(settings, schema_cache=get_schema_cache()) as reader,
-            ):
-                return await self._compare(reader, source_revision)
-        return None
+        async with (
+            explaining_unknown_branch(settings),
+            open_reader(settings, schema_cache=get_schema_cache()) as reader,
+        ):
+            return await self._compare(reader, source_revision)
 
     async def _compare(self, reader: InfrahubReader, source_revision: str) -> Plan | PendingShortcut:
         path = self.context.settings.cache_dir / self.source.name / SHORTCUT_FILE

@@ -33,14 +33,12 @@ from producers.planner.problems import Problems
 
 def build_claim_changes(
     context: PlanningContext, resolution: Resolution, untouched: Set[str], problems: Problems
-) -> list[ClaimChange] | None:
-    """Return the claims that are new, different or released, or that take over a field. None if ownership is unknown.
+) -> list[ClaimChange]:
+    """Return the claims that are new, different or released, or that take over a field.
 
     The claims on the ``untouched`` nodes stay as they are, because the plan skips a change to those nodes.
     """
     claims = context.claims
-    if not claims.is_known:
-        return None
     planned = _PlannedClaims(context, resolution, problems)
     unseen = _find_unseen_nodes(context)  # The merge of this branch must not release them.
     objects = dict.fromkeys([*planned.list_objects(), *claims.own])

@@ -37,9 +37,7 @@ _CONNECTION_SETTINGS = (
 def describe_changed_settings(context: PlanningContext) -> str | None:
     """Return a clause on how the source's settings differ from the confirmed ones, or None if they do not."""
     current, confirmed = context.sync.fingerprints, context.ledger.fingerprints
-    if current is None:  # A document or a revert has no such settings.
-        return None
-    if confirmed is None:  # The ledger could not be read.
+    if current is None or confirmed is None:  # A document or a revert has no such settings.
         return None
     if not confirmed:  # For example, the source got its objects by a transfer.
         return f"the ledger does not know the earlier settings of {context.source}"
@@ -54,8 +52,6 @@ def select_fingerprints(context: PlanningContext, matches: Matches, holds: Itera
     deletes that they caused. Any other plan carries the old ones forward, so that the guard keeps holding.
     """
     current, confirmed = context.sync.fingerprints, context.ledger.fingerprints
-    if not context.claims.is_known:  # Without the ledger, there is no telling which rows are missing.
-        return None
     if context.options.only:  # A partial pass confirms nothing. Its manifest omits an empty record.
         return confirmed or None
     is_confirmed_by_approval = any(hold.cause == "source_changed" for hold in holds)

@@ -41,7 +41,7 @@ class SteppingClock:
 CLOCK = SteppingClock()
 
 
-def build_request(reader: Any, root: Path, *, ledger_position: int | None = None, **options: Any) -> PlanRequest:
+def build_request(reader: Any, root: Path, *, ledger_position: int = 0, **options: Any) -> PlanRequest:
     """Build a request from the fields of ``PlanOptions`` and ``LedgerState``."""
     known = {name: options.pop(name) for name in (field.name for field in fields(LedgerState)) if name in options}
     return PlanRequest(reader, root, PlanOptions(**options), LedgerState(position=ledger_position, **known), CLOCK)
