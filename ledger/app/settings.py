@@ -412,7 +412,7 @@ class Settings(BaseSettings):
         if declared is None or isinstance(declared, ImplicitDestination):
             return {}
         names = {"precedence"} | (declared.model_fields_set & POLICY_SETTINGS)
-        return {name: getattr(declared, name) for name in names}
+        return {name: getattr(declared, name) for name in sorted(names)}
 
     def get_destination(self, binding: DestinationBinding) -> DestinationSettings:
         """Return the declared destination for ``binding``, or raise ``ConfigurationError`` if there is none."""

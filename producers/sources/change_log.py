@@ -31,6 +31,9 @@ _RECENT = timedelta(days=1)
 
 _TICK = timedelta(microseconds=1)  # The resolution of the log's times.
 
+_VERSION_REQUEST = {"content-type": "application/json"}
+"""The header without which older versions of NetBox, such as 4.2, do not answer with ``API-Version``."""
+
 _log = structlog.get_logger(__name__)
 
 
@@ -147,9 +150,12 @@ class ChangeLog:
 
     def _read_head(self) -> LogCursor:
         with _translate_errors():
-            response = self._client.get(self._api.path, {**self._api.params, "limit": 1})  # The newest comes first.
+            params = {**self._api.params, "limit": 1}  # The newest comes first.
+            response = self._client.get(self._api.path, params, _VERSION_REQUEST)
             page = _Page.model_validate_json(response.content)
             version = response.headers.get("api-version", "")
+            if not version:
+                raise FullReadRequiredError("the header API-Version is missing; a proxy may remove it")
             is_supported = tuple(map(int, version.split("."))) >= self._api.min_version
         if not is_supported:
             raise FullReadRequiredError("this version of the server does not log all changes")

@@ -132,7 +132,7 @@ class RestClient:
         client._settings = self._settings.model_copy(update={"params": params})
         return client
 
-    def get(self, path: str, params: Mapping[str, Any]) -> httpx.Response:
+    def get(self, path: str, params: Mapping[str, Any], headers: Mapping[str, str] | None = None) -> httpx.Response:
         """Return the successful response for a path below the API's root, retrying transient failures.
 
         Raises:
@@ -146,7 +146,7 @@ class RestClient:
             reraise=True,
         )
         try:
-            return retrying(self._send, httpx.URL(f"{self.base_url}/{path}", params=query))
+            return retrying(self._send, httpx.URL(f"{self.base_url}/{path}", params=query), headers)
         except httpx.InvalidURL:
             reason = "the address is too long, or has a control character such as a line break"
             advice = "check the endpoint in the mapping"
@@ -175,8 +175,8 @@ class RestClient:
             next_action=next_action,
         )
 
-    def _send(self, url: httpx.URL) -> httpx.Response:
-        response = self._client.get(url)
+    def _send(self, url: httpx.URL, headers: Mapping[str, str] | None) -> httpx.Response:
+        response = self._client.get(url, headers=headers)
         for _ in range(_MAX_REDIRECTS):
             redirect = response.next_request
             if redirect is None or _get_origin(redirect.url) != _get_origin(url):

@@ -15,6 +15,7 @@ from ledger.core.text import with_close_match
 from ledger.infrahub.errors import DestinationReadError
 from ledger.infrahub.nodes import FieldSelection, PeerPointer
 from ledger.infrahub.reader import InfrahubReader
+from ledger.plan.canonical import canonical_json_text
 from producers.config.model import EntryTable
 from producers.config.transforms import count_indirect_keys, find_transform_paths
 from producers.errors import SourceUnreadableError
@@ -61,7 +62,9 @@ class InfrahubSource:
         for kind in map(self._get_kind, endpoints):
             kinds |= _find_reachable_kinds(watch.schema, kind, self._choose_paths(kind))
         self._wait(self._reader.watch_kinds(kinds))
-        return None if watch.revision is None else watch.revision.model_dump_json()
+        if watch.revision is None:
+            return None
+        return canonical_json_text(watch.revision.model_dump(mode="json"))  # Infrahub lists branches in any order.
 
     def _choose_paths(self, kind: Kind) -> _Paths:
         """Return the paths that the mapping may read. If a plug-in's filter sees the row, that includes every field."""

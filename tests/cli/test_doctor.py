@@ -15,6 +15,8 @@ from tests.support.harness.cli import (
     CommandLine,
     make_tags,
 )
+from tests.support.servers.logged_source import LoggedServer
+from tests.support.servers.rest_source import serve_rows
 
 CHECK_SYNC = ("doctor", "--config-file", "config.yml")
 
@@ -54,6 +56,31 @@ def test_healthy_installation_passes(cli: CommandLine, monkeypatch: pytest.Monke
     assert "can apply plans" in text
     assert text.endswith("0 warnings, 0 failed\n")
     assert cli.mutations() == 0
+
+
+@pytest.mark.parametrize(
+    ("state", "column", "expected"),
+    [
+        ({}, "name", "ok: The source can be read incrementally."),
+        ({"may_view_log": False}, "name", "whole source, because the change log cannot be read; the token needs"),
+        ({"version": "4.0"}, "name", "whole source, because this version of the server does not log all changes."),
+        ({"version": ""}, "name", "whole source, because the header API-Version is missing"),
+        ({}, "owner", "warning: Every pass reads all of dcim.devices, because the change log does not cover"),
+    ],
+)
+def test_source_that_is_always_read_in_full_gets_a_warning_with_the_reason(
+    cli: CommandLine, state: dict[str, Any], column: str, expected: str
+) -> None:
+    netbox = LoggedServer("netbox")
+    netbox.add_entry("dcim.devices", 1)
+    vars(netbox).update(state)
+    cli.declare('[[sync]]\nname = "tags"\nconfig_file = "config.yml"\nschedule = "@daily"')
+    configuration = CONFIGURATION.replace("jsonl\n  settings: {directory: data}", "netbox")
+    configuration = configuration.replace("mapping: tags", "mapping: dcim.devices")
+    (cli.folder / "config.yml").write_text(configuration.replace("mapping: description", f"mapping: {column}"))
+    with serve_rows(netbox):
+        results = cli.read(0, "doctor", NETBOX_URL=netbox.url, NETBOX_TOKEN=netbox.token)
+    assert expected in "\n".join(f"{item['status']}: {item['message']}" for item in results)
 
 
 def test_problems_after_the_tenth_are_counted(cli: CommandLine) -> None:

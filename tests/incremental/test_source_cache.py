@@ -116,6 +116,12 @@ async def test_plan_says_which_read_was_made(source: SourceEdits, server: Logged
     assert (await source.plan(full_extract=True)).source_read_detail == "full (requested)"
 
 
+async def test_netbox_4_2_is_read_incrementally(source: SourceEdits, server: LoggedServer) -> None:
+    server.version = "4.2"
+    await source.plan()
+    assert (await source.plan()).source_read == "incremental"
+
+
 @pytest.mark.parametrize("endpoint", ["dcim.interfaces", "dcim.interfaces?type=1000base-t"])
 async def test_requests_for_one_edit_do_not_depend_on_the_inventory(
     source: SourceEdits, server: LoggedServer, endpoint: str

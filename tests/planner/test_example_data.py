@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import subprocess
+import sys
 from collections import Counter
 from pathlib import Path
 from typing import Any
@@ -13,6 +16,7 @@ from ledger.plan.model import PlannedOperation
 from ledger.plan.read import read_raw_artifact
 from ledger.plan.report import list_occurrences
 from ledger.plan.verify import verify_plan
+from scripts.paths import ROOT
 from tests.support.fakes.reader import FakeDestination
 from tests.support.plans.artifacts import read_coverage
 from tests.support.plans.planning import LIBRARY, NETBOX, edit_config, entries, netbox, operations, plan
@@ -56,6 +60,18 @@ async def test_day0_on_an_empty_destination_creates_every_selected_row(plans: Da
     assert verify_plan(artifact=raw, run_id=run.run_id, config_version=run.manifest.config_version) == []
     # The fake destination would have raised if a dependency had been out of order.
     assert await plans.after_day0.counts(("LocationRegion",)) == {"LocationRegion": 67}
+
+
+def print_checksums(folder: str) -> None:
+    plans = DailyPlans(Path(folder))
+    sys.stdout.write(f"{plans.day0.plan_checksum} {plans.day1.plan_checksum}")
+
+
+def test_checksums_do_not_depend_on_the_hash_seed(plans: DailyPlans, tmp_path: Path) -> None:
+    code = f"from {__name__} import print_checksums; print_checksums({str(tmp_path)!r})"
+    environment = {**os.environ, "PYTHONHASHSEED": "77"}
+    printed = subprocess.check_output([sys.executable, "-c", code], cwd=ROOT, env=environment, text=True)
+    assert printed.split()[-2:] == [plans.day0.plan_checksum, plans.day1.plan_checksum]
 
 
 @pytest.mark.rules("A30", "H23")

@@ -105,6 +105,24 @@ async def test_shortcut_reads_no_objects_and_leaves_no_files(site: Installation)
 
 
 @pytest.mark.slow
+def test_shortcut_and_caches_serve_a_process_with_another_hash_seed(cli: CommandLine) -> None:
+    def sync_with_seed(seed: int) -> Any:
+        cli.variables["PYTHONHASHSEED"] = str(seed)
+        with cli.start(*SYNC, "--output", "json") as process:
+            return json.loads(process.communicate()[0])
+
+    policy = ["require_approval = { deletes = true, more_than = 50 }", "max_deletes = 9", "require_scope = true"]
+    cli.declare(*policy, 'scopes = { tags = ["Builtin*"] }', 'precedence.sources = ["tags"]')
+    cli.source(*make_tags("abc"))
+    for _ in range(2):
+        cli.sync()
+
+    assert [sync_with_seed(seed)["shortcut"] for seed in (1, 2)] == [True, True]
+    cli.source(*make_tags("abcd"))
+    assert sync_with_seed(3)["plan"]["destination_read"] == "incremental"
+
+
+@pytest.mark.slow
 async def test_problems_and_held_changes_are_repeated_until_they_are_decided(site: Installation) -> None:
     site.write("abcde")
     await site.app.sync("config.yml")

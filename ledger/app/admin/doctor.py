@@ -36,6 +36,7 @@ from ledger.ownership.precedence import resolve_precedence
 from ledger.plan.remote import ObjectStore
 from ledger.store.losses import select_highest
 from producers import sources
+from producers.cache import FullReadRequiredError
 from producers.config.model import LoadedConfiguration
 from producers.documents.parser import parse_document
 from producers.documents.reader import read_files
@@ -43,6 +44,7 @@ from producers.planner.extract.mapping import CompiledMapping, compile_mapping
 from producers.planner.outdated import advise_loading
 from producers.scaffold.report import MappingReport
 from producers.sources.context import SourceContext
+from producers.sources.rest import LoggedSource
 
 TESTED_SERIES = (1, 11)
 OLDEST_SERIES = (1, 5)
@@ -201,6 +203,8 @@ async def _check_sync(context: Context, source: Source, *, in_depth: bool = Fals
         yield await _check_permissions(context, gateway, kinds)
         async with _open_source(context, resolved, resolved.content, schema) as opened:
             yield await _check_endpoints(opened, mapping)
+            if isinstance(opened, LoggedSource):
+                yield await _check_change_log(opened, mapping)
             if in_depth:
                 reader = InfrahubReader(gateway, schema=schema)
                 for result in _judge_report(await report_on_mapping(resolved.content.config, mapping, opened, reader)):
@@ -249,6 +253,25 @@ async def _check_endpoints(source: sources.Source, mapping: CompiledMapping) -> 
     if empty:
         return _warn(f"The source has no rows in {', '.join(empty)}.", "Check that these endpoints should be empty.")
     return _ok(f"The source has {format_count(len(counts), 'mapped endpoint')}.")
+
+
+async def _check_change_log(source: LoggedSource, mapping: CompiledMapping) -> CheckResult:
+    """Check that NetBox or Nautobot can be read incrementally. A pass that cannot is only slower, and says nothing."""
+    try:
+        await asyncio.to_thread(source.change_log.read_cursor)
+    except FullReadRequiredError as error:
+        return _warn(
+            f"Every pass reads the whole source, because {error.reason}.",
+            "Incremental reads need at least NetBox 4.1 or Nautobot 3.2.2, and a token that may view object changes.",
+        )
+    endpoints = dict.fromkeys(entry.endpoint for entry in mapping.entries)
+    unlogged = [name for name in endpoints if not source.is_logged(name)]
+    if unlogged:
+        return _warn(
+            f"Every pass reads all of {', '.join(unlogged)}, because the change log does not cover what is mapped.",
+            "If passes take too long, map these endpoints in a sync of their own that runs less often.",
+        )
+    return _ok("The source can be read incrementally.")
 
 
 def _judge_report(report: MappingReport) -> Iterator[CheckResult]:

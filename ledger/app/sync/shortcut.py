@@ -14,6 +14,7 @@ import asyncio
 import hashlib
 import json
 import os
+from collections.abc import Set
 from dataclasses import asdict, dataclass, replace
 from importlib.metadata import version
 from pathlib import Path
@@ -312,12 +313,18 @@ def _read_document(path: Path) -> list[Any] | None:
 
 
 def _hash(parts: list[Any], *, salt: str) -> str:
-    """Return a hash of some values. They can include credentials, so it is salted and slow to compute (G12)."""
-    text = json.dumps(parts, default=_encode)
+    """Return a hash of some values. They can include credentials, so it is salted and slow to compute (G12).
+
+    Another process must arrive at the same hash, so neither the order of a mapping nor that of a set counts.
+    """
+    plain = json.loads(json.dumps(parts, default=_encode))  # Now all keys are text, and can be sorted.
+    text = json.dumps(plain, sort_keys=True)
     return hashlib.scrypt(text.encode(), salt=salt.encode(), n=2**12, r=8, p=1, dklen=16).hex()
 
 
 def _encode(value: Any) -> Any:
     if isinstance(value, SecretStr):
         return value.get_secret_value()
+    if isinstance(value, Set):
+        return sorted(value, key=repr)
     return _ANY.dump_python(value, mode="json", fallback=repr)

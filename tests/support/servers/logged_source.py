@@ -107,7 +107,10 @@ class LoggedServer(RestServer):
             self.rows[endpoint] = self._select_entries(query)
         else:
             self.rows[endpoint] = [self._render(endpoint, row) for row in self._select(endpoint, query)]
-        return super().respond(request)
+        response = super().respond(request)
+        if self._is_netbox and self.version == "4.2" and request.headers.get("content-type") != "application/json":
+            response.headers.pop("api-version", None)
+        return response
 
     def _create_id(self, table: str) -> Any:
         return next(self._sequences[table]) if self._is_netbox else str(uuid.UUID(int=self._random.getrandbits(128)))
