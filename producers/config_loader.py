@@ -8,9 +8,10 @@ from pathlib import Path
 from typing import Any
 
 import yaml
-from pydantic import ValidationError
+from pydantic import TypeAdapter, ValidationError
 
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding, UsageError
+from ledger.events.commit import SourceName
 from ledger.plan.canonical import config_version
 from producers.config.checks import (
     UnknownKey,
@@ -28,6 +29,8 @@ OVERRIDES_KEY = "apply_ledger"
 
 _URL_WITH_CREDENTIALS = re.compile(r"://([^/]*@|.*\?)")
 """A URL with user information or a query, either of which may hold a credential."""
+
+_NAME_LINE = re.compile(r"^name: +[\w\"'].*", re.MULTILINE)
 
 
 class _StrictLoader(yaml.SafeLoader):
@@ -118,6 +121,21 @@ def load_configuration(path: Path, *, source_settings: Mapping[str, str] | None 
         warnings=tuple(collect_warnings(document, config)),
         document=versioned,
     )
+
+
+def read_sync_name(path: Path) -> str | None:
+    """Return the ``name`` in a configuration file, or None if the file is unreadable or has no valid one.
+
+    If the name has a line of its own, only that is parsed. This is fast, and works despite a mistake further down.
+    """
+    try:
+        if not path.is_file():  # Reading a pipe would block.
+            return None
+        line = _NAME_LINE.search(path.read_text(encoding="utf-8"))
+        document = yaml.safe_load(line[0]) if line else read_yaml_document(path)
+        return TypeAdapter(SourceName).validate_python(document.get("name"))
+    except (OSError, ValueError, yaml.YAMLError, ConfigurationError):
+        return None
 
 
 def find_configuration(directory: Path, name: str) -> Path:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 import tomllib
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Annotated, Any, Literal, Self, get_args
@@ -61,11 +61,16 @@ _CRON_ALIASES = {"@hourly": "0 * * * *", "@daily": "0 0 * * *", "@weekly": "0 0 
 
 
 class SyncSettings(BaseModel):
-    """A ``[[sync]]`` entry of the settings file. ``timeout`` is in seconds."""
+    """A ``[[sync]]`` entry of the settings file.
+
+    Attributes:
+        name: The name of the schedule. It defaults to the name in ``config_file``, and is empty if that is unreadable.
+        timeout: The time limit of a pass, in seconds.
+    """
 
     model_config = ConfigDict(extra="forbid", frozen=True)
 
-    name: SourceName
+    name: SourceName = ""
     config_file: Path | None = None
     document: Path | None = None
     schedule: str
@@ -77,6 +82,14 @@ class SyncSettings(BaseModel):
     continue_on_error: bool = True
     deliver: Delivery = "direct"
     timeout: float = Field(default=3600.0, gt=0, allow_inf_nan=False)
+
+    @model_validator(mode="before")
+    @classmethod
+    def _take_name_from_file(cls, table: Any) -> Any:
+        if not isinstance(table, dict) or "name" in table or not isinstance(table.get("config_file"), str | Path):
+            return table
+        name = _read_name(Path(table["config_file"]))
+        return table if name is None else {**table, "name": name}
 
     @field_validator("schedule")
     @classmethod
@@ -92,14 +105,31 @@ class SyncSettings(BaseModel):
     @model_validator(mode="after")
     def _validate_input(self) -> Self:
         if (self.config_file is None) == (self.document is None):
-            raise ValueError(f"sync '{self.name}' needs either config_file or document")
+            raise ValueError("it needs either config_file or document")
+        if self.document is not None and not self.name:
+            raise ValueError("a document needs a name, for the source that owns what it sets")
         if self.document is None and self.url:
             raise ValueError("url does not apply to a config_file")
         return self
 
+    @property
+    def label(self) -> str:
+        """The name or, for lack of one, the name of the file."""
+        return self.name or Path(str(self.config_file)).name
+
+    def read_source_name(self) -> str | None:
+        """Return the name under which the sync owns objects, or None if its file is unreadable."""
+        return self.name if self.config_file is None else _read_name(self.config_file)
+
     def get_next_pass(self, now: datetime) -> datetime:
         """Return the first scheduled time after ``now``."""
         return next(CronSim(self.schedule, now.astimezone(self.timezone or UTC))).astimezone(UTC)
+
+
+def _read_name(config_file: Path) -> str | None:
+    from producers.config_loader import read_sync_name  # It is slow to import, and only a [[sync]] needs it.
+
+    return read_sync_name(config_file)
 
 
 class NotificationSettings(BaseModel):
@@ -306,10 +336,10 @@ class Settings(BaseSettings):
     @field_validator("sync", "notification")
     @classmethod
     def _reject_duplicate_names(cls, entries: tuple[Any, ...]) -> tuple[Any, ...]:
-        names = [entry.name for entry in entries]
+        names = [entry.name for entry in entries if entry.name]
         duplicates = [name for name in names if names.count(name) > 1]
         if duplicates:
-            raise ValueError(f"the name '{duplicates[0]}' is used twice; give each entry its own")
+            raise ValueError(f"the name '{duplicates[0]}' is used twice; set another `name` in one of the entries")
         return entries
 
     @field_validator("cache_dir")
@@ -383,13 +413,34 @@ class Settings(BaseSettings):
         """Return the ``[[sync]]`` entry with this name, if there is one."""
         return next((entry for entry in self.sync if entry.name == name), None)
 
+    def reject_schedule_names(self, names: Collection[str], place: str) -> None:
+        """Raise ``ConfigurationError`` if a name that ``place`` gives for a source is only that of a schedule."""
+        entries = [entry for entry in self.sync if entry.name in names]
+        if not entries:
+            return
+        sources = {entry.name: entry.read_source_name() for entry in self.sync}
+        for entry in entries:
+            source = sources[entry.name]
+            if source is not None and entry.name not in sources.values():
+                raise ConfigurationError(
+                    f"{place} names '{entry.name}', which is only the schedule of source '{source}'.",
+                    next_action=f"write '{source}' there, which is the name in {Path(str(entry.config_file)).name}",
+                )
+
+    def _check_source_names(self, destination: DestinationSettings) -> None:
+        """Refuse the name of a schedule in a policy. Its source would rank last, or escape its scope."""
+        self.reject_schedule_names(destination.precedence.source_names, f"The precedence of {destination.binding}")
+        self.reject_schedule_names(destination.scopes, f"A scope of {destination.binding}")
+
     def require_destinations(self) -> tuple[DestinationSettings, ...]:
-        """Return the declared destinations, or raise ``ConfigurationError`` if there are none."""
+        """Return the declared destinations. Raise ``ConfigurationError`` if there are none, or one names a schedule."""
         if not self.destination:
             raise ConfigurationError(
                 "No destination is declared.",
                 next_action=f"add a [[destination]] to {FILE_NAME}, or set INFRAHUB_ADDRESS and INFRAHUB_API_TOKEN",
             )
+        for destination in self.destination:
+            self._check_source_names(destination)
         return self.destination
 
     def resolve_alias(self, binding: DestinationBinding) -> DestinationBinding:
@@ -415,9 +466,16 @@ class Settings(BaseSettings):
         return {name: getattr(declared, name) for name in sorted(names)}
 
     def get_destination(self, binding: DestinationBinding) -> DestinationSettings:
-        """Return the declared destination for ``binding``, or raise ``ConfigurationError`` if there is none."""
+        """Return the declared destination for ``binding``, in order to use it.
+
+        Whatever plans or writes gets its destination here, or from :meth:`require_destinations`.
+
+        Raises:
+            ConfigurationError: There is none, or its precedence or a scope names a schedule instead of its source.
+        """
         declared = self.find_destination(binding)
         if declared is not None:
+            self._check_source_names(declared)
             return declared
         known = ", ".join(str(destination.binding) for destination in self.destination) or "none"
         advice = f"add a [[destination]] with this url and branch to {FILE_NAME}"

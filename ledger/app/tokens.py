@@ -149,6 +149,7 @@ async def create_token(
 
     Raises:
         UsageError: The name or a source is invalid.
+        ConfigurationError: A source is only the name of a schedule.
         ApplyLedgerError: An active token has this name, or the role is approver and the database login is not the
             administrator's.
     """
@@ -161,6 +162,7 @@ async def create_token(
             "A source's name can contain only letters, digits, dots, dashes and underscores.",
             next_action="use the `name` in the sync's configuration file, and repeat --source for each",
         ) from None
+    context.settings.reject_schedule_names(sources, "The token")
     token = generate_token()
     seconds = None if days is None else days * 86400
     # The database lets only its administrator create an approver, or an operator could approve their own plans.

@@ -156,13 +156,12 @@ async def _find_destination(
     call: Call, binding: Annotated[DestinationBinding, Body(embed=True)]
 ) -> DestinationSettings:
     """Return the server's own settings of a destination, so that no request can choose where a token goes (G12)."""
-    destination = call.context.settings.find_destination(binding)
-    if destination is None:
+    if call.context.settings.find_destination(binding) is None:
         raise ConfigurationError(
             f"The ledger's server does not declare the destination {binding.normalised()}.",
             next_action="correct INFRAHUB_ADDRESS, or have it added to the server's settings as a url or an alias",
         )
-    return destination
+    return call.context.settings.get_destination(binding)
 
 
 Destination = Annotated[DestinationSettings, Depends(_find_destination)]

@@ -194,6 +194,7 @@ ENTRY = '[[sync]]\nname = "a"\ndocument = "a.yml"\nschedule = "0 2 * * *"\n'
         (ENTRY + 'config_file = "b.yml"', "either config_file or document"),
         (ENTRY + "aprove_deletes = false", "approve_deletes"),
         (ENTRY + 'timezone = "Mars/Base"', "invalid timezone"),
+        (ENTRY.replace('name = "a"', ""), "a document needs a name"),
         (ENTRY * 2, "used twice"),
     ],
 )

@@ -24,7 +24,7 @@ from ledger.app.worker.notifications import create_client
 from ledger.core.errors import ApplyLedgerError, Finding, SafeText, format_sentence
 from ledger.core.schema import DestinationSchema
 from ledger.core.text import format_count, with_close_match
-from ledger.database.errors import ACCEPT_LOSS
+from ledger.database.errors import ACCEPT_LOSS, LedgerPermissionError
 from ledger.infrahub import server
 from ledger.infrahub.branches import BranchClient
 from ledger.infrahub.errors import DestinationReadError
@@ -103,7 +103,7 @@ def _list_subjects(context: Context, source: Source | None, is_selected: bool) -
         for destination in settings.destination:
             subjects.append((f"Destination {destination.binding}", _check_destination(context, destination)))
         for entry in settings.sync:
-            subjects.append((f"Sync {entry.name}", _check_sync(context, get_scheduled_source(entry))))
+            subjects.append((f"Sync {entry.label}", _check_sync(context, get_scheduled_source(entry))))
         for receiver in settings.notification:
             subjects.append((f"Receiver {receiver.name}", _check_receiver(receiver)))
     if source is not None:
@@ -112,6 +112,7 @@ def _list_subjects(context: Context, source: Source | None, is_selected: bool) -
         subjects.append(("Server", _check_ledger_server(context, source)))
     if settings.server is None or settings.dsn is not None:
         subjects.append(("Ledger", _check_ledger(context)))
+        subjects.append(("Names of sources", _check_source_names(context, source)))
     if settings.kafka.is_configured:
         subjects.append((f"Kafka at {settings.kafka.brokers}", _check_kafka(context)))
     if isinstance(settings.artifact_root, ObjectStore):
@@ -345,6 +346,37 @@ async def _check_ledger(context: Context) -> Results:
             f"The login {login.name} can only read and plan.",
             "If it should commit or apply plans, grant it ledger_committer or ledger_writer.",
         )
+
+
+async def _check_source_names(context: Context, source: Source | None) -> Results:
+    """Warn about the names in precedences, scopes and tokens that neither a sync's file nor the ledger has."""
+    settings = context.settings
+    known = {name for entry in settings.sync if (name := entry.read_source_name())}
+    if source is not None:
+        with suppress(ApplyLedgerError):  # The check of the sync reports this.
+            known.add(resolve_source(settings, source).name)
+    # Another check reports the names of schedules in a destination.
+    schedules = {entry.name for entry in settings.sync}
+    places = {}
+    for destination in settings.destination:
+        places[f"The precedence of {destination.binding}"] = destination.precedence.source_names - schedules
+        places[f"A scope of {destination.binding}"] = destination.scopes.keys() - schedules
+    if ledger_exists(settings):
+        try:
+            ledger = await context.get_ledger()
+            known.update(status.source for status in await ledger.list_syncs())
+        except ApplyLedgerError:  # The check of the ledger reports this.
+            return
+        with suppress(LedgerPermissionError):  # Not every login may list tokens.
+            for token in await ledger.list_tokens():
+                if token.active and token.sources:
+                    places[f"The token {token.name!r}"] = set(token.sources)
+    for place, names in places.items():
+        for name in sorted(names - known):
+            yield _warn(
+                f"{place} names a source that neither a sync nor the ledger has: {with_close_match(name, known)}.",
+                "Use the name in the sync's file, unless this source has yet to run.",
+            )
 
 
 async def _is_writer(context: Context) -> bool:

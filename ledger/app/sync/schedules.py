@@ -31,9 +31,20 @@ async def list_syncs(context: Context) -> Sequence[SyncStatus]:
     statuses = await ledger.list_syncs()  # A source that feeds several destinations has a status for each.
     known_names = {status.name for status in statuses}
     for entry in context.settings.sync:
-        if entry.name not in known_names:
+        if not entry.name:
+            error = describe_missing_name(entry)
+            statuses.append(SyncStatus(name=entry.label, source=entry.label, state="failing", error=error))
+        elif entry.name not in known_names:
             statuses.append(SyncStatus(name=entry.name, source=entry.name, schedule=entry.schedule))
     return sorted(statuses, key=lambda status: status.name)
+
+
+def describe_missing_name(entry: SyncSettings) -> str:
+    """Return why an entry without a name is not scheduled, and what to do about it."""
+    return (
+        f"It is not scheduled, because its name cannot be read from {entry.config_file}. "
+        "Correct what `apply-ledger doctor` reports, and restart any worker."
+    )
 
 
 async def get_sync(context: Context, name: str) -> SyncStatus:

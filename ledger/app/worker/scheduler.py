@@ -26,7 +26,14 @@ from ledger.app.runs.execution import WaitOptions
 from ledger.app.settings import Settings, SyncSettings
 from ledger.app.sync.passes import Pass
 from ledger.app.sync.retention import remove_expired_runs
-from ledger.app.sync.schedules import declare_sync, describe_error, get_sync, record_failure, record_sync_error
+from ledger.app.sync.schedules import (
+    declare_sync,
+    describe_error,
+    describe_missing_name,
+    get_sync,
+    record_failure,
+    record_sync_error,
+)
 from ledger.core.cancellation import wait_unless_stopped
 from ledger.core.errors import ApplyLedgerError, ConflictError
 from ledger.core.telemetry import configure_logging, export_spans
@@ -66,7 +73,12 @@ class Scheduler:
 
     def build_tasks(self) -> dict[str, Callable[[asyncio.Event], Coroutine[None, None, None]]]:
         """Return the scheduler's tasks by name. Each runs until the event that it receives is set."""
-        syncs = {f"sync {entry.name}": partial(self._serve, entry) for entry in self._context.settings.sync}
+        syncs = {}
+        for entry in self._context.settings.sync:
+            if entry.name:
+                syncs[f"sync {entry.name}"] = partial(self._serve, entry)
+            else:  # Under a made-up name, it would escape its pause and miss its webhooks.
+                self._context.reporter.warning(f"{entry.label}: {describe_missing_name(entry)}")
         return {**syncs, "retention": self._enforce_retention}
 
     async def _serve(self, entry: SyncSettings, stop: asyncio.Event) -> None:
