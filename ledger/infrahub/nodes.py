@@ -20,7 +20,7 @@ from ledger.plan.errors import UnserializablePayloadValueError
 from ledger.plan.keys import get_candidate_keys
 from ledger.plan.manifest import Account
 from ledger.plan.model import get_node_id
-from ledger.plan.values import normal_form, same_instant
+from ledger.plan.values import is_blank, normal_form, same_instant
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -138,6 +138,10 @@ def is_readable(kind: Kind, name: str) -> bool:
     return name in kind.relationships
 
 
+def _has_blank_text(node: ObservedObject, name: str) -> bool:
+    return name in node.attributes and is_blank(node.attributes[name])
+
+
 def is_unset(node: ObservedObject, name: str) -> bool:
     """Return whether a field has no value or peer other than a default or that of a profile."""
     if name in node.attributes:
@@ -237,11 +241,11 @@ class NodeLookup:
         }
 
     def matches(self, node: ObservedObject, name: str, value: Any) -> bool:
-        """Return whether a field has a value, in normal form. A default or profile value satisfies None.
+        """Return whether a field has a value, in normal form. Any blank or inherited value satisfies a blank.
 
         Pass the value of a relationship to :meth:`resolve` first. Otherwise, equal peers can look different.
         """
-        if value is None and is_unset(node, name):
+        if is_blank(value) and (is_unset(node, name) or _has_blank_text(node, name)):
             return True
         kind = self._schema.kinds[node.kind]
         if name in node.attributes and same_instant(kind.attributes[name], node.attributes[name], value):

@@ -22,6 +22,7 @@ from ledger.plan.ids import TargetId
 from ledger.plan.model import PlannedOperation
 from ledger.plan.read import PlanArtifact
 from ledger.plan.split import find_dependants
+from ledger.plan.values import omit_blanks
 
 
 def fingerprint_plan(artifact: PlanArtifact) -> str:
@@ -106,14 +107,15 @@ class HeldChange:
     def is_contained_in(self, later: Change) -> bool:
         """Return whether a later change that overlaps this one does all that this one does."""
         if self.change.action == "create":
-            return same_bytes(later.merge_operations().field_values, self.operation.field_values)
+            later_values = omit_blanks(later.merge_operations().field_values)
+            return same_bytes(later_values, omit_blanks(self.operation.field_values))
         if self.change.action == "update":
             return len(self.find_repeated_fields(later.merge_operations(), later.observed)) == len(self.change.observed)
         return {item.id for item in self.change.cascade} <= {item.id for item in later.cascade}
 
     def find_repeated_fields(self, update: PlannedOperation, changed_fields: Container[str]) -> list[str]:
         """Return the fields that this change and a later update both change, and to the same value."""
-        values, later_values = self.operation.field_values, update.field_values
+        values, later_values = omit_blanks(self.operation.field_values), omit_blanks(update.field_values)
         changed_by_both = [name for name in self.change.observed if name in changed_fields]
         return [name for name in changed_by_both if same_bytes(values.get(name), later_values.get(name))]
 

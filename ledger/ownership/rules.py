@@ -5,6 +5,9 @@ it. A claimed value that differs from the owner's is a *conflict*. Conflicts are
 and the owners. ``docs/concepts/several-sources.md`` describes the rules for users.
 
 Only an attribute, or a relationship of cardinality one, has an owner. The value of a relationship is a node id.
+
+Blank text is no value. The log can still have claims on it, which must fold as they always did. Whoever decides
+something therefore reads the ownership ``without_blanks``, and the next plan that claims the object makes that final.
 """
 
 from __future__ import annotations
@@ -23,6 +26,7 @@ from ledger.ownership.field_history import FieldHistory
 from ledger.plan.canonical import Identity, same_bytes
 from ledger.plan.claims import Claim, OwnedValue, Restoration, rename_keys
 from ledger.plan.manifest import DriftPolicies
+from ledger.plan.values import is_blank, omit_blanks
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,6 +91,19 @@ class ObjectOwnership(BaseModel):
         """Whether there is nothing to remember about the object."""
         return not (self.claims or self.created_by or self.orphan_of or self.former_ids)
 
+    @property
+    def has_blanks(self) -> bool:
+        """Whether a source has claimed blank text."""
+        return any(is_blank(value) for claim in self.claims.values() for value in claim.values.values())
+
+    def without_blanks(self, precedence: Precedence) -> ObjectOwnership:
+        """Return the ownership as it is after :meth:`release_blanks`. It is a copy only if that changes something."""
+        if not self.has_blanks:
+            return self
+        released = self.model_copy(update={"owners": dict(self.owners)})
+        released.release_blanks(precedence)
+        return released
+
     # Decisions
 
     def decide_write(
@@ -96,8 +113,8 @@ class ObjectOwnership(BaseModel):
 
         ``force`` wins an open conflict, but does not go against the precedence.
         """
-        if value is None:
-            # A null is never a conflict, but it does not clear a value that another source has too.
+        if is_blank(value):
+            # A blank is never a conflict, but it does not clear a value that another source has too.
             return WriteVerdict(may_write=not self.list_other_holders(source, field))
         conflict = self._find_conflict(source, field, value)
         if conflict is None:
@@ -135,7 +152,8 @@ class ObjectOwnership(BaseModel):
         """Return the fields of a new claim that another source owns with a different value."""
         if claim is None:
             return {}
-        contested = [field for field in self.owners if self._find_conflict(source, field, claim.get(field))]
+        claimed = [field for field in self.owners if not is_blank(claim.get(field))]
+        contested = [field for field in claimed if self._find_conflict(source, field, claim.get(field))]
         return {field: self.get_owned_value(field) for field in contested}
 
     def choose_identity(self) -> Identity | None:
@@ -289,6 +307,19 @@ class ObjectOwnership(BaseModel):
         if is_new:
             self.created_by, self.former_ids = earlier.created_by, earlier.former_ids
 
+    def release_blanks(self, precedence: Precedence) -> None:
+        """Drop every claim on blank text. A field that it owned passes to a source that has a value, if one does."""
+        baseline, former = self.get_baseline(), self.claims
+        self.claims = {
+            source: claim.model_copy(update={"values": omit_blanks(claim.values)}) for source, claim in former.items()
+        }
+        for field, owner in list(self.owners.items()):
+            if self.claims[owner].get(field) is None:
+                self._release(field, former[owner], precedence)
+        # The heir has yet to write its value, so the field is still expected to be empty.
+        baseline.values = {field: None if is_blank(value) else value for field, value in baseline.values.items()}
+        self.set_baseline(baseline)
+
     def unlink(self, removed: Collection[str], precedence: Precedence) -> None:
         """Drop every claim on a link to one of the deleted nodes."""
         baseline = self.get_baseline()
@@ -400,6 +431,11 @@ class Ownership:
     field_history: FieldHistory = dataclasses.field(default_factory=FieldHistory)
     inherited: Collection[str] = ()
     drift_policies: Mapping[str, DriftPolicies] = dataclasses.field(default_factory=dict)
+
+    def get_without_blanks(self, node_id: str) -> ObjectOwnership | None:
+        """Return the ownership of a node as if no source had claimed blank text, or None if it has none."""
+        owned = self.objects.get(node_id)
+        return None if owned is None else owned.without_blanks(self.precedence)
 
     def follow_renames(self, schema: DestinationSchema) -> Ownership:
         """Return this ownership with the field names of a schema that may be newer than the log's last record."""

@@ -34,7 +34,8 @@ class Claim(StrictModel):
         identity: The source's identity of the object. None if it only enriches the object, or lists it as a peer.
         rows: The ids of the source rows that map to the object, by endpoint. Empty unless renames are tracked.
         issuer: A hash of the address of the system that issued those ids.
-        values: Normalised attribute values. Null asserts nothing and is left out.
+        values: Normalised attribute values. Null and blank text assert nothing, and are left out. Version 0.4.0 and
+            the plans of other tools have claimed blank text, which ``ObjectOwnership.release_blanks`` takes out.
         links: The peer of each cardinality-one relationship.
         peers: The sorted peers of each cardinality-many relationship.
         update_only: Whether the source only enriches the object. Such a claim has no identity, and blocks no delete.
@@ -180,6 +181,7 @@ class ClaimChange(StrictModel):
         contested: The claimed fields that another source owned with a different value when the plan was made. The
             writer refuses the plan if it finds other conflicts than these. Every forced field is among them.
         agreed: The fields that were found with their claimed values, although their baselines differ.
+        releases_blanks: Whether the blank text that any source has claimed on the object is released first.
         found: The new baselines of the fields that the repair of a restored server does not write.
         needs: As ``CoverageLine.needs``, for an object that has no operation.
         loss: What the claim gives up, if it is held for that and the object has no operation.
@@ -191,6 +193,7 @@ class ClaimChange(StrictModel):
     forced: list[str] = Field(default_factory=list)
     contested: dict[str, OwnedValue] = Field(default_factory=dict)
     agreed: list[str] = Field(default_factory=list)
+    releases_blanks: bool = False
     found: FoundValues | None = None
     restore: Restoration | None = None
     needs: list[TargetIdText] = Field(default_factory=list)

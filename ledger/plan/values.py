@@ -21,7 +21,7 @@ from ledger.plan.describe import format_value, is_reference
 # * IPv6 is lower case and compressed. IPv4-mapped addresses use hexadecimal on every Python version.
 # * MacAddress is six upper-case pairs separated by colons.
 # * A whole float in a number attribute becomes an integer, unless it is too large to be exact.
-# * Null becomes the attribute's default, if it has one. Empty text is distinct from null.
+# * Null becomes the attribute's default, if it has one.
 # * Everything else is unchanged, including case, whitespace, time zones and list order.
 #
 # An invalid value is returned unchanged, so that validation can report it.
@@ -86,6 +86,30 @@ def _normalise_field(schema: DestinationSchema, attribute: Attribute | None, val
     return value
 
 
+# Blank text
+#
+# NetBox sends "" for a serial number that nobody has filled in, and Infrahub stores "" and null as two values. Here,
+# both mean that there is none: the planner turns a source's blank text into null, and no comparison tells them apart.
+
+
+def is_blank(value: Any) -> bool:
+    """Return whether there is no value: null, or text that is empty or has only whitespace."""
+    return value is None or (isinstance(value, str) and not value.strip())
+
+
+def convert_blank(attribute: Attribute, value: Any) -> Any:
+    """Return null for a source's blank text, unless the attribute is mandatory text, which accepts only the blank."""
+    if value is None or not is_blank(value):
+        return value
+    is_mandatory_text = not attribute.optional and attribute.traits.type is ValueType.TEXT
+    return value if is_mandatory_text and not check_value(attribute, value) else None
+
+
+def omit_blanks(values: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the fields that have a value."""
+    return {name: value for name, value in values.items() if not is_blank(value)}
+
+
 # Equality
 #
 # Infrahub stores a time as it is spelt, so times have no normal form, and are compared as instants instead.
@@ -94,8 +118,8 @@ _INSTANT = re.compile(r"(\d{4}-\d\d-\d\d[T ]\d\d:\d\d)(?:(:\d\d)(?:[.,](\d+))?)?
 
 
 def same_value(attribute: Attribute, left: Any, right: Any) -> bool:
-    """Return whether two values in normal form are equal."""
-    return same_bytes(left, right) or same_instant(attribute, left, right)
+    """Return whether two values in normal form are equal. All blanks are."""
+    return same_bytes(left, right) or (is_blank(left) and is_blank(right)) or same_instant(attribute, left, right)
 
 
 def same_instant(attribute: Attribute, left: Any, right: Any) -> bool:

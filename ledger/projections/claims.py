@@ -208,6 +208,8 @@ class _RunEnd:
     def _set_claim(
         self, node_id: str, owned: ObjectOwnership, change: ClaimChange, claim: Claim | None, forced: list[str]
     ) -> None:
+        if change.releases_blanks:
+            owned.release_blanks(self._precedence)
         if change.restore is None:
             owned.set_claim(self._run.source, claim, self._precedence, forced)
             if change.agreed:

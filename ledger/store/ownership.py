@@ -120,8 +120,10 @@ class OwnershipQueries(Projector, BindingQueries):
         base = await self._catch_up_with_base(binding_id) if ownership.objects else None
         base_objects = (await self.read_conflicts(base.binding_id)).objects if base and base.binding_id else {}
         conflicts = []
-        for node_id, owned in ownership.objects.items():
-            shared = list(base_objects[node_id].iter_conflicts()) if node_id in base_objects else []
+        for node_id, recorded in ownership.objects.items():
+            owned = recorded.without_blanks(ownership.precedence)
+            inherited = base_objects.get(node_id)
+            shared = list(inherited.without_blanks(ownership.precedence).iter_conflicts()) if inherited else []
             for conflict in owned.iter_conflicts():
                 if conflict not in shared:
                     status = conflict.get_status(owned.kind, ownership.precedence)

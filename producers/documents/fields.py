@@ -12,7 +12,7 @@ from ledger.core.attribute_kinds import ValueType
 from ledger.core.schema import Attribute, DestinationSchema, Kind, Relationship
 from ledger.core.text import with_close_match
 from ledger.plan.errors import UnserializablePayloadValueError
-from ledger.plan.values import check_value, is_pool_request, normal_form
+from ledger.plan.values import check_value, convert_blank, is_blank, is_pool_request, normal_form
 from producers.documents.model import ClientId, FriendlyId, ParseError, Reference, ServerId
 from producers.documents.reader import Unquoted
 from producers.planner.extract.cells import parse_if_number
@@ -36,7 +36,7 @@ def require_name(name: Any, known: Collection[str], noun: str) -> str:
 def parse_field(schema: DestinationSchema, kind: Kind, name: str, value: Any) -> Any:
     """Return an attribute's value in normal form or a relationship's tuple of references, or raise ``ParseError``."""
     if name in kind.attributes:
-        return _parse_value(kind.attributes[name], value)
+        return _parse_value(kind.attributes[name], convert_blank(kind.attributes[name], value))
     if name not in kind.relationships:
         require_name(name, [*kind.attributes, *kind.relationships], f"field of {kind.kind}")
     relationship = kind.relationships[name]
@@ -47,7 +47,7 @@ def parse_field(schema: DestinationSchema, kind: Kind, name: str, value: Any) ->
 def _list_peers(relationship: Relationship, value: Any) -> list[Any]:
     """Return the references in the value of a relationship, still unparsed."""
     name = relationship.name
-    if value is None:
+    if is_blank(value):
         if relationship.cardinality == "one" and not relationship.optional and not relationship.read_only:
             raise ParseError(f"Field {name!r} is mandatory, but has no peer", "name a peer")
         return []

@@ -16,7 +16,7 @@ from typing import Any
 from ledger.core.attribute_kinds import ValueType
 from ledger.core.schema import KeyPath, Kind, Relationship
 from ledger.plan.canonical import canonical_json_text
-from ledger.plan.values import normalise_text
+from ledger.plan.values import is_blank, normalise_text
 from producers.planner.declared import DeclaredObject, list_friendly_ids
 from producers.planner.extract.destination import DestinationSide
 from producers.planner.extract.mapping import NAMESPACE_FIELD, CompiledMapping
@@ -245,11 +245,11 @@ class Graph:
 
 
 def to_comparable(kind: Kind, name: str, value: Any) -> Hashable:
-    """Return the comparable form of a field. Null equals an absent value or a default, and peers are a set."""
+    """Return the comparable form of a field. A blank equals an absent value or a default, and peers are a set."""
     attribute = kind.attributes.get(name)
     if attribute is None:
         return tuple(sorted(value))
-    value = attribute.default if value is None else value
+    value = attribute.default if is_blank(value) else value
     is_text = isinstance(value, str) and not attribute.traits.has_mixed_types
     # ``_parse_text`` relies on this: for a number, 5 and "5" have the same form, as have True and "true" for a boolean.
     return value if value is None or is_text else canonical_json_text(value)

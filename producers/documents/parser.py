@@ -9,6 +9,7 @@ from typing import Any, cast
 
 from ledger.core.schema import DestinationSchema, Kind, find_default_key
 from ledger.core.text import with_close_match
+from ledger.plan.values import is_blank
 from producers.documents.fields import parse_field, parse_reference, require_name
 from producers.documents.model import (
     Action,
@@ -367,8 +368,8 @@ def _name_selector(operation: DocumentOperation) -> str:
 
 
 def _require_selectable(operation: DocumentOperation, kind: Kind, name: str, value: Any) -> None:
-    # A null could be the result of a template that failed. It must never widen what is deleted.
-    if value is None or (name in kind.relationships and value in ([], {})):
+    # A blank could be the result of a template that failed. It must never widen what is deleted.
+    if is_blank(value) or (name in kind.relationships and value in ([], {})):
         problem = f"Field {name!r} of the {_name_selector(operation)} is null or empty"
         raise ParseError(problem, "select on a field that is set")
     field = kind.attributes.get(name) or kind.relationships[name]

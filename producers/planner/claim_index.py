@@ -41,6 +41,7 @@ class ClaimIndex:
         inherited: On a branch, the nodes whose claims are those of the default branch.
         missing: Those of them that the branch lacks, by kind, if this source maps the kind.
         issuers: The issuer of the row id, for each existing node that has one from this source, even if dropped.
+        with_blanks: The kind of each node with a recorded claim on blank text. The index ignores such claims.
         pending_renames: The nodes whose rename is approved but could not be written yet, each with that other source.
     """
 
@@ -59,12 +60,13 @@ class ClaimIndex:
         self.issuers: dict[str, str] = {}
         self.dropped: set[str] = set()
         self.pending_renames: dict[str, str] = {}
+        self.with_blanks: dict[str, str] = {}
         self.inherited = ownership.inherited
         self.missing: dict[str, list[str]] = defaultdict(list)
         self._mapping = mapping
         self._destination = destination
         # Claims are decoded on each look-up, because together they would take as much memory as the inventory.
-        self._load = lru_cache(_CACHED_OBJECTS)(ownership.objects.get)
+        self._load = lru_cache(_CACHED_OBJECTS)(ownership.get_without_blanks)
         # The nodes of this source, by kind, endpoint and row id.
         self._by_row_id: dict[tuple[str, str, str], list[str]] = defaultdict(list)
         # For each node in another source's list of peers, such as a tag, one such source.
@@ -194,6 +196,8 @@ class ClaimIndex:
     # Building the index
 
     def _add_object(self, node_id: str, state: ObjectOwnership) -> None:
+        if state.has_blanks:
+            self.with_blanks[node_id] = state.kind
         for source, claim in state.claims.items():
             if source == self.source:
                 self._add_own_claim(node_id, claim)

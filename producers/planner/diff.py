@@ -21,7 +21,7 @@ from diffsync.enum import DiffSyncActions, DiffSyncFlags
 from ledger.core.schema import TEMPLATE_FIELD
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.model import PlannedOperation
-from ledger.plan.values import same_instant
+from ledger.plan.values import is_blank, same_instant
 from producers.errors import PlanningError
 from producers.planner.extract.records import NodeRecord, SourceRecord
 from producers.planner.model import (
@@ -130,12 +130,15 @@ def _encode_desired(item: DesiredObject, matches: Matches) -> dict[str, str]:
 
 def _encode_observed(item: DesiredObject, node: NodeRecord) -> dict[str, str]:
     fields = {name: encode_node_field(node, name) for name in (*item.values, *item.peers)}
-    for name in node.inherited:
-        if name in item.values and item.values[name] is None:  # A default or a profile's value satisfies a null.
-            fields[name] = canonical_json_text(None)
     for name, value in item.values.items():
-        # A key is found by its spelling, so a new one must be written.
-        if same_instant(item.kind.attributes[name], value, node.values.get(name)) and name not in item.row.ref.identity:
+        current = node.values.get(name)
+        if is_blank(value):  # Any blank satisfies it, and so does a default or a profile's value.
+            is_satisfied = is_blank(current) or name in node.inherited
+        elif name in item.row.ref.identity:  # A key is found by its spelling, so a new one must be written.
+            is_satisfied = False
+        else:
+            is_satisfied = same_instant(item.kind.attributes[name], value, current)
+        if is_satisfied:
             fields[name] = canonical_json_text(value)
     return fields
 

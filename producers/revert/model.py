@@ -21,7 +21,7 @@ from ledger.plan.canonical import Identity
 from ledger.plan.coverage import FieldConflict
 from ledger.plan.manifest import PlanManifest
 from ledger.plan.model import NODE_ID, RemovedObject
-from ledger.plan.values import normal_form, same_value
+from ledger.plan.values import is_blank, normal_form, same_value
 from ledger.store.ledger import Ledger
 from producers.planner.extract.records import NodeRecord
 from producers.revert.ownership import OwnershipHistory
@@ -204,9 +204,9 @@ class RevertContext:
         return identity or {NODE_ID: node.id}
 
     def has_value(self, node: PeerPointer, name: str, value: Any) -> bool:
-        """Return whether an existing node has a value now. A default or a profile's value satisfies None."""
+        """Return whether an existing node has a value now. A default or a profile's value satisfies a blank."""
         current = self.nodes[node.id]
-        if value is None and name in current.inherited:
+        if is_blank(value) and name in current.inherited:
             return True
         attribute = self.schema.kinds[node.kind].attributes[name]
         return same_value(attribute, normal_form(attribute, value, kind=node.kind), current.values[name])

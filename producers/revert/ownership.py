@@ -13,6 +13,7 @@ from typing import Any, NamedTuple, Self
 from ledger.infrahub.nodes import PeerPointer
 from ledger.ownership.rules import ObjectOwnership, Ownership
 from ledger.plan.canonical import same_bytes
+from ledger.plan.values import is_blank
 from ledger.store.ledger import Ledger
 from ledger.store.ownership import RunOwnership
 
@@ -60,7 +61,7 @@ class OwnershipHistory:
 
     def get(self, node: PeerPointer) -> ObjectOwnership:
         """Return the present ownership of a node that has been fetched."""
-        return self.now.objects.get(node.id) or ObjectOwnership(kind=node.kind)
+        return self.now.get_without_blanks(node.id) or ObjectOwnership(kind=node.kind)
 
     def get_current_id(self, node_id: str) -> str:
         """Return the id of a node, or that of the node with which a revert has replaced it."""
@@ -91,7 +92,7 @@ class OwnershipHistory:
         def find(objects: Mapping[str, ObjectOwnership]) -> ObjectOwnership:
             for node_id in node_ids:
                 if node_id in objects:
-                    return objects[node_id]
+                    return objects[node_id].without_blanks(self.now.precedence)
             return ObjectOwnership(kind=node.kind)
 
         return Versions(find(self._run.before), find(self._run.after), now)
@@ -101,7 +102,7 @@ class OwnershipHistory:
         owned = self.get(node)
         if owned.decide_write(self.source, name, value, self.now.precedence).may_write:
             return None
-        if value is not None and self.find_owners_to_restore(node).get(name) == self.source:
+        if not is_blank(value) and self.find_owners_to_restore(node).get(name) == self.source:
             return None  # The run gave the field away, and the revert takes it back.
         others = [source for source, claim in owned.claims.items() if source != self.source and name in claim.fields]
         owner = owned.owners[name]

@@ -7,7 +7,7 @@ A plug-in is a class or function that takes ``settings`` and ``base_directory`` 
 - ``location`` on the source shows reviewers where the data came from. It must not contain credentials.
 - ``effective_settings`` on the source includes the settings from the environment, so that pruning notices changes.
 - ``VERIFIES_READS = True`` declares that ``rows`` detects missing rows itself, so ``count`` only drives progress.
-- ``YIELDS_TEXT = True`` has text read like CSV cells: blank for null, and with commas for a list.
+- ``YIELDS_TEXT = True`` has text read like CSV cells: with commas for a list.
 - ``incomplete_read`` on the source says, after the last read, why rows may be missing. Deletes are then held.
 - ``list_endpoints()`` returns the names of all endpoints, so that ``doctor`` can report those that are not mapped.
 - ``read_revision(endpoints)``, if the plug-in is a class, returns a text that changes whenever the rows of those

@@ -23,6 +23,19 @@ async def test_upsert_updates_in_place_and_leaves_the_rest(lab: DocumentLab) -> 
     assert lab.list_names("Host") == ["a", "b", "new", "old"]
 
 
+@pytest.mark.slow
+async def test_blank_text_acts_as_null(lab: DocumentLab) -> None:
+    await lab.converge(upsert("Host", a={"note": "x", "serial": " ", "site": ""}))
+    await lab.converge(upsert("Host", a={"note": ""}))
+    assert (lab.find("a").read("note"), lab.find("a").read("serial")) == (None, None)
+
+    lab.pipeline.add("LabCable", name="c", note="")
+    assert (await lab.converge(upsert("Cable", c={"note": ""}))).counts["create"] == 0
+
+    (message,) = await lab.refuse(reconcile("Host", "a", scope={"note": ""}))
+    assert "is null or empty" in message
+
+
 @pytest.mark.rules("S5")
 @pytest.mark.slow
 async def test_second_create_fails_or_duplicates(lab: DocumentLab) -> None:

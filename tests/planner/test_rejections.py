@@ -128,6 +128,16 @@ async def test_rejected_create_with_other_values_is_held_again(lab: DocumentLab)
     assert list(run.manifest.withdraws or ()) == [first.run_id]
 
 
+async def test_create_that_was_rejected_with_blank_text_stays_rejected(lab: DocumentLab) -> None:
+    inventory: Inventory = {"Host": {"h": {"note": ""}}}
+    with pytest.MonkeyPatch.context() as patch:  # Version 0.4.0 sent the blank.
+        patch.setattr("producers.planner.extract.cells.convert_blank", lambda _, value: value)
+        first = await lab.plan("git", inventory)
+    assert operations(first)[0].payload == {"name": "h", "note": ""}
+    run = await lab.plan("git", inventory, rejected=await reject(lab, first))
+    assert list(get_skips(run)) == ["h"]
+
+
 async def test_dependants_of_a_rejected_create_are_skipped(lab: DocumentLab) -> None:
     rejected = await reject(lab, await lab.plan("git", {"Site": {"s": {}}}))
     assert get_skips(await lab.plan("git", HOST, rejected=rejected)).keys() == {"s", "h", "p"}

@@ -58,13 +58,15 @@ EQUIVALENT: list[tuple[str, Any, Any]] = [
     ("address", "::ffff:10.0.0.1", "::FFFF:A00:1/128"),
     ("network", "10.0.0.0/255.0.0.0", "10.0.0.0/8"),
     ("enabled", None, True),
+    ("notes", None, ""),
+    ("notes", "", " \t"),
     ("since", "2026-01-01T10:00:00Z", "2026-01-01T10:00:00+00:00"),
 ]
 DIFFERENT: list[tuple[str, Any, Any]] = [
     ("labels", [1, 2], [2, 1]),
     ("labels", [], None),
-    ("notes", None, ""),
-    ("notes", "", None),
+    ("notes", "a", ""),
+    ("notes", "a", " a"),
     ("notes", "\u00e9", "e\u0301"),
     ("settings", {}, []),
     ("settings", {"x": 2**53}, {"x": 2**53 + 1}),
@@ -139,8 +141,8 @@ async def test_null_clears_a_field_and_an_absent_field_is_left_alone(pipeline: P
 
 @pytest.mark.rules("P19")
 async def test_create_omits_nulls_and_sends_empty_values(pipeline: Pipeline) -> None:
-    empty = {"labels": [], "height": 0, "enabled": False, "notes": ""}
-    run = await pipeline.plan(devices({**empty, "since": None, "tags": []}), [SITES, DEVICES])
+    empty = {"labels": [], "height": 0, "enabled": False}
+    run = await pipeline.plan(devices({**empty, "since": None, "notes": "", "tags": []}), [SITES, DEVICES])
     device = operations(run)[-1]
     assert (device.payload, device.field_values["tags"]) == ({"name": "0", **empty}, [])
 

@@ -123,7 +123,7 @@ class _Rules:
         self._effects = effects
         self._history = history
         self._precedence = ownership.precedence
-        self._get_ownership = lru_cache(_CACHED_OBJECTS)(ownership.objects.get)  # Each lookup parses a document.
+        self._get_ownership = lru_cache(_CACHED_OBJECTS)(ownership.get_without_blanks)  # Each lookup parses JSON.
         self._new_values: dict[NodeField, Any] = effects.values | dict(self._iter_written_single_ends())
         """The new value of each attribute and single end that the plan sets."""
 

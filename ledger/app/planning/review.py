@@ -22,6 +22,7 @@ from ledger.database.errors import LedgerUnavailableError
 from ledger.plan import SavedPlan, read_saved_plan
 from ledger.plan.manifest import APPLICABLE_FORMATS
 from ledger.plan.saved import verify_stored_plan
+from ledger.plan.values import is_blank
 from ledger.review.context import PlanOrigin, ReviewContext
 from producers.errors import RunDirectoryError
 from producers.run_directory import RUN_FILE, read_run_record
@@ -124,7 +125,8 @@ async def _warn_about_new_conflicts(context: Context, binding: DestinationBindin
         if owned is None:
             continue
         contested = owned.find_contested(plan.manifest.source or "", change.claim)
-        if any(change.contested.get(name) != value for name, value in contested.items()):
+        rivals = {name: rival for name, rival in contested.items() if not is_blank(rival.value)}
+        if any(change.contested.get(name) != rival for name, rival in rivals.items()):
             count += 1
     if count:
         objects = format_count(count, "object")

@@ -41,6 +41,7 @@ from ledger.infrahub.nodes import (
 )
 from ledger.infrahub.reader import InfrahubReader
 from ledger.ownership.baseline import Baseline
+from ledger.plan.values import is_blank
 from ledger.store.history import FieldWrite, Node, Order
 from ledger.store.ledger import Ledger
 
@@ -249,7 +250,7 @@ def _complete_baseline(kind: Kind, recorded: Baseline, writes: Mapping[str, Fiel
             empty.links[name] = None
     for name, write in writes.items():
         if write.peer_ids is None:
-            if write.new is None:
+            if is_blank(write.new):
                 empty.values[name] = None
         elif isinstance(write.new, list):
             empty.peers[name] = []

@@ -3,8 +3,8 @@
 "false" becomes a Boolean, "12" a Number and 4711 a Text. "007" does not become 7, and 17.1 does not become text,
 because the source may have written 17.10. Such a value stays as it is, so that validation reports it with its row.
 
-Before that, two notations are read. A CSV cell is blank for null and has commas for a list, and a transform may print a
-Python literal. Neither applies to other text, in which "Acme, Inc." is one name.
+Before that, blank text becomes null, and two notations are read. A CSV cell has commas for a list, and a transform may
+print a Python literal. Neither applies to other text, in which "Acme, Inc." is one name.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from typing import Any
 
 from ledger.core.attribute_kinds import ValueType
 from ledger.core.schema import Attribute
-from ledger.plan.values import check_value
+from ledger.plan.values import convert_blank, is_blank
 from producers.config.filters import CompiledFilter
 from producers.planner.extract.mapping import FieldMapping
 
@@ -32,12 +32,12 @@ def convert_value(value: Any, field: FieldMapping, *, is_cell: bool) -> Any:
     """Return a row's value as a value of the field. ``is_cell`` says that the source has no other type than text."""
     if field.is_transformed and isinstance(value, str):
         value = _read_literal(value, field)
-    if is_cell and isinstance(value, str):
+    if is_cell and isinstance(value, str) and not is_blank(value):
         value = _read_cell(value, field)
     if _get_type(field) is not ValueType.JSON:
         value = _unwrap_choices(value)
-    if isinstance(value, str) and not value.strip() and not _can_be_blank(field, value):
-        return None
+    if is_blank(value):
+        return None if field.attribute is None else convert_blank(field.attribute, value)
     if field.attribute is None:
         return value
     if isinstance(value, str):
@@ -95,19 +95,11 @@ def _read_literal(text: str, field: FieldMapping) -> Any:
         return text
 
 
-def _can_be_blank(field: FieldMapping, blank: str) -> bool:
-    """Return False for a dropdown, a pattern, a number, a peer and the like, for which blank text means no value."""
-    attribute = field.attribute
-    return attribute is not None and not attribute.regex and not check_value(attribute, blank)
-
-
 def _read_cell(cell: str, field: FieldMapping) -> Any:
-    """Return null or no peers for a blank cell, and the items of a cell for a field that takes several."""
+    """Return the items of a cell for a field that takes several, and otherwise its text."""
     text = cell.strip()
     if field.relationship is not None:
-        return parse_list_cell(text) if field.relationship.cardinality == "many" else text or None
-    if not text:
-        return None
+        return parse_list_cell(text) if field.relationship.cardinality == "many" else text
     return parse_list_cell(text) if _get_type(field) is ValueType.LIST else cell
 
 

@@ -17,6 +17,7 @@ from typing import Any
 
 from ledger.core.text import escape_text
 from ledger.infrahub.errors import IncompleteExtractionError
+from ledger.plan.values import is_blank
 from producers.config.paths import ABSENT, PARENT_COLUMN, ColumnPath, find_value, get_path_value, split_path
 from producers.errors import InvalidRowError, SourceUnreadableError
 from producers.planner.extract.cells import parse_list_cell
@@ -155,7 +156,7 @@ def _build_list_error(row: SourceRow, path: str, problem: str) -> SourceUnreadab
 
 def _convert_to_objects(value: Any) -> list[Mapping[str, Any]] | None:
     """Return the items of a list, or of an object that has them by name, or None if the value is neither."""
-    if value is None or value == "":
+    if is_blank(value):
         return []
     if isinstance(value, list):
         return [item if isinstance(item, Mapping) else {_VALUE_COLUMN: item} for item in value]

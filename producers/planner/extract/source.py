@@ -16,7 +16,7 @@ from ledger.infrahub.errors import IncompleteExtractionError
 from ledger.plan.canonical import canonical_value, same_bytes
 from ledger.plan.errors import UnserializablePayloadValueError
 from ledger.plan.report import EndpointRows
-from ledger.plan.values import matches_only_at_start, normal_form
+from ledger.plan.values import is_blank, matches_only_at_start, normal_form
 from producers.config.filters import CompiledFilter
 from producers.config.paths import ABSENT, ColumnPath, find_value, get_path_value, split_path
 from producers.config.secret_names import find_secret_key
@@ -239,7 +239,7 @@ class _RecordBuilder:
         if record.row_id is None:
             side.without_id[entry.index] += 1
         for column in {transform.field for transform in entry.transforms}:
-            if transformed[column] is None and columns.get(column) is not None:
+            if transformed[column] is None and not is_blank(columns.get(column)):
                 side.cleared[entry.index, column] += 1
         for mapped in entry.fields:
             try:
@@ -371,7 +371,7 @@ def _set_row_id(row: SourceRow, record: SourceRecord) -> None:
 
 def _require_no_secret(attribute: Attribute, value: Any) -> None:
     takes_only_json = attribute.traits.type in (ValueType.LIST, ValueType.JSON)
-    if takes_only_json and isinstance(value, str) and value.strip():  # The usual error would quote the text.
+    if takes_only_json and isinstance(value, str):  # The usual error would quote the text.
         raise InvalidRowError(
             f"The value for {attribute.name} is text that is not a JSON list or object.",
             next_action="correct it in the source, or remove the field from the mapping",

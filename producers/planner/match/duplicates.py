@@ -19,6 +19,7 @@ from ledger.core.text import format_count
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.describe import format_object, format_value
 from ledger.plan.errors import DestinationIdentityCollisionError
+from ledger.plan.values import is_blank
 from producers.errors import InvalidRowError
 from producers.planner.extract.records import ExcludedRow, ObjectRef, describe_typed_value
 from producers.planner.model import PlanningContext, Row
@@ -99,7 +100,7 @@ def _find_lost_fields(merged: Row, other: Row) -> dict[str, str]:
     """Return the values and links of a row that the merged one lacks, as text by field."""
     lost = {}
     for name, value in other.record.values.items():
-        is_set = value not in (None, "", []) and name not in other.record.defaulted
+        is_set = not is_blank(value) and value != [] and name not in other.record.defaulted
         if is_set and canonical_json_text(value) != canonical_json_text(merged.record.values.get(name)):
             lost[name] = format_value(value)
     for name, refs in other.peers.items():

@@ -21,9 +21,11 @@ from copy import copy
 
 from ledger.core.text import format_count
 from ledger.infrahub.nodes import PeerPointer
+from ledger.lifecycle.scopes import Scope
 from ledger.plan.canonical import canonical_operation_id, same_bytes
 from ledger.plan.claims import Claim, ClaimChange
 from ledger.plan.ids import TargetId
+from ledger.plan.values import omit_blanks
 from producers.planner.match.row_ids import choose_issuers
 from producers.planner.model import DesiredObject, ObjectId, PlanningContext
 from producers.planner.ownership.edits import EditFinder
@@ -46,7 +48,11 @@ def build_claim_changes(
     objects = dict.fromkeys([*planned.list_objects(), *claims.own])
     seen = (object_id for object_id in objects if object_id not in unseen)
     edits = EditFinder(context, resolution.matches)
-    changes = (_build_change(context, resolution, planned, edits, object_id, untouched) for object_id in seen)
+    with_blanks = _find_blanks_to_release(context)
+    changes = (
+        _build_change(context, resolution, planned, edits, object_id, untouched, object_id in with_blanks)
+        for object_id in seen
+    )
     return [change for change in changes if change is not None]
 
 
@@ -68,6 +74,14 @@ def _find_unseen_nodes(context: PlanningContext) -> Set[str]:
     return context.claims.own.intersection(context.claims.inherited).difference(context.destination.nodes)
 
 
+def _find_blanks_to_release(context: PlanningContext) -> Set[str]:
+    """Return the nodes with recorded blanks, except where the writer would refuse a claim as out of scope."""
+    if not context.claims.with_blanks:
+        return set()
+    forbidden = Scope(context.source, context.ledger.scopes, context.schema).forbidden
+    return {node_id for node_id, kind in context.claims.with_blanks.items() if kind not in forbidden}
+
+
 def _build_change(
     context: PlanningContext,
     resolution: Resolution,
@@ -75,6 +89,7 @@ def _build_change(
     edits: EditFinder,
     object_id: ObjectId,
     untouched: Set[str],
+    releases_blanks: bool,
 ) -> ClaimChange | None:
     """Return the new claim on an object, or None if there is no need to record it."""
     previous = context.claims.get_own_claim(object_id)
@@ -96,7 +111,7 @@ def _build_change(
             after = state.model_copy(update={name: copy(value) for name, value in state})
             after.set_claim(context.source, claim, context.claims.precedence, forced)
         agreed = edits.list_agreed_fields(node, after) if after.baseline_overrides.fields else []
-    if not is_changed and not agreed:
+    if not is_changed and not agreed and not releases_blanks:
         return None
     return ClaimChange(
         kind=state.kind if state else planned.get_kind(object_id),
@@ -104,6 +119,7 @@ def _build_change(
         claim=claim,
         forced=sorted(forced),
         agreed=agreed,
+        releases_blanks=releases_blanks,
         # The writer refuses the plan if these owners or their values have changed since the review.
         contested=state.find_contested(context.source, claim) if state else {},
     )
@@ -204,7 +220,7 @@ class _PlannedClaims:
             rows=rows,
             issuer=self._issuers[item.row.kind] if rows else None,
             identity=item.row.source_ref.identity,
-            values={name: value for name, value in item.values.items() if value is not None},
+            values=omit_blanks(item.values),
             links=links,
             peers={
                 name: sorted(set(map(self.get_target, ids))) for name, ids in self._peers.get(object_id, {}).items()

@@ -6,7 +6,7 @@ precedence or forces it. A lost value is skipped, and the rest of its object is 
 A link is owned on each of its single ends, and is lost if it loses on either. A site that lists device sw1 therefore
 conflicts with a source that gives sw1 another site. A link without a single end, like a tag, never conflicts.
 
-A null is never a conflict, but it does not clear a value that another source has too.
+A null or a blank is never a conflict, but it does not clear a value that another source has too.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from dataclasses import replace
 from typing import Any, NamedTuple
 
 from ledger.plan.coverage import ConflictPeer, FieldConflict
+from ledger.plan.values import is_blank
 from producers.planner.extract.records import ObjectRef
 from producers.planner.model import DesiredObject, End, Matches, ObjectId, PlanningContext, Row
 from producers.planner.problems import Problems
@@ -178,7 +179,7 @@ def _skip_nulls_of_claimed_fields(context: PlanningContext, item: DesiredObject)
     """Return an object without the nulls that would clear a value or a single peer of another source."""
     claims = context.claims
     for name in list_writable(item, item.values):
-        if item.values[name] is None and claims.is_claimed_by_others(item.id, name):
+        if is_blank(item.values[name]) and claims.is_claimed_by_others(item.id, name):
             item = _leave_unchanged(item, name)
     for name in list_writable(item, item.peers):
         is_null = not item.peers[name] and item.kind.relationships[name].cardinality == "one"

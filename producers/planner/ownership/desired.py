@@ -11,7 +11,7 @@ from dataclasses import replace
 
 from ledger.core.schema import PROFILES_FIELD, TEMPLATE_FIELD, DestinationSchema
 from ledger.plan.canonical import same_bytes
-from ledger.plan.values import same_instant
+from ledger.plan.values import is_blank, same_instant
 from producers.planner.model import DesiredObject, End, Matches, ObjectId, PlanningContext, Row
 
 
@@ -60,7 +60,7 @@ def _drop_supplied_nulls(item: DesiredObject, schema: DestinationSchema) -> Desi
     else:  # A node shows what it has from a profile, but not what it has copied from its template.
         inherited = item.node.inherited
         suppliable = schema.find_suppliable_fields(item.kind.kind, suppliers - {PROFILES_FIELD})
-    nulls = [name for name, value in item.values.items() if value is None]
+    nulls = [name for name, value in item.values.items() if is_blank(value)]
     nulls += [name for name, peers in item.peers.items() if not peers]
     for name in nulls:
         field = item.kind.attributes.get(name) or item.kind.relationships[name]

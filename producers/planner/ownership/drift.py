@@ -31,10 +31,10 @@ from itertools import product
 from typing import Any
 
 from ledger.infrahub.nodes import PeerPointer
-from ledger.plan.canonical import same_bytes
 from ledger.plan.holds import Hold
 from ledger.plan.ids import NodeId, get_node_target
 from ledger.plan.manifest import DriftPolicies, DriftPolicy
+from ledger.plan.values import same_value
 from producers.planner.extract.mapping import FieldMapping
 from producers.planner.extract.records import NodeRecord, ObjectRef, SourceRecord
 from producers.planner.match.missing_nodes import find_recreated_nodes
@@ -204,7 +204,7 @@ class DriftJudge:
         return Verdict.KEEP in self._judge_peers(row, node, name, row.peers[name]).values()
 
     def _judge_value(self, row: Row, node: NodeRecord, name: str, wanted: Any) -> Verdict:
-        if same_bytes(node.values.get(name), wanted):
+        if same_value(self._context.schema.kinds[node.kind].attributes[name], node.values.get(name), wanted):
             return Verdict.WRITE
         field = row.record.entry.get_field(name)
         if field.create_only:
@@ -222,7 +222,7 @@ class DriftJudge:
         verdicts = {}
         for peer in before ^ after:
             reverse = self._context.mapping.get_reverse(row.kind, name, peer.kind)
-            change = PeerChange(node, name, peer, reverse, is_added=peer in after)
+            change = PeerChange(node, name, peer, reverse, is_added=peer in after, empties=not after)
             verdicts[peer] = self._judge_link(row.kind, row.record.entry.get_field(name), change)
         return verdicts
 
@@ -279,7 +279,7 @@ def _apply_policy(edit: Edit, policy: DriftPolicy) -> Verdict:
     if edit is Edit.NONE:
         return Verdict.WRITE
     if policy == "overwrite":
-        return Verdict.UNDO
-    if policy == "keep" and edit is Edit.REPAIR:
+        return Verdict.WRITE if edit is Edit.ERASE else Verdict.UNDO
+    if policy == "keep" and edit in (Edit.REPAIR, Edit.ERASE):
         return Verdict.KEEP
     return Verdict.HOLD

@@ -4,7 +4,8 @@ A field was *edited* if it differs from its baseline, the last value that the le
 that a run has written the serial ``A`` to device sw1, and Infrahub now has ``B``. Writing ``A`` *repairs* that edit,
 and writing ``C`` *replaces* it. If Infrahub still had ``A``, writing ``C`` would be an ordinary update.
 
-An unclaimed null is not recorded, so a field without a baseline is expected to be empty, unless its row is new.
+A blank is not claimed, so a field without a baseline is expected to be empty. If its row is new, the source *adopts*
+the object, and its values replace those that it finds. Where it has none, writing would *erase* what somebody has set.
 
 A link is compared on each of its single ends, whichever end the source maps, because that is where it is claimed. A
 link without a single end, like a tag, is compared by itself.
@@ -23,7 +24,7 @@ from ledger.core.schema import Relationship
 from ledger.infrahub.nodes import PeerPointer
 from ledger.ownership.baseline import Baseline
 from ledger.ownership.rules import ObjectOwnership
-from ledger.plan.values import same_value
+from ledger.plan.values import is_blank, same_value
 from producers.planner.extract.records import NodeRecord
 from producers.planner.model import End, Matches, ObjectId, PlanningContext
 
@@ -34,6 +35,7 @@ class Edit(Enum):
     NONE = auto()  # There is no edit, or no baseline to show one.
     REPAIR = auto()  # It restores the value from before the edit.
     REPLACE = auto()  # It sets a value that the source has changed since.
+    ERASE = auto()  # It empties a field that an object had before the source adopted it.
 
 
 class PeerChange(NamedTuple):
@@ -43,6 +45,7 @@ class PeerChange(NamedTuple):
         node: The node of the row, or None for a create.
         name: The relationship of the row.
         reverse: The peer's end of the link, if it has one.
+        empties: Whether the write leaves the relationship without any peer.
     """
 
     node: NodeRecord | None
@@ -50,6 +53,7 @@ class PeerChange(NamedTuple):
     peer: PeerPointer
     reverse: Relationship | None
     is_added: bool
+    empties: bool = False
 
 
 class EditFinder:
@@ -65,11 +69,11 @@ class EditFinder:
     def find_value_edit(self, node: NodeRecord, name: str, wanted: Any) -> Edit:
         """Return what writing ``wanted`` to an attribute does to an edit of it."""
         baseline = self._get_baseline(node.id).values
-        if name not in baseline and self._is_adopted(node, name):
-            return Edit.NONE
         expected = baseline.get(name)
         if self._has_value(node, name, expected):
             return Edit.NONE
+        if name not in baseline and self._is_adopted(node, name):
+            return Edit.ERASE if is_blank(wanted) else Edit.NONE
         attribute = self._context.schema.kinds[node.kind].attributes[name]
         return Edit.REPAIR if same_value(attribute, wanted, expected) else Edit.REPLACE
 
@@ -86,14 +90,16 @@ class EditFinder:
         # The row that sets the link counts, even for the peer's end. If sites list their devices, a device that a
         # person adds to a mapped site is an edit, although no source may map devices.
         is_new_row = node is None or self._is_adopted(node, change.name)
-        return [self._find_end_edit(end, is_new_row=is_new_row) for end in ends]
+        return [self._find_end_edit(end, is_new_row=is_new_row, empties=change.empties) for end in ends]
 
     def list_agreed_fields(self, node: NodeRecord, state: ObjectOwnership) -> list[str]:
         """Return the fields that were read with the values that ``state`` claims, although their baselines differ."""
         overrides, claimed = state.baseline_overrides, state.combine_claims()
         agreed = []
         for name in overrides.values.keys() & node.values.keys():
-            if self._has_value(node, name, claimed.values.get(name)):
+            value = claimed.values.get(name)
+            is_written_blank = is_blank(value) and is_blank(overrides.values[name])  # That of a mandatory field.
+            if not is_written_blank and self._has_value(node, name, value):
                 agreed.append(name)
         for name, peer_id in overrides.links.items():
             current_id = self._find_current_peer((node.id, name))
@@ -131,7 +137,7 @@ class EditFinder:
         return not self._context.find_single_ends(node.kind, (node.id, name), peer)
 
     def _has_value(self, node: NodeRecord, name: str, value: Any) -> bool:
-        if value is None and name in node.inherited:  # A default, or the value of a profile.
+        if is_blank(value) and name in node.inherited:  # A default, or the value of a profile.
             return True
         return same_value(self._context.schema.kinds[node.kind].attributes[name], node.values.get(name), value)
 
@@ -153,10 +159,11 @@ class EditFinder:
         others = claims.list_other_claimants(node.id)
         return not any(f"{node.kind}.{name}" in claims.drift_policies.get(source, ()) for source in others)
 
-    def _find_end_edit(self, end: End, *, is_new_row: bool) -> Edit:
+    def _find_end_edit(self, end: End, *, is_new_row: bool, empties: bool) -> Edit:
         node_id, name = end
         baseline = self._get_baseline(node_id).links
-        if name not in baseline and is_new_row:
+        is_adopted = name not in baseline and is_new_row
+        if is_adopted and not empties:
             return Edit.NONE
         expected_id, current_id = baseline.get(name), self._find_current_peer(end)
         if current_id == expected_id:  # Both are None if the end is empty, as expected.
@@ -166,13 +173,15 @@ class EditFinder:
         is_lost_with_peer = current_id is None and expected_id not in self._nodes
         if is_lost_with_peer:  # The deletion of the peer is the edit, not the empty end.
             return Edit.NONE
+        if is_adopted:  # Another row may give the end a peer.
+            return Edit.NONE if end in self._wanted_peers else Edit.ERASE
         return Edit.REPAIR if self._wanted_peers.get(end) == expected_id else Edit.REPLACE
 
     def _find_list_edit(self, change: PeerChange) -> Edit:
         """Judge a link without a single end, such as a tag.
 
         If the write adds a link that the baseline of either end has, a person has removed it. If it removes one that
-        neither has, a person has added it, unless the source only now adopts the object.
+        neither has, a person has added it, unless the source only now adopts the object and has peers of its own.
         """
         node, peer, reverse = change.node, change.peer, change.reverse
         if node is None:
@@ -183,7 +192,11 @@ class EditFinder:
         if change.is_added:
             return Edit.REPAIR if is_expected else Edit.NONE
         is_from_profile = change.name in node.inherited
-        return Edit.NONE if is_expected or is_from_profile or self._is_adopted(node, change.name) else Edit.REPAIR
+        if is_expected or is_from_profile:
+            return Edit.NONE
+        if self._is_adopted(node, change.name):
+            return Edit.ERASE if change.empties else Edit.NONE
+        return Edit.REPAIR
 
     # The peers of single ends. The indexes are built only if a plan needs them.
 

@@ -19,6 +19,7 @@ from ledger.plan.claims import Claim, HeldLoss
 from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
 from ledger.plan.model import NODE_ID, collect_removed
+from ledger.plan.values import is_blank
 from producers.planner.model import ComputedPlan, Draft, Matches, PlanningContext
 
 MIN_MASS_LOSS = 5
@@ -106,8 +107,11 @@ def _share_lost_links(context: PlanningContext, change: Change, losses: dict[Tar
 
 
 def _is_cleared(before: Any, after: Any) -> bool:
-    empty: tuple[Any, ...] = (None, "", (), [], {})
-    return before not in empty and after in empty
+    return not _is_empty(before) and _is_empty(after)
+
+
+def _is_empty(value: Any) -> bool:
+    return is_blank(value) or value in ((), [], {})
 
 
 def _is_gone(context: PlanningContext, kind: str, node_id: str) -> bool:

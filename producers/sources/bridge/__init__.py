@@ -25,6 +25,7 @@ import structlog
 from ledger.core.attribute_kinds import ValueType
 from ledger.core.errors import ConfigurationError
 from ledger.core.schema import Attribute, DestinationSchema, Kind, Relationship
+from ledger.plan.values import is_blank
 from producers.config.model import INTERPRETER_SETTING, SyncConfiguration
 from producers.config.settings import list_secrets, omit_public_headers, redact_secrets, reveal
 from producers.errors import SourceUnreadableError
@@ -104,7 +105,7 @@ class AdapterSource:
         for item in objects:
             row = dict(item)
             for name in item.keys() & loaded_peers.keys():
-                if item[name] == "":  # Like null, this may stand for a peer that the adapter did not find.
+                if is_blank(item[name]):  # Like null, this may stand for a peer that the adapter did not find.
                     del row[name]
                 else:
                     row[name] = _build_references(item[name], loaded_peers[name])

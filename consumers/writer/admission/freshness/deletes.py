@@ -22,7 +22,7 @@ from ledger.plan.canonical import same_bytes
 from ledger.plan.describe import SecretFields, format_object, format_value
 from ledger.plan.model import PlannedOperation, RemovedObject, collect_removed
 from ledger.plan.read import PlanArtifact
-from ledger.plan.values import same_instant
+from ledger.plan.values import same_value
 
 
 class DeleteCheck:
@@ -155,7 +155,7 @@ class DeleteCheck:
         now = current.values | dict.fromkeys(current.secrets, "a password")
         attributes = self._schema.kinds[current.kind].attributes
         for name in sorted(before | now):
-            if name in attributes and same_instant(attributes[name], before.get(name), now.get(name)):
+            if name in attributes and same_value(attributes[name], before.get(name), now.get(name)):
                 continue
             if not same_bytes(before.get(name), now.get(name)):
                 expected = f"{format_value(before.get(name))} (observed)"
